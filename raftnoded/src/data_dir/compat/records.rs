@@ -58,8 +58,8 @@ pub(super) fn is_session(key: Key<'_>) -> bool {
 pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
     Ok(match key {
         Key::Membership => members::convert_applied(old)?.into(),
-        Key::Layout => match record::decode_number(key, old)? {
-            OLD_LAYOUT => record::encode_number(LAYOUT_VERSION),
+        Key::Layout => match record::decode::<u32>(key, old)? {
+            OLD_LAYOUT => record::encode(&LAYOUT_VERSION),
             found => {
                 return Err(format!(
                     "the state has layout version {found}, so it does not belong to this \

@@ -175,8 +175,7 @@ impl<'a> Applier<'a> {
     pub fn finish(mut self, last: Option<Position>) -> Applied {
         self.flush_sessions();
         if let Some(last) = last {
-            let batch = &mut self.store.batch;
-            batch.put(Key::Applied.encode(), record::encode(&last));
+            record::put(&mut self.store.batch, Key::Applied, &last);
         }
         self.store.finish()
     }

@@ -133,13 +133,19 @@ pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineEr
 
 /// Returns the tokens that name an etcd namespace, each with that name.
 pub fn etcd_tokens(reader: &dyn Reader) -> Result<Vec<(TokenId, String)>, EngineError> {
-    let mut tokens = Vec::new();
-    for found in scan(reader, keys::all(keys::TOKEN), false) {
-        let (place, bytes) = found?;
-        let token: TokenRecord = record::decode(Key::decode(&place)?, &bytes)?;
-        tokens.extend(token.etcd.map(|name| (TokenId::from(&token.hash), name)));
-    }
-    Ok(tokens)
+    let named = |(id, token): (_, TokenRecord)| Some((TokenId(id), token.etcd?));
+    Ok(tokens(reader)?.into_iter().filter_map(named).collect())
+}
+
+/// Returns all tokens with their ids.
+fn tokens(reader: &dyn Reader) -> Result<Vec<(u64, TokenRecord)>, EngineError> {
+    let all = record::read_all(reader, keys::all(keys::TOKEN), |key, stored| {
+        let Key::Token(id) = key else {
+            return Err(record::corrupt(key, "it is among the tokens"));
+        };
+        Ok((id, record::decode::<TokenRecord>(key, stored)?))
+    });
+    all.collect()
 }
 
 fn key(grantee: &Grantee) -> Key<'_> {
@@ -182,9 +188,7 @@ pub(crate) fn change(store: &mut Store<'_>, change: &ChangeAccess) -> Result<Rev
 /// Makes the current revision the access revision, and returns it.
 pub(crate) fn note_change(store: &mut Store<'_>) -> Revision {
     let revision = store.index;
-    store
-        .batch
-        .put(Key::Access.encode(), record::encode(&revision));
+    record::put(&mut store.batch, Key::Access, &revision);
     store.access = Some(revision);
     revision
 }
@@ -216,9 +220,7 @@ fn set_grants(store: &mut Store<'_>, set: &SetGrants) -> Result<(), StoreError> 
             record.grants.push(grant.clone());
         }
     }
-    store
-        .batch
-        .put(key(&set.to).encode(), record::encode(&record));
+    record::put(&mut store.batch, key(&set.to), &record);
     Ok(())
 }
 
@@ -245,9 +247,7 @@ pub(crate) fn create_token(
         let due = Key::Deadline(ends, Due::Token(id)).encode();
         store.batch.put(due, &[][..]);
     }
-    store
-        .batch
-        .put(Key::Token(id).encode(), record::encode(&token));
+    record::put(&mut store.batch, Key::Token(id), &token);
     Ok(())
 }
 
@@ -266,20 +266,10 @@ pub(crate) fn remove_token(store: &mut Store<'_>, id: u64) -> Result<bool, Engin
 }
 
 fn remove_tokens_of(store: &mut Store<'_>, name: &str) -> Result<(), EngineError> {
-    let mut doomed = Vec::new();
-    for found in scan(&store.batch, keys::all(keys::TOKEN), false) {
-        let (place, bytes) = found?;
-        let key = Key::decode(&place)?;
-        let Key::Token(id) = key else {
-            return Err(record::corrupt(key, "it is among the tokens"));
-        };
-        let token: TokenRecord = record::decode(key, &bytes)?;
+    for (id, token) in tokens(&store.batch)? {
         if token.user.as_deref() == Some(name) {
-            doomed.push(id);
+            remove_token(store, id)?;
         }
-    }
-    for id in doomed {
-        remove_token(store, id)?;
     }
     Ok(())
 }

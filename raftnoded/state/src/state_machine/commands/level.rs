@@ -15,7 +15,7 @@ pub(crate) fn raise(store: &mut Store<'_>, to: FeatureLevel) -> Result<FeatureLe
     if to > store.level {
         let had_histories = store.has(Feature::Histories);
         store.level = to;
-        store.batch.put(Key::Level.encode(), record::encode(&to));
+        record::put(&mut store.batch, Key::Level, &to);
         // A new cluster starts at level 0, too.
         if !had_histories
             && store.has(Feature::Histories)

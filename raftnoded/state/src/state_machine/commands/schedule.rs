@@ -19,18 +19,14 @@ use crate::engine::{EngineError, Reader, Record};
 use crate::limits::{BACKUP_CLAIM_TTL, WRONG_CLOCK_MS};
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
-use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::layout::record;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::Store;
 
 /// Returns all schedules, ordered by name.
 pub fn schedules(reader: &dyn Reader) -> Result<Vec<Schedule>, EngineError> {
-    let records = scan(reader, keys::all(keys::SCHEDULE), false);
-    let schedules = records.map(|found| {
-        let (place, bytes) = found?;
-        record::decode(Key::decode(&place)?, &bytes)
-    });
-    schedules.collect()
+    let range = keys::all(keys::SCHEDULE);
+    record::read_all(reader, range, |key, stored| record::decode(key, stored)).collect()
 }
 
 /// Returns a schedule.
@@ -153,8 +149,7 @@ pub(crate) fn change(
             });
         }
     }
-    let stored = record::encode(&schedule);
-    store.batch.put(Key::Schedule(name).encode(), stored);
+    record::put(&mut store.batch, Key::Schedule(name), &schedule);
     Ok(Box::new(schedule))
 }
 

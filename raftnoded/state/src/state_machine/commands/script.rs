@@ -59,8 +59,6 @@ pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result
     if let Some((id, new)) = new {
         store.put_value(Key::Script(id).encode(), new[..].into());
     }
-    store
-        .batch
-        .put(Key::ScriptBytes.encode(), record::encode(&bytes));
+    record::put(&mut store.batch, Key::ScriptBytes, &bytes);
     Ok(())
 }

@@ -19,8 +19,6 @@ pub(crate) fn open(store: &mut Store<'_>, ttl: Duration) -> u64 {
     };
     let due = Key::Deadline(session.due, Due::Session(id)).encode();
     store.batch.put(due, &[][..]);
-    store
-        .batch
-        .put(Key::Session(id).encode(), record::encode(&session));
+    record::put(&mut store.batch, Key::Session(id), &session);
     id
 }

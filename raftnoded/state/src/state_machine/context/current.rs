@@ -72,8 +72,7 @@ impl<'a> Context<'a> {
     /// Writes the clock to the batch, where reads look for it.
     pub fn store_clock(&mut self) {
         if self.clock > self.stored_clock {
-            let clock = record::encode(&self.clock);
-            self.batch.put(Key::Clock.encode(), clock);
+            record::put(&mut self.batch, Key::Clock, &self.clock);
         }
     }
 

@@ -142,7 +142,7 @@ pub(crate) fn set_time(cx: &mut Context<'_>, now: u64, date: u64) -> Result<(), 
     }
     let date = if must_wait { reached } else { date };
     cx.epoch = Epoch(date.wrapping_sub(cx.clock).cast_signed());
-    cx.batch.put(Key::Epoch.encode(), record::encode(&cx.epoch));
+    record::put(&mut cx.batch, Key::Epoch, &cx.epoch);
     Ok(())
 }
 
@@ -154,7 +154,7 @@ fn note_gap(cx: &mut Context<'_>, millis: u64) -> Result<(), EngineError> {
         let oldest = gaps.remove(0);
         gaps[0].millis = gaps[0].millis.saturating_add(oldest.millis);
     }
-    cx.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+    record::put(&mut cx.batch, Key::Jumps, &shifts);
     Ok(())
 }
 
@@ -178,6 +178,6 @@ pub(crate) fn note_jump(cx: &mut Context<'_>, from: u64) -> Result<(), EngineErr
     if shifts.jumps.len() > MAX_DATE_JUMPS {
         shifts.jumps.remove(0);
     }
-    cx.batch.put(Key::Jumps.encode(), record::encode(&shifts));
+    record::put(&mut cx.batch, Key::Jumps, &shifts);
     Ok(())
 }

@@ -216,7 +216,7 @@ impl<'a> Elements<'a> {
             let place = record.ranked(rank);
             match list.get(&place)? {
                 Some(stored) => Ok((place, stored)),
-                None => Err(record::corrupt(Key::decode(&place)?, "it is missing").into()),
+                None => Err(record::missing(Key::decode(&place)?).into()),
             }
         }))
     }

@@ -71,7 +71,7 @@ impl Locks {
             Some(known) => *known = large,
             None => self.0.push(large),
         }
-        batch.put(Key::LargeChanges.encode(), record::encode(&self.0));
+        record::put(batch, Key::LargeChanges, &self.0);
     }
 
     /// Removes a large change that is complete.
@@ -80,7 +80,7 @@ impl Locks {
         if self.0.is_empty() {
             batch.delete(Key::LargeChanges.encode());
         } else {
-            batch.put(Key::LargeChanges.encode(), record::encode(&self.0));
+            record::put(batch, Key::LargeChanges, &self.0);
         }
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn find_at(
 
 /// Returns an entry that is known to be stored.
 pub fn require(cx: &Context<'_>, key: Key<'_>) -> Result<Found, EngineError> {
-    find(cx, key)?.ok_or_else(|| record::corrupt(key, "it is missing"))
+    find(cx, key)?.ok_or_else(|| record::missing(key))
 }
 
 /// Returns an entry, unless it has expired.

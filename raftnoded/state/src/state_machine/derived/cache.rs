@@ -215,18 +215,14 @@ impl Amount {
 pub(crate) fn all(
     reader: &dyn Reader,
 ) -> impl Iterator<Item = Result<(String, NamespaceRecord), EngineError>> {
-    let read = |found: Result<crate::engine::Record, EngineError>| {
-        let (place, _) = found?;
-        let key = Key::decode(&place)?;
+    let caches = record::read_all(reader, keys::all(keys::CACHE), move |key, _| {
         let Key::Cache(name) = key else {
             return Err(record::corrupt(key, "it is among the caches"));
         };
         // Without a view, it may have been deleted in between.
         Ok(namespace::find(reader, name)?.map(|space| (name.to_owned(), space)))
-    };
-    scan(reader, keys::all(keys::CACHE), false)
-        .map(read)
-        .filter_map(Result::transpose)
+    });
+    caches.filter_map(Result::transpose)
 }
 
 /// Returns all caches, by name.

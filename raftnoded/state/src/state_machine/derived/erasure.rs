@@ -66,7 +66,7 @@ impl Erasure {
     }
 
     pub(crate) fn store(&self, cx: &mut Context<'_>) {
-        cx.batch.put(Key::Erasure.encode(), record::encode(self));
+        record::put(&mut cx.batch, Key::Erasure, self);
     }
 }
 
@@ -87,7 +87,7 @@ impl Mark<'_> {
     }
 
     fn set(self, cx: &mut Context<'_>) {
-        cx.batch.put(self.key().encode(), record::encode(&cx.index));
+        record::put(&mut cx.batch, self.key(), &cx.index);
     }
 
     pub(crate) fn is_after(self, reader: &dyn Reader, revision: u64) -> Result<bool, EngineError> {

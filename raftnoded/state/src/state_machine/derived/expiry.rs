@@ -31,8 +31,7 @@ pub(crate) fn track(
     if let Life::Date(date) = life
         && record::find(&cx.batch, Key::SweptDates)?.is_none_or(|swept: u64| date < swept)
     {
-        cx.batch
-            .put(Key::SweptDates.encode(), record::encode(&date));
+        record::put(&mut cx.batch, Key::SweptDates, &date);
     }
     Ok(())
 }

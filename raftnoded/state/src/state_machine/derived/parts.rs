@@ -29,8 +29,7 @@ pub(crate) fn next_id(reader: &dyn Reader) -> Result<u64, EngineError> {
 }
 
 pub(crate) fn take_id(cx: &mut Context<'_>, id: u64) {
-    cx.batch
-        .put(Key::NextPartsId.encode(), record::encode(&(id + 1)));
+    record::put(&mut cx.batch, Key::NextPartsId, &(id + 1));
 }
 
 /// Removes the parts of an entry that is removed or replaced, now or later.
@@ -55,8 +54,8 @@ pub(crate) fn abandon(cx: &mut Context<'_>, found: &Found) -> Result<(), EngineE
 
 /// Lets the leader remove the parts after a key.
 pub(crate) fn store_dropped(cx: &mut Context<'_>, id: u64, reclaimed_to: Option<Bytes>) {
-    let record = record::encode(&DroppedRecord { reclaimed_to });
-    cx.batch.put(Key::DroppedParts(id).encode(), record);
+    let dropped = DroppedRecord { reclaimed_to };
+    record::put(&mut cx.batch, Key::DroppedParts(id), &dropped);
 }
 
 /// Deletes the records of a short collection whose entry is gone.

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::process::failure::{DATA, Failure};
-use crate::state_machine::layout;
 
 /// The highest level of this program.
 pub const SUPPORTED_LEVEL: FeatureLevel = 3;
@@ -50,17 +49,14 @@ pub enum OpenError {
 /// # Errors
 /// [`OpenError::OtherLayout`]. Nothing was changed.
 pub fn initialize(batch: &mut Batch<'_>) -> Result<(), OpenError> {
-    if let Some(bytes) = batch.get(&Key::Layout.encode())? {
-        return match layout::record::decode_number(Key::Layout, &bytes)? {
-            LAYOUT_VERSION => Ok(()),
-            found => Err(OpenError::OtherLayout { found }),
-        };
+    match record::find::<u32>(batch, Key::Layout)? {
+        Some(LAYOUT_VERSION) => {}
+        Some(found) => return Err(OpenError::OtherLayout { found }),
+        None => {
+            record::put(batch, Key::Layout, &LAYOUT_VERSION);
+            namespace::initialize(batch);
+        }
     }
-    batch.put(
-        Key::Layout.encode(),
-        layout::record::encode_number(LAYOUT_VERSION),
-    );
-    namespace::initialize(batch);
     Ok(())
 }
 

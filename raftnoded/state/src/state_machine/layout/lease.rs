@@ -21,7 +21,7 @@ pub(crate) fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, 
 
 /// Returns a lease that an index refers to.
 pub(crate) fn require(reader: &dyn Reader, id: u64) -> Result<LeaseRecord, EngineError> {
-    find(reader, id)?.ok_or_else(|| record::corrupt(Key::Lease(id), "it is missing"))
+    find(reader, id)?.ok_or_else(|| record::missing(Key::Lease(id)))
 }
 
 /// Returns a lease that has not expired.
@@ -78,5 +78,5 @@ pub(crate) fn attached(place: &[u8]) -> Result<(NamespaceId, &[u8]), EngineError
 }
 
 pub(crate) fn store(batch: &mut Batch<'_>, id: u64, lease: &LeaseRecord) {
-    batch.put(Key::Lease(id).encode(), record::encode(lease));
+    record::put(batch, Key::Lease(id), lease);
 }

@@ -39,8 +39,6 @@ pub fn created_by(reader: &dyn Reader, revision: u64) -> Result<Vec<String>, Eng
 }
 
 pub(crate) fn initialize(batch: &mut Batch<'_>) {
-    let next = record::encode_number(DEFAULT_ID + 1);
-    batch.put(Key::NextNamespaceId.encode(), next);
     let record = NamespaceRecord {
         id: DEFAULT_ID,
         create_revision: 0,
@@ -49,7 +47,7 @@ pub(crate) fn initialize(batch: &mut Batch<'_>) {
         settings: NamespaceSettings::default(),
         cache: None,
     };
-    batch.put(Key::Name(DEFAULT_ID).encode(), DEFAULT_NAMESPACE.as_bytes());
+    reserve_id(batch, DEFAULT_NAMESPACE, &record);
     store(batch, DEFAULT_NAMESPACE, &record);
 }
 
@@ -61,9 +59,7 @@ pub(crate) fn of_new_cluster(reader: &dyn Reader) -> Result<Option<NamespaceReco
 
 pub(crate) fn next_id(reader: &dyn Reader) -> Result<NamespaceId, EngineError> {
     let key = Key::NextNamespaceId;
-    let next = reader.get(&key.encode())?;
-    let next = next.ok_or_else(|| record::corrupt(key, "the data was never initialized"))?;
-    record::decode_number(key, &next)
+    record::find(reader, key)?.ok_or_else(|| record::corrupt(key, "the data was never initialized"))
 }
 
 pub(crate) fn find(
@@ -100,18 +96,16 @@ pub(crate) fn by_id(
 
 /// Writes a record. A command uses `Store::store_namespace` instead, which also updates its decoded copy.
 pub(crate) fn store(batch: &mut Batch<'_>, name: &str, record: &NamespaceRecord) {
-    batch.put(Key::Namespace(name).encode(), record::encode(record));
+    record::put(batch, Key::Namespace(name), record);
 }
 
 pub(crate) fn reserve_id(batch: &mut Batch<'_>, name: &str, space: &NamespaceRecord) {
-    let next = record::encode_number(space.id + 1);
-    batch.put(Key::NextNamespaceId.encode(), next);
+    record::put(batch, Key::NextNamespaceId, &(space.id + 1));
     batch.put(Key::Name(space.id).encode(), name.as_bytes());
 }
 
 pub(crate) fn store_dropped(batch: &mut Batch<'_>, id: NamespaceId, reclaimed_to: Option<Bytes>) {
-    let record = record::encode(&DroppedRecord { reclaimed_to });
-    batch.put(Key::Dropped(id).encode(), record);
+    record::put(batch, Key::Dropped(id), &DroppedRecord { reclaimed_to });
 }
 
 /// Returns the namespace and the user's key of an entry.

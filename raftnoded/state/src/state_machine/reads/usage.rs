@@ -8,7 +8,7 @@ use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::large_change::{LargeChange, large_changes};
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
+use crate::state_machine::layout::record::{self, NamespaceRecord};
 use crate::state_machine::refusal::StoreError;
 
 /// Describes a namespace. A large change counts only when it is complete.
@@ -44,16 +44,14 @@ pub fn describe(reader: &dyn Reader, name: &str) -> Result<NamespaceInfo, StoreE
 /// Returns all namespaces, ordered by name.
 pub fn namespaces(reader: &dyn Reader) -> Result<Vec<NamespaceInfo>, EngineError> {
     let hidden = quota::all_hidden(reader, clock(reader)?)?;
-    let (mut all, running) = (Vec::new(), large_changes(reader)?);
-    for found in scan(reader, keys::namespaces(), false) {
-        let (key, value) = found?;
-        let key = Key::decode(&key)?;
+    let running = large_changes(reader)?;
+    let all = record::read_all(reader, keys::namespaces(), |key, stored| {
         let Key::Namespace(name) = key else {
             return Err(record::corrupt(key, "it is among the namespaces"));
         };
-        let record: NamespaceRecord = record::decode(key, &value)?;
+        let record: NamespaceRecord = record::decode(key, stored)?;
         let hidden = hidden.get(&record.id).copied().unwrap_or_default();
-        all.push(info(name, &record, hidden, &running));
-    }
-    Ok(all)
+        Ok(info(name, &record, hidden, &running))
+    });
+    all.collect()
 }

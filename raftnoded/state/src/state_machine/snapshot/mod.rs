@@ -54,7 +54,7 @@ pub fn records_of(header: &Header) -> Vec<Record> {
         .membership
         .as_ref()
         .map(|bytes| (Key::Membership.encode(), bytes.as_ref().into()));
-    let layout = (Key::Layout.encode(), record::encode_number(header.layout));
+    let layout = (Key::Layout.encode(), record::encode(&header.layout));
     applied
         .into_iter()
         .chain(membership)

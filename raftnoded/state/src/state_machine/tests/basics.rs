@@ -21,9 +21,9 @@ fn initializing_twice_changes_nothing_on_every_engine() {
 #[test]
 fn another_layout_is_refused_on_every_engine() {
     for store in Store::on_every_engine() {
-        let with_layout = |version| {
+        let with_layout = |version: u32| {
             let mut batch = Batch::new(&**store.engine());
-            batch.put(keys::Key::Layout.encode(), record::encode_number(version));
+            batch.put(keys::Key::Layout.encode(), record::encode(&version));
             let before = batch.writes().clone();
             let error = initialize(&mut batch).unwrap_err();
             assert_eq!(batch.writes(), &before);
@@ -80,7 +80,7 @@ fn an_uninitialized_engine_is_a_fault_on_every_engine() {
 fn numbers_of_namespaces_run_out_without_reuse_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let mut batch = Batch::new(&**store.engine());
-        let last = record::encode_number(u32::MAX);
+        let last = record::encode(&u32::MAX);
         batch.put(keys::Key::NextNamespaceId.encode(), last);
         let writes = batch.into_writes();
         store.engine().write(writes).unwrap();

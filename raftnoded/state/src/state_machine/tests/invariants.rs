@@ -309,7 +309,7 @@ fn read(reader: &dyn Reader) -> Walk {
 }
 
 fn number(key: Key<'_>, value: &[u8]) -> u32 {
-    record::decode_number(key, value).unwrap()
+    record::decode::<u32>(key, value).unwrap()
 }
 
 fn check_histories(walk: &Walk) {

@@ -54,9 +54,7 @@ pub(super) fn once(
     } else {
         Err(Rejection::SessionRequired.into())
     };
-    store
-        .batch
-        .put(Key::Outcomes.encode(), record::encode(&all));
+    record::put(&mut store.batch, Key::Outcomes, &all);
     Ok(reply)
 }
 
@@ -80,8 +78,7 @@ fn remove_expired(store: &mut Store<'_>, all: &mut Outcomes) -> Result<(), Engin
     }
     for (place, end, id) in expired {
         let key = Key::Outcome(id);
-        let stored = store.batch.get(&key.encode())?;
-        let stored = stored.ok_or_else(|| record::corrupt(key, "it is missing"))?;
+        let stored = record::require(&store.batch, key)?;
         let left = all.bytes.checked_sub(size(&stored));
         all.bytes = left.ok_or_else(|| record::corrupt(Key::Outcomes, "it counts too little"))?;
         all.from = end;

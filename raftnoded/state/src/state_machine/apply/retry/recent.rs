@@ -162,8 +162,8 @@ pub(crate) fn store(cx: &mut Context<'_>, id: u128, reply: &[u8]) -> Result<(), 
     for user in [user, EVERYONE] {
         let mut usage = Usage::read(cx, user)?;
         usage.0[0] = usage.0[0].saturating_add(size);
-        let place = Key::Recent(minute, user, Slot::Usage).encode();
-        cx.batch.put(place, record::encode(&usage));
+        let key = Key::Recent(minute, user, Slot::Usage);
+        record::put(&mut cx.batch, key, &usage);
     }
     Ok(())
 }

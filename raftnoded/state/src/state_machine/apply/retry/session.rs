@@ -277,8 +277,7 @@ pub(crate) fn expire(
     id: u64,
 ) -> Result<(), EngineError> {
     let key = Key::Session(id);
-    let stored = store.batch.get(&key.encode())?;
-    let stored = stored.ok_or_else(|| record::corrupt(key, "it is missing"))?;
+    let stored = record::require(&store.batch, key)?;
     let (mut session, small) = decode(id, &stored)?;
     let due = |at| Key::Deadline(at, Due::Session(id)).encode();
     store.batch.delete(due(session.due));
@@ -325,7 +324,7 @@ pub fn apply(
             None => pieces::get(&store.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
             whole => whole,
         };
-        let saved = saved.ok_or_else(|| record::corrupt(key, "it is missing"))?;
+        let saved = saved.ok_or_else(|| record::missing(key))?;
         return decode_reply(store, key, &saved, fingerprint, command);
     }
     let bytes = remove_replies(store, sessions, id, &session, small, low - session.low)?;
@@ -346,7 +345,7 @@ pub fn apply(
             let saved = record::encode(&kept);
             if is_compact && saved.len() > LARGE_SESSION_REPLY {
                 let (batch, size) = (&mut store.batch, saved.len() as u64);
-                batch.put(Key::LargeReply(id, seq).encode(), record::encode(&size));
+                record::put(batch, Key::LargeReply(id, seq), &size);
                 pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
                 set_session_bytes(store, sessions, session.owner, bytes + size);
             } else {
@@ -355,7 +354,7 @@ pub fn apply(
         }
     }
     let open = sessions.open(&store.batch, id)?;
-    let open = open.ok_or_else(|| record::corrupt(Key::Session(id), "it is missing"))?;
+    let open = open.ok_or_else(|| record::missing(Key::Session(id)))?;
     open.advance(low);
     (open.record.used, open.is_changed) = (store.clock, true);
     if is_kept {

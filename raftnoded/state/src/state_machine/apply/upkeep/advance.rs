@@ -57,10 +57,8 @@ pub(crate) fn decide(
             is_recorded,
         } => {
             for (number, piece) in (0..).zip(pieces) {
-                store.batch.put(
-                    Key::LargeChangePiece(revision, number).encode(),
-                    record::encode(piece),
-                );
+                let key = Key::LargeChangePiece(revision, number);
+                record::put(&mut store.batch, key, piece);
             }
             large.task = Task::Restore(0..pieces.len() as u32);
             large.total = Some(reply.restored.saturating_add(reply.deleted));
@@ -142,7 +140,7 @@ fn restore_piece(
 ) -> Result<Option<Reply>, StoreError> {
     if let Some(number) = numbers.next() {
         let key = Key::LargeChangePiece(large.revision, number);
-        let piece: Piece = record::find(&store.batch, key)?.ok_or_else(|| missing(key))?;
+        let piece: Piece = record::find(&store.batch, key)?.ok_or_else(|| record::missing(key))?;
         store.batch.delete(key.encode());
         store.recorder.flush(&mut store.cx.batch);
         let reverted = restore::apply(store, &large.namespace, &piece)?;
@@ -158,9 +156,5 @@ fn restore_piece(
 
 fn stored_reply(store: &Store<'_>, large: &LargeChange) -> Result<Reply, EngineError> {
     let reply = outcome::find(&store.batch, large.revision, large.user)?;
-    reply.ok_or_else(|| missing(Key::LargeChangeOutcome(large.revision)))
-}
-
-fn missing(key: Key<'_>) -> EngineError {
-    record::corrupt(key, "it is missing")
+    reply.ok_or_else(|| record::missing(Key::LargeChangeOutcome(large.revision)))
 }

@@ -86,9 +86,7 @@ fn sweep(
     }
     if removed > 0 {
         let swept = left.unwrap_or(now);
-        store
-            .batch
-            .put(index.swept().encode(), record::encode(&swept));
+        record::put(&mut store.batch, index.swept(), &swept);
     }
     Ok(removed)
 }

@@ -34,10 +34,9 @@ pub(crate) fn store(
     for (_, place) in complete.into_iter().rev().skip(KEPT_OUTCOMES - 1) {
         store.batch.delete(place);
     }
-    let stored = record::encode(&(store.index, large.user, refusal::to_stored(reply)));
-    store
-        .batch
-        .put(Key::LargeChangeOutcome(large.revision).encode(), stored);
+    let outcome = (store.index, large.user, refusal::to_stored(reply));
+    let key = Key::LargeChangeOutcome(large.revision);
+    record::put(&mut store.batch, key, &outcome);
     Ok(())
 }
 

@@ -101,8 +101,7 @@ pub(super) fn grant(
         lease.id = (lease.id.wrapping_add_unsigned(step) & LeaseId::MAX).max(1);
     }
     let native = native::grant(store, ttl, Some(lease)).id;
-    let place = lease.key().encode();
-    store.batch.put(place, record::encode(&native));
+    record::put(&mut store.batch, lease.key(), &native);
     Ok(Answer::Lease(Some((lease.id, ttl))))
 }
 

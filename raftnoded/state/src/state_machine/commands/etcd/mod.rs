@@ -38,7 +38,7 @@ use crate::state_machine::commands;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
+use crate::state_machine::layout::record::{self, NamespaceRecord};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 pub use counts::Counts;
@@ -79,7 +79,7 @@ impl<'a> Space<'a> {
     /// Returns the oldest state that the history has, and whether that state precedes the namespace.
     fn floor(&self, reader: &dyn Reader) -> Result<(Revision, bool), EngineError> {
         let (key, history) = (Key::History(self.record.id), self.history(reader)?);
-        let history = history.ok_or_else(|| record::corrupt(key, "it is missing"))?;
+        let history = history.ok_or_else(|| record::missing(key))?;
         let is_complete = self.compacted.is_none() && history.floor < self.record.create_revision;
         Ok((history.floor, is_complete))
     }
@@ -103,9 +103,7 @@ impl<'a> Space<'a> {
 
 /// Returns the names of all etcd namespaces, in order.
 pub fn namespaces(reader: &dyn Reader) -> Result<Vec<String>, EngineError> {
-    let names = scan(reader, keys::all(keys::ETCD), false).map(|found| {
-        let (place, _) = found?;
-        let key = Key::decode(&place)?;
+    let names = record::read_all(reader, keys::all(keys::ETCD), |key, _| {
         let Key::Etcd(name) = key else {
             return Err(record::corrupt(key, "it is among the etcd namespaces"));
         };
@@ -169,7 +167,8 @@ pub(crate) fn create(
     CreateNamespace(create): &CreateNamespace,
 ) -> Result<NamespaceInfo, StoreError> {
     let info = commands::namespace::create(store, create)?;
-    save(store, &create.name, EtcdRecord::default());
+    let mark = EtcdRecord::default();
+    record::put(&mut store.batch, Key::Etcd(&create.name), &mark);
     let limits = SetHistory {
         namespace: create.name.clone(),
         max_age: Change::Keep,
@@ -177,11 +176,6 @@ pub(crate) fn create(
     };
     commands::history::set(store, &limits)?;
     Ok(info)
-}
-
-fn save(store: &mut Store<'_>, name: &str, record: EtcdRecord) {
-    let place = Key::Etcd(name).encode();
-    store.batch.put(place, record::encode(&record));
 }
 
 pub(crate) fn create_token(
@@ -231,6 +225,6 @@ fn compact(store: &mut Store<'_>, name: &str, revision: i64) -> Result<(), Store
     if compacted <= space.compacted || compacted > Some(newest) {
         return Err(space.unavailable(compacted.unwrap_or(0), newest));
     }
-    save(store, name, EtcdRecord { compacted });
+    record::put(&mut store.batch, Key::Etcd(name), &EtcdRecord { compacted });
     Ok(())
 }

@@ -25,10 +25,8 @@ use crate::state_machine::store::{Store, write};
 /// Notes the start of a large change. The keys of a delete are lost anyway.
 pub(crate) fn begin(store: &mut Store<'_>, large: &LargeChange) {
     if store.has(Feature::Owners) && !large.is_delete() {
-        let start = record::encode(&store.clock);
-        store
-            .batch
-            .put(Key::LargeChangeStart(large.revision).encode(), start);
+        let (key, start) = (Key::LargeChangeStart(large.revision), store.clock);
+        record::put(&mut store.batch, key, &start);
     }
 }
 

@@ -160,7 +160,7 @@ pub(crate) fn rewrite(
     history: &mut HistoryRecord,
     shorten: impl Fn(&log::Change<'_>, &[u8]) -> Result<Option<Slice>, EngineError>,
 ) -> Result<(), EngineError> {
-    let stored = log::require(batch, Key::Changes(id, chunk))?;
+    let stored = record::require(batch, Key::Changes(id, chunk))?;
     let (mut changes, mut replaced, mut entries) = (Vec::new(), Vec::new(), Replaced::new(id));
     let mut before = stored.len();
     for mut change in log::decode(id, chunk, &stored)? {

@@ -111,12 +111,6 @@ pub(crate) fn decode(
     Ok(changes)
 }
 
-/// Returns a record of a chunk that is known to be stored.
-pub(crate) fn require(reader: &dyn Reader, key: Key<'_>) -> Result<Slice, EngineError> {
-    let stored = reader.get(&key.encode())?;
-    stored.ok_or_else(|| record::corrupt(key, "it is missing"))
-}
-
 /// Stores the two records of a chunk.
 pub(crate) fn write(
     batch: &mut Batch<'_>,
@@ -218,7 +212,7 @@ impl Replaced {
         let key = Key::Replaced(self.id, old.chunk);
         let stored = match self.last.take() {
             Some((chunk, stored)) if chunk == old.chunk => stored,
-            _ => require(reader, key)?,
+            _ => record::require(reader, key)?,
         };
         let (_, stored) = self.last.insert((old.chunk, stored));
         let entry = stored.get(old.offset..old.offset + old.length);

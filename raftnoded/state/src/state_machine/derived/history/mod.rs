@@ -39,8 +39,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, Reader, Record, Slice};
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
-use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::layout::{namespace, record};
 use crate::state_machine::refusal::StoreError;
 
 /// The limits and the extent of a history. A namespace without one has no such record.
@@ -204,13 +203,11 @@ pub(crate) fn find(
 fn all(
     reader: &dyn Reader,
 ) -> impl Iterator<Item = Result<(NamespaceId, HistoryRecord), EngineError>> {
-    scan(reader, keys::all(keys::HISTORY), false).map(|found| {
-        let (place, stored) = found?;
-        let key = Key::decode(&place)?;
+    record::read_all(reader, keys::all(keys::HISTORY), |key, stored| {
         let Key::History(id) = key else {
             return Err(record::corrupt(key, "it is among the histories"));
         };
-        Ok((id, HistoryRecord::decode(key, &stored)?))
+        Ok((id, HistoryRecord::decode(key, stored)?))
     })
 }
 

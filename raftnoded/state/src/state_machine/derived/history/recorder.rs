@@ -280,9 +280,9 @@ impl Open {
         } else if self.changes.is_empty() {
             let chunk = self.history.end.saturating_sub(1);
             self.changes
-                .extend_from_slice(&log::require(batch, Key::Changes(id, chunk))?);
+                .extend_from_slice(&record::require(batch, Key::Changes(id, chunk))?);
             self.replaced
-                .extend_from_slice(&log::require(batch, Key::Replaced(id, chunk))?);
+                .extend_from_slice(&record::require(batch, Key::Replaced(id, chunk))?);
         }
         let size = |open: &Self| open.changes.len() + open.replaced.len();
         let filled = size(self);

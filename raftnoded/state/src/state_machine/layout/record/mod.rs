@@ -11,9 +11,8 @@ use common::{
 use postcard::ser_flavors::Size;
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
-use super::keys::{Key, NamespaceId};
-use crate::engine::{EngineError, Reader, Slice, join};
-use crate::state_machine::layout;
+use super::keys::{Key, NamespaceId, Range};
+use crate::engine::{Batch, EngineError, Reader, Scan, Slice, join};
 
 const FORM: u8 = 0;
 
@@ -248,6 +247,34 @@ pub(crate) fn find<T: DeserializeOwned>(
     stored.map(|stored| decode(key, &stored)).transpose()
 }
 
+/// Returns the bytes of a record that is known to be stored.
+pub(crate) fn require(reader: &dyn Reader, key: Key<'_>) -> Result<Slice, EngineError> {
+    reader.get(&key.encode())?.ok_or_else(|| missing(key))
+}
+
+/// Writes a record.
+#[inline]
+pub(crate) fn put<T: Serialize>(batch: &mut Batch<'_>, key: Key<'_>, record: &T) {
+    batch.put(key.encode(), encode(record));
+}
+
+pub(crate) fn scan(reader: &dyn Reader, (start, end): Range, reverse: bool) -> Scan<'_> {
+    let (start, end) = (start.as_ref(), end.as_ref());
+    reader.scan(start.map(AsRef::as_ref), end.map(AsRef::as_ref), reverse)
+}
+
+/// Passes the decoded key and the bytes of each record in a range to `read`.
+pub(crate) fn read_all<T>(
+    reader: &dyn Reader,
+    range: Range,
+    read: impl Fn(Key<'_>, &[u8]) -> Result<T, EngineError>,
+) -> impl Iterator<Item = Result<T, EngineError>> {
+    scan(reader, range, false).map(move |found| {
+        let (place, stored) = found?;
+        read(Key::decode(&place)?, &stored)
+    })
+}
+
 /// Encodes an entry: its head, then its value.
 pub fn encode_entry(head: &EntryHead, value: &[u8]) -> Slice {
     let numbers = (head.create_revision, head.revision, head.version);
@@ -325,17 +352,12 @@ pub(crate) fn referred(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
     Ok(Some(revision))
 }
 
-/// Encodes a number.
-pub fn encode_number(number: u32) -> Slice {
-    encode(&number)
+/// Returns the error for a record that should exist.
+pub(crate) fn missing(key: Key<'_>) -> EngineError {
+    corrupt(key, "it is missing")
 }
 
-/// Decodes a number that was stored under `key`.
-pub fn decode_number(key: Key<'_>, bytes: &[u8]) -> Result<u32, EngineError> {
-    decode(key, bytes)
-}
-
-/// Returns the error for a record that is missing or damaged.
+/// Returns the error for a damaged record.
 pub fn corrupt(key: Key<'_>, reason: impl Into<String>) -> EngineError {
     EngineError::Corrupt {
         what: format!("the record of {key}"),
@@ -388,18 +410,6 @@ pub struct CacheRecord {
     pub evicted: u64,
     /// The key at which indexing resumes. The leader indexes the keys that existed before the namespace became a cache.
     pub unindexed: Option<Bytes>,
-}
-
-pub(crate) fn scan(
-    reader: &dyn Reader,
-    (start, end): layout::keys::Range,
-    reverse: bool,
-) -> crate::engine::Scan<'_> {
-    reader.scan(
-        start.as_ref().map(AsRef::as_ref),
-        end.as_ref().map(AsRef::as_ref),
-        reverse,
-    )
 }
 
 #[cfg(test)]

@@ -15,9 +15,7 @@ use super::values::Values;
 use crate::engine::{EngineError, Reader};
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::events::Event;
-use crate::state_machine::derived::history::log::{
-    self, CONTINUE, Change, Head, Log, Old, Place, STOP,
-};
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Head, Log, Old, Place, STOP};
 use crate::state_machine::layout::{keys::Key, record, user};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
@@ -120,7 +118,7 @@ fn events_of(
         let mut old = old.map(|old| olds.read(key, old)).transpose()?;
         let mut new = match new {
             Some(new) => Some(news.read(key, *new)?),
-            None if head.leaves_key() => Some(log::require(reader, place)?),
+            None if head.leaves_key() => Some(record::require(reader, place)?),
             None => None,
         };
         if head.kind == EventKind::Change {

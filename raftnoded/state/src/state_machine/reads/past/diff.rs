@@ -21,7 +21,7 @@ use super::{
 };
 use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::context::locks::require_unlocked;
-use crate::state_machine::derived::history::log::{self, CONTINUE, Head, Log, Old};
+use crate::state_machine::derived::history::log::{CONTINUE, Head, Log, Old};
 use crate::state_machine::layout::{keys::Key, record, user};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
@@ -63,10 +63,8 @@ pub fn diff(
         let before = before.map(|old| earlier.read(key, old)).transpose()?;
         let after = match after {
             Some(old) => Some(later.read(key, old)?),
-            None => last
-                .leaves_key()
-                .then(|| log::require(view, place))
-                .transpose()?,
+            None if last.leaves_key() => Some(record::require(view, place)?),
+            None => None,
         };
         let size: usize = before.iter().chain(&after).map(|it| it.len()).sum();
         read += size;
