@@ -105,7 +105,7 @@ impl Read for Query {
                 })
             }
             Query::List(list) => {
-                let mut page = state_machine::list(state, list, PAGE_BYTES, now)?;
+                let mut page = state_machine::list_typed(state, list, PAGE_BYTES, now)?.page;
                 page.staleness = staleness;
                 QueryReply::Entries(page)
             }

@@ -345,7 +345,7 @@ impl Reading<'_> {
 
     /// The same, for a state that was just taken from the engine.
     pub(super) fn view_of(&self, state: View) -> Result<ReadView, Error> {
-        let revision = applied(&*state)?;
+        let revision = state_machine::revision(&*state)?;
         Ok(ReadView {
             state,
             revision,
@@ -457,12 +457,6 @@ pub(super) async fn confirmed<T>(
             reason: "no majority confirmed the leader".to_owned(),
         }),
     }
-}
-
-/// Returns the revision of a state.
-pub(super) fn applied(reader: &dyn Reader) -> Result<u64, Error> {
-    let position = state_machine::applied(reader)?;
-    Ok(position.map_or(0, |position| position.index))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use common::{Error, types::BACKUP_IDLE};
 use parking_lot::Mutex;
 
-use super::{Replica, budget::pool::Pool, internal, large_change::POLL_EVERY, read::applied};
+use super::{Replica, budget::pool::Pool, internal, large_change::POLL_EVERY};
 use crate::state_machine::{self, SnapshotError, SnapshotWriter};
 
 /// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
@@ -117,7 +117,7 @@ pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Err
         Ok(Pinned {
             keys,
             estimated_bytes: bytes + keys * PER_KEY,
-            revision: applied(&*view)?,
+            revision: state_machine::revision(&*view)?,
             writer: SnapshotWriter::new(view, cluster_id)
                 .map_err(unreadable)?
                 .for_backup(),

@@ -37,7 +37,7 @@ use crate::{
         budget::{Account, Purpose, Reserved},
         watch::{BOUNDS, Watched},
     },
-    state_machine::{Event, KeyRange, etcd},
+    state_machine::{self, Event, KeyRange, etcd},
 };
 
 /// The size of a page from a history. Each page scans the rest of the history, so it is large.
@@ -218,8 +218,7 @@ impl Watches {
         let find_start = || {
             let state = self.replica.engine.snapshot();
             // The state may be a little ahead of the applied index.
-            let revision =
-                crate::service::read::applied(&*state)?.max(self.service.etcd_revision());
+            let revision = state_machine::revision(&*state)?.max(self.service.etcd_revision());
             let wanted = Some(subject.options.start).filter(|it| *it > 0);
             let start =
                 etcd::start_of_watch(&*state, &self.namespace, wanted.unwrap_or(revision + 1));

@@ -276,7 +276,7 @@ fn look_at(engine: &Memory) -> Result<usize, StoreError> {
             namespace: namespace.clone(),
             ..List::default()
         };
-        seen += list(engine, &all, 1 << 20, 0)?.entries.len();
+        seen += list_typed(engine, &all, 1 << 20, 0)?.page.entries.len();
         let prefix = "k".into();
         count(engine, &Count { namespace, prefix })?;
     }

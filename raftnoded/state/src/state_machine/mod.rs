@@ -129,7 +129,7 @@ pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::fields::Fields;
 pub use layout::globals::{
     OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, initialize, level,
-    membership,
+    membership, revision,
 };
 pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};
@@ -140,7 +140,7 @@ pub use layout::user::Author;
 pub use range::KeyRange;
 pub use reads::browse::browse;
 pub use reads::filter::read_blocks;
-pub use reads::kv::{count, get, get_live, get_many, list, list_typed};
+pub use reads::kv::{count, get, get_live, get_many, list_typed};
 pub use reads::past::{
     Past,
     changes::{events, list_changes},

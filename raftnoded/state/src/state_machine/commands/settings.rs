@@ -14,7 +14,7 @@ use crate::engine::Reader;
 use crate::state_machine::commands;
 use crate::state_machine::derived::cache;
 use crate::state_machine::derived::history::{self, describe_histories};
-use crate::state_machine::layout::{globals::applied, keys::Key, namespace};
+use crate::state_machine::layout::{globals::revision, keys::Key, namespace};
 use crate::state_machine::reads::usage;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -104,7 +104,7 @@ pub fn preview_settings(
         );
         return Err(Error::UpgradeRequired { reason }.into());
     }
-    store.index = applied(view)?.map_or(0, |position| position.index) + 1;
+    store.index = revision(view)? + 1;
     store.date = date;
     store.events.limit(0);
     store.recorder.begin(0, None);

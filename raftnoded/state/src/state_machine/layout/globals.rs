@@ -65,6 +65,11 @@ pub fn applied(reader: &dyn Reader) -> Result<Option<Position>, EngineError> {
     record::find(reader, Key::Applied)
 }
 
+/// Returns the revision of a state: the index of the last applied log entry, or 0.
+pub fn revision(reader: &dyn Reader) -> Result<u64, EngineError> {
+    Ok(applied(reader)?.map_or(0, |position| position.index))
+}
+
 /// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
 pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
     Ok(record::find(reader, Key::Clock)?.unwrap_or(0))

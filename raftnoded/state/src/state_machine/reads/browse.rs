@@ -7,7 +7,7 @@ use common::protocol::{Browse, BrowseItem, BrowsePage, Window};
 
 use super::kv::live;
 use crate::engine::Reader;
-use crate::state_machine::layout::{entry::Found, globals::applied, keys::NamespaceId, namespace};
+use crate::state_machine::layout::{entry::Found, globals::revision, keys::NamespaceId, namespace};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
@@ -48,7 +48,7 @@ pub fn browse(reader: &dyn Reader, browse: &Browse, now: u64) -> Result<BrowsePa
     Ok(BrowsePage {
         items: before.items.into_iter().rev().chain(after.items).collect(),
         more: (before.has_more, after.has_more),
-        revision: applied(reader)?.map_or(0, |position| position.index),
+        revision: revision(reader)?,
     })
 }
 

@@ -17,7 +17,7 @@ use crate::state_machine::context::lookup;
 use crate::state_machine::context::meter::{Meter, check_reply};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::fields::Fields;
-use crate::state_machine::layout::globals::{applied, clock};
+use crate::state_machine::layout::globals::{clock, revision};
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::record::scan;
 use crate::state_machine::layout::{collection, namespace};
@@ -96,13 +96,7 @@ pub fn get_many(
         {
             entry = Some(filter::answer(reader, &found, get, now)?);
         }
-        if let Some(entry) = &entry {
-            let layers = entry
-                .bloom
-                .as_ref()
-                .map_or(0, |it| size_of_val(&*it.layers));
-            bytes += (entry.value.len() + layers) as u64;
-        }
+        bytes += entry.as_ref().map_or(0, content_size) as u64;
         if bytes > max_bytes && !entries.is_empty() {
             break;
         }
@@ -117,21 +111,11 @@ fn find(reader: &dyn Reader, get: &Get) -> Result<Option<Found>, StoreError> {
 }
 
 /// Returns a page of entries with at most `max_bytes` of keys and values, but at least one entry.
-/// Their TTLs are from `now` on.
+/// It has the types of their values, and their TTLs are from `now` on.
 ///
 /// # Errors
 /// [`Rejection::NamespaceNotFound`]; [`Rejection::InvalidPage`] if the token is from a listing in the
 /// other direction.
-pub fn list(
-    reader: &dyn Reader,
-    list: &List,
-    max_bytes: usize,
-    now: u64,
-) -> Result<ListReply, StoreError> {
-    Ok(list_typed(reader, list, max_bytes, now)?.page)
-}
-
-/// Like [`list`], with the types of the values.
 pub fn list_typed(
     reader: &dyn Reader,
     list: &List,
@@ -140,8 +124,7 @@ pub fn list_typed(
 ) -> Result<TypedPage, StoreError> {
     let id = namespace::require(reader, &list.namespace)?.id;
     let found = live(reader, id, remaining(list)?, list.reverse)?;
-    let revision = applied(reader)?.map_or(0, |position| position.index);
-    page(list, found, max_bytes, revision, now)
+    page(list, found, max_bytes, revision(reader)?, now)
 }
 
 /// Returns the keys of a range that have not expired, with their records.
@@ -164,12 +147,21 @@ pub(crate) fn live<'r>(
     Ok(stored.map(read).filter_map(Result::transpose))
 }
 
-/// Returns the maximum number of entries in a page.
-pub(crate) fn page_limit(list: &List) -> usize {
-    match list.limit as usize {
-        0 => MAX_PAGE,
-        limit => limit.min(MAX_PAGE),
+/// Returns the maximum number of items in a page. A request that names no limit gets the highest one.
+pub(crate) fn page_limit(requested: u32, highest: usize) -> usize {
+    match requested as usize {
+        0 => highest,
+        limit => limit.min(highest),
     }
+}
+
+/// Returns the size of an entry in a reply, without its key.
+fn content_size(entry: &Entry) -> usize {
+    let layers = entry
+        .bloom
+        .as_ref()
+        .map(|bloom| size_of_val(&*bloom.layers));
+    entry.value.len() + layers.unwrap_or(0)
 }
 
 /// Returns the first keys as a page, with their TTLs from `now` on.
@@ -187,15 +179,13 @@ pub fn page(
         staleness: None,
     };
     let (mut types, mut bytes) = (Vec::new(), 0);
+    let size = |entry: &Entry| entry.key.len() + content_size(entry);
     for found in keys {
         let value_type = found.as_ref().ok().and_then(|(_, it)| it.head.value_type);
         let entry = found.map(|(key, found)| found.entry(key, list.keys_only, now));
-        bytes += entry.as_ref().map_or(0, |it| {
-            let layers = it.bloom.as_ref().map_or(0, |it| size_of_val(&*it.layers));
-            it.key.len() + it.value.len() + layers
-        });
+        bytes += entry.as_ref().map_or(0, size);
         if let Some(last) = reply.entries.last()
-            && (reply.entries.len() >= page_limit(list) || bytes > max_bytes)
+            && (reply.entries.len() >= page_limit(list.limit, MAX_PAGE) || bytes > max_bytes)
         {
             let token = [&[TOKEN_FORM, u8::from(list.reverse)], &last.key[..]];
             reply.next = Some(token.concat().into());

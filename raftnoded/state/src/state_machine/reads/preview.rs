@@ -12,7 +12,7 @@ use crate::engine::{Reader, Scan};
 use crate::limits::PIECE_KEYS;
 use crate::state_machine::derived::history::{self, limits::Shortage, recorder};
 use crate::state_machine::layout::entry::Found;
-use crate::state_machine::layout::globals::{applied, clock};
+use crate::state_machine::layout::globals::{clock, revision};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::scan;
@@ -76,6 +76,6 @@ pub fn preview_delete(
         None => Some(Irreversible::NoHistory),
         Some(_) => (!is_kept).then_some(Irreversible::NoRoom),
     };
-    preview.revision = applied(view)?.map_or(0, |position| position.index);
+    preview.revision = revision(view)?;
     Ok(preview)
 }

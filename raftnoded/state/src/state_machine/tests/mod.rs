@@ -250,6 +250,10 @@ fn successor(index: u64, date: u64) -> Successor {
     }
 }
 
+fn list(state: &dyn Reader, list: &List, bytes: usize, now: u64) -> Result<ListReply, StoreError> {
+    Ok(list_typed(state, list, bytes, now)?.page)
+}
+
 fn work(command: impl Into<Command>) -> Work {
     Work::Command(command.into())
 }

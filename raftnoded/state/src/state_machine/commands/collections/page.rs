@@ -11,6 +11,7 @@ use crate::limits::{CURSOR_BYTES, MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES, SH
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::layout::{collection, globals::clock, namespace};
+use crate::state_machine::reads::kv::page_limit;
 use crate::state_machine::refusal::StoreError;
 
 /// Continues a scan in the order of the hashes. Any member can, because the cursor is a position.
@@ -57,14 +58,6 @@ pub(super) fn start_page<'a>(
     Ok((page, Some(Elements { state, record })))
 }
 
-/// Returns the maximum number of elements in a page.
-pub(super) fn page_length(read: &ReadElements) -> usize {
-    match read.limit as usize {
-        0 => MAX_PAGE,
-        limit => limit.min(MAX_PAGE),
-    }
-}
-
 /// Returns a page in the order of the collection, with the TTL from `now` on.
 ///
 /// # Errors
@@ -99,7 +92,7 @@ pub fn read_elements(
         let (place, stored) = found?;
         let element = collection::decode(&place, &stored)?;
         bytes += element.size();
-        if page.elements.len() >= page_length(read)
+        if page.elements.len() >= page_limit(read.limit, MAX_PAGE)
             || (bytes > PAGE_BYTES as u64 && !page.elements.is_empty())
         {
             page.next = Some(Bytes::copy_from_slice(&place));

@@ -23,7 +23,7 @@ use super::{Break, HistoryRecord};
 use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::limits::CHUNK_OVERHEAD;
 use crate::state_machine::derived::history;
-use crate::state_machine::layout::globals::applied;
+use crate::state_machine::layout::globals;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
@@ -252,8 +252,7 @@ impl<'a> Log<'a> {
 
     /// Opens the history in a state that has its applied position.
     pub(crate) fn of_view(view: &'a dyn Reader, name: &'a str) -> Result<Self, StoreError> {
-        let applied = applied(view)?;
-        Self::open(view, name, applied.map_or(0, |position| position.index))
+        Self::open(view, name, globals::revision(view)?)
     }
 
     pub(crate) fn unavailable(&self, wanted: Moment, is_future: bool) -> StoreError {

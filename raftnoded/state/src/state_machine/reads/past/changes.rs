@@ -18,6 +18,7 @@ use crate::state_machine::derived::events::Event;
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Head, Log, Old, Place, STOP};
 use crate::state_machine::layout::{keys::Key, record, user};
 use crate::state_machine::range::KeyRange;
+use crate::state_machine::reads::kv::page_limit;
 use crate::state_machine::refusal::StoreError;
 
 /// The maximum number of changes in a page. Each page scans the log.
@@ -204,10 +205,7 @@ pub fn list_changes(
         log.check_changes(revision)?;
         before = before.min((log.search(|head| head.revision > revision)?, u32::MAX));
     }
-    let limit = match list.limit as usize {
-        0 => MAX_CHANGES,
-        limit => limit.min(MAX_CHANGES),
-    };
+    let limit = page_limit(list.limit, MAX_CHANGES);
     let range = KeyRange::from(&list.target);
     require_unlocked(view, &list.namespace, range)?;
     let (mut selection, mut is_complete) = (Selection::default(), true);

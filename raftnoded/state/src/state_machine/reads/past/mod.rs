@@ -25,6 +25,7 @@ use common::{
 
 use super::{filter, kv};
 use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::MAX_PAGE;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Old, STOP};
 use crate::state_machine::layout::entry::{Found, not_a_filter};
@@ -237,7 +238,8 @@ impl<'a> Past<'a> {
     /// [`Error::ValueNotKept`], or the token is from another listing.
     pub fn list(&self, list: &List, max_bytes: usize, now: u64) -> Result<TypedPage, StoreError> {
         // One more than fits, to learn whether a page follows.
-        let records = self.records(kv::remaining(list)?, list.reverse, kv::page_limit(list) + 1)?;
+        let most = kv::page_limit(list.limit, MAX_PAGE) + 1;
+        let records = self.records(kv::remaining(list)?, list.reverse, most)?;
         let keys = records.map(|record| {
             let (key, stored) = record?;
             let found = self.read(&key, stored, list.keys_only)?;

@@ -16,11 +16,12 @@ use super::{
     require, since,
 };
 use crate::engine::Reader;
-use crate::limits::PAGE_BYTES;
-use crate::state_machine::commands::collections::page::{page_length, start_page};
+use crate::limits::{MAX_PAGE, PAGE_BYTES};
+use crate::state_machine::commands::collections::page::start_page;
 use crate::state_machine::context::elements::{Elements, State, to_usize};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::layout::{globals::clock, proposal, time::Epoch};
+use crate::state_machine::reads::kv::page_limit;
 use crate::state_machine::refusal::StoreError;
 
 /// The most items that one page counts for the lags of its groups.
@@ -227,7 +228,7 @@ pub fn read_groups(
         Some(token) => postcard::from_bytes(token).map_err(|_| Rejection::InvalidPage)?,
         None => (only.cloned().unwrap_or_default(), Position::Group),
     };
-    let (mut bytes, mut countable) = (0, MAX_COUNTED);
+    let (limit, mut bytes, mut countable) = (page_limit(read.limit, MAX_PAGE), 0, MAX_COUNTED);
     for found in groups(&stream, &first) {
         let (name, record) = found?;
         if only.is_some_and(|only| *only != name) {
@@ -279,7 +280,7 @@ pub fn read_groups(
             .chain(pending.into_iter().flatten())
         {
             let row = row?;
-            if page.elements.len() >= page_length(read) || bytes > PAGE_BYTES as u64 {
+            if page.elements.len() >= limit || bytes > PAGE_BYTES as u64 {
                 let position = match row {
                     GroupRow::Group(_) => Position::Group,
                     GroupRow::Consumer(it) => Position::Consumer(it.name),
