@@ -5,8 +5,8 @@ use std::time::Duration;
 use common::{
     Error,
     types::{
-        ChangeAccess, Grant, Grantee, ListAccess, MAX_TTL, MAX_USER_NAME_BYTES, OperationKind,
-        SetGrants, WhoAmI, is_user_name,
+        ChangeAccess, Grant, Grantee, ListAccess, MAX_TTL, MAX_USER_NAME_BYTES, SetGrants, WhoAmI,
+        is_user_name,
     },
 };
 
@@ -80,23 +80,12 @@ impl CommandPayload for ChangeAccess {
 }
 
 impl QueryPayload for ListAccess {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, user| user.has(&Grant::Admin),
-        parts: |_| 0,
-        plan: |_| Plan::Scan,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    const RULES: QueryRules<Self> =
+        QueryRules::of_cluster(|_, user| user.has(&Grant::Admin), |_| Plan::Scan);
 }
 
 impl QueryPayload for WhoAmI {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::Lookup,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Lookup);
 }
 
 fn check_grants(set: &SetGrants) -> Result<(), Error> {

@@ -18,79 +18,60 @@ pub(crate) struct ControlRules {
 
 /// Returns the rules of a control request.
 pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
+    let needing = |grant| ControlRules {
+        grant,
+        needs_cluster: true,
+        limits: Ok(()),
+        audit: None,
+    };
+    let audited_operation = |audit| ControlRules {
+        audit: Some(audit),
+        ..needing(Grant::Operate)
+    };
     match request {
         ControlRequest::Status {}
         | ControlRequest::Details {}
         | ControlRequest::Clients {}
         | ControlRequest::Activity { .. } => ControlRules {
-            grant: Grant::Monitor,
             needs_cluster: false,
-            limits: Ok(()),
-            audit: None,
+            ..needing(Grant::Monitor)
         },
         // Members ask each other, after they have checked the rights of their client.
-        ControlRequest::Topics { .. } => ControlRules {
-            grant: Grant::Admin,
-            needs_cluster: true,
-            limits: Ok(()),
-            audit: None,
-        },
+        ControlRequest::Topics { .. } => needing(Grant::Admin),
         ControlRequest::SetLogLevel { request } => {
             let level = request.level.as_deref().unwrap_or("default");
             ControlRules {
-                grant: Grant::Operate,
                 needs_cluster: false,
-                limits: Ok(()),
-                audit: Some(Audit::after("set log level", level)),
+                ..audited_operation(Audit::after("set log level", level))
             }
         }
         ControlRequest::AddMember { request } => ControlRules {
-            grant: Grant::Operate,
-            needs_cluster: true,
             limits: check_address(&request.address).map_err(invalid),
-            audit: Some(Audit::before("add member", &request.address)),
+            ..audited_operation(Audit::before("add member", &request.address))
         },
         ControlRequest::SetMember { request } => {
             let mut addresses = request.client_address.iter().chain(&request.peer_address);
             ControlRules {
-                grant: Grant::Operate,
-                needs_cluster: true,
                 limits: addresses.try_for_each(|it| check_address(it).map_err(invalid)),
-                audit: Some(Audit::before("change member", request.id)),
+                ..audited_operation(Audit::before("change member", request.id))
             }
         }
-        ControlRequest::RemoveMember { request } => ControlRules {
-            grant: Grant::Operate,
-            needs_cluster: true,
-            limits: Ok(()),
-            audit: Some(Audit::before("remove member", request.id)),
-        },
-        ControlRequest::TransferLeader { request } => ControlRules {
-            grant: Grant::Operate,
-            needs_cluster: true,
-            limits: Ok(()),
-            audit: Some(match request.to {
-                Some(to) => Audit::before("transfer leadership", to),
-                None => Audit::before("transfer leadership", "any member"),
-            }),
-        },
-        ControlRequest::TriggerSnapshot {} | ControlRequest::Compare { .. } => ControlRules {
-            grant: Grant::Operate,
-            needs_cluster: true,
-            limits: Ok(()),
-            audit: None,
-        },
+        ControlRequest::RemoveMember { request } => {
+            audited_operation(Audit::before("remove member", request.id))
+        }
+        ControlRequest::TransferLeader { request } => audited_operation(match request.to {
+            Some(to) => Audit::before("transfer leadership", to),
+            None => Audit::before("transfer leadership", "any member"),
+        }),
+        ControlRequest::TriggerSnapshot {} | ControlRequest::Compare { .. } => {
+            needing(Grant::Operate)
+        }
         // Opening a backup writes its own audit line, and only when it gets to read the state.
         ControlRequest::OpenBackup { .. }
         | ControlRequest::ReadBackup { .. }
         | ControlRequest::CloseBackup { .. }
         | ControlRequest::TestStorage { .. }
         | ControlRequest::ListBackups { .. }
-        | ControlRequest::VerifyBackup { .. } => ControlRules {
-            grant: Grant::Backup,
-            needs_cluster: true,
-            limits: Ok(()),
-            audit: None,
-        },
+        | ControlRequest::VerifyBackup { .. } => needing(Grant::Backup),
     }
 }

@@ -56,14 +56,8 @@ impl CommandPayload for CreateToken {
 }
 
 impl QueryPayload for ListTenants {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        // The reply has only what the user may see.
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::Scan,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    // The reply has only what the user may see.
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Scan);
 }
 
 impl CommandPayload for Write {

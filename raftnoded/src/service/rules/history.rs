@@ -166,9 +166,9 @@ impl QueryPayload for HistoryQuery {
         },
         parts: |history| match history {
             Self::At(_, query) => of_query(query).parts(),
-            Self::Scrub(_) => 0,
             Self::PreviewDelete(preview) => previewed(preview).cost(&mut |_| {}).parts,
             Self::Changes(_)
+            | Self::Scrub(_)
             | Self::PlanUndo(_)
             | Self::PreviewUndo(_)
             | Self::Diff(_)
@@ -177,8 +177,8 @@ impl QueryPayload for HistoryQuery {
             | Self::Describe(_) => 0,
         },
         plan: |history| match history {
-            Self::Scrub(_) => Plan::Lookup,
-            Self::Describe(Some(_))
+            Self::Scrub(_)
+            | Self::Describe(Some(_))
             | Self::FindJob(_)
             | Self::JobOutcome(_)
             | Self::PreviewDelete(PreviewDelete::Keys(_)) => Plan::Lookup,

@@ -139,33 +139,16 @@ impl QueryPayload for Count {
 }
 
 impl QueryPayload for GetRevision {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::Revision,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Revision);
 }
 
 impl QueryPayload for OpenView {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        // Each read from the view is checked.
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::OpenView,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    // Each read from the view is checked.
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::OpenView);
 }
 
 impl QueryPayload for CloseView {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        // Only its owner knows the id of a view.
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |close| Plan::CloseView(close.view),
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    // Only its owner knows the id of a view.
+    const RULES: QueryRules<Self> =
+        QueryRules::of_cluster(|_, _| Ok(()), |close: &Self| Plan::CloseView(close.view));
 }

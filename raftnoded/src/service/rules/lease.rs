@@ -1,8 +1,7 @@
 //! Leases. The state machine refuses a lease to other users. The rights to its keys are checked with the state.
 
 use common::types::{
-    DescribeLease, GrantLease, KeepAliveLease, ListLeases, MAX_TTL, MIN_LEASE_TTL, OperationKind,
-    RevokeLease,
+    DescribeLease, GrantLease, KeepAliveLease, ListLeases, MAX_TTL, MIN_LEASE_TTL, RevokeLease,
 };
 
 use super::{
@@ -52,21 +51,9 @@ impl CommandPayload for RevokeLease {
 }
 
 impl QueryPayload for ListLeases {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::Scan,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Scan);
 }
 
 impl QueryPayload for DescribeLease {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::Lookup,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Lookup);
 }

@@ -44,7 +44,7 @@ mod txn;
 use common::{
     Error,
     protocol::{Command, Query, Step},
-    types::{Get, Operation, ViewId},
+    types::{Get, Operation, OperationKind, ViewId},
 };
 
 use super::{
@@ -95,6 +95,19 @@ pub(crate) struct QueryRules<P> {
     pub(crate) plan: fn(&P) -> Plan<'_>,
     /// Returns how statistics and slow requests show the query.
     pub(crate) activity: fn(&P) -> Label<'_>,
+}
+
+impl<P> QueryRules<P> {
+    /// Returns the rules of a query that names no namespace or key. So it has no limits, and counts for the cluster.
+    const fn of_cluster(rights: fn(&P, &Rights<'_>) -> Checked, plan: fn(&P) -> Plan<'_>) -> Self {
+        Self {
+            limits: |_| Ok(()),
+            rights,
+            parts: |_| 0,
+            plan,
+            activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+        }
+    }
 }
 
 /// The payload of a command, a step or an operation.

@@ -9,8 +9,8 @@ use common::{
 };
 
 use super::{
-    AnyQuery, Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
-    QueryPayload, QueryRules,
+    Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
+    QueryRules,
 };
 use crate::{
     service::limits::{check_key_ttl, check_name, invalid},
@@ -122,22 +122,11 @@ impl QueryPayload for DescribeNamespace {
 }
 
 impl QueryPayload for ListNamespaces {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        // The reply has only the namespaces that the user may describe.
-        rights: |_, _| Ok(()),
-        parts: |_| 0,
-        plan: |_| Plan::Scan,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    // The reply has only the namespaces that the user may describe.
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Scan);
 }
 
 impl QueryPayload for ListCaches {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, user| ListNamespaces.rights(user),
-        parts: |_| 0,
-        plan: |_| Plan::Scan,
-        activity: |_| ListNamespaces.activity(),
-    };
+    // The reply has only the caches that the user may describe.
+    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Scan);
 }

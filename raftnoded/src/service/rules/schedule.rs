@@ -2,10 +2,7 @@
 
 use common::{
     Error,
-    types::{
-        ChangeSchedule, Grant, ListSchedules, OperationKind, ScheduleChange, ScheduleSettings,
-        Timing,
-    },
+    types::{ChangeSchedule, Grant, ListSchedules, ScheduleChange, ScheduleSettings, Timing},
 };
 
 use super::{
@@ -23,16 +20,8 @@ impl CommandPayload for ChangeSchedule {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |schedule, _| {
             check_name(&schedule.name)?;
-            match &schedule.change {
-                ScheduleChange::Set(settings) => check_settings(settings)?,
-                ScheduleChange::Pause
-                | ScheduleChange::Resume
-                | ScheduleChange::Delete
-                | ScheduleChange::Run
-                | ScheduleChange::Claim { .. }
-                | ScheduleChange::Progress { .. }
-                | ScheduleChange::Finish { .. }
-                | ScheduleChange::Fail { .. } => {}
+            if let ScheduleChange::Set(settings) = &schedule.change {
+                check_settings(settings)?;
             }
             Ok(0)
         },
@@ -61,13 +50,8 @@ impl CommandPayload for ChangeSchedule {
 }
 
 impl QueryPayload for ListSchedules {
-    const RULES: QueryRules<Self> = QueryRules {
-        limits: |_| Ok(()),
-        rights: |_, user| user.has(&Grant::Backup),
-        parts: |_| 0,
-        plan: |_| Plan::Lookup,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
-    };
+    const RULES: QueryRules<Self> =
+        QueryRules::of_cluster(|_, user| user.has(&Grant::Backup), |_| Plan::Lookup);
 }
 
 fn check_name(name: &str) -> Result<(), Error> {
