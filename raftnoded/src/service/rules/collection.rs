@@ -1,6 +1,6 @@
 //! Collections. The state machine limits the elements that a step reads or changes.
 
-use std::{ops::Bound, slice};
+use std::{iter, ops::Bound, slice};
 
 use bytes::Bytes;
 use common::{
@@ -57,38 +57,43 @@ fn measure(sizes: impl IntoIterator<Item = usize>) -> (usize, usize, usize) {
     sizes.into_iter().fold((0, 0, 0), add)
 }
 
+fn size_of_item(fields: &[(Bytes, Bytes)]) -> usize {
+    fields_size(fields.iter().map(|(name, value)| (name, value)))
+}
+
 impl<'a> Contents<'a> {
-    fn values<'v>(values: impl IntoIterator<Item = &'v Bytes>) -> Self {
-        let values = measure(values.into_iter().map(Bytes::len));
+    /// Returns contents with a number of values, their size, and the size of the largest.
+    fn measured(values: (usize, usize, usize)) -> Self {
         Self {
             values,
             ..Self::default()
         }
     }
 
+    fn values<'v>(values: impl IntoIterator<Item = &'v Bytes>) -> Self {
+        Self::measured(measure(values.into_iter().map(Bytes::len)))
+    }
+
+    /// Returns contents with values of one size, such as ids and weights.
+    fn uniform(count: usize, size: usize) -> Self {
+        Self::measured(measure(iter::repeat_n(size, count)))
+    }
+
     fn elements(elements: &[Element]) -> Self {
         let (mut count, mut bytes, mut largest) = (0, 0, 0);
         for element in elements {
-            let parts = if let Element::Item(_, fields) = element {
-                1 + fields.len()
+            let (parts, counted) = if let Element::Item(_, fields) = element {
+                (1 + fields.len(), size_of_item(fields))
+            } else if let Element::Field(name, value) = element {
+                (1, fields_size([(name, value)]))
             } else {
-                1
+                (1, element.name().len())
             };
             // Without the overhead for quotas, so that an import accepts what a command has stored.
             let size = (element.size() as usize).saturating_sub(16 * parts);
-            let counted = if let Element::Item(_, fields) = element {
-                fields_size(fields.iter().map(|(name, value)| (name, value)))
-            } else if let Element::Field(name, value) = element {
-                fields_size([(name, value)])
-            } else {
-                element.name().len()
-            };
             (count, bytes, largest) = (count + parts, bytes + size, largest.max(counted));
         }
-        Self {
-            values: (count, bytes, largest),
-            ..Self::default()
-        }
+        Self::measured((count, bytes, largest))
     }
 
     fn span(span: &Span) -> Self {
@@ -101,6 +106,14 @@ impl<'a> Contents<'a> {
         }))
     }
 
+    fn reading(self, sources: [&'a [Bytes]; 2]) -> Self {
+        Self { sources, ..self }
+    }
+
+    fn changing(self, targets: &'a [Bytes]) -> Self {
+        Self { targets, ..self }
+    }
+
     fn returning(self, returned: u64) -> Self {
         Self { returned, ..self }
     }
@@ -109,15 +122,15 @@ impl<'a> Contents<'a> {
         self.sources.into_iter().flatten().chain(self.targets)
     }
 
-    fn check(&self, namespace: &str, key: &Bytes, max_value_bytes: usize) -> Result<usize, Error> {
-        check_key(namespace, key)?;
+    fn check<O>(&self, step: &OnCollection<O>, max_value_bytes: usize) -> Result<usize, Error> {
+        check_key(&step.namespace, &step.key)?;
         self.keys().try_for_each(|key| check_key_bytes(key))?;
         self.names.into_iter().try_for_each(check_group_name)?;
         let (count, bytes, largest) = self.values;
         check_size("element", largest, max_value_bytes)?;
         let keys: usize = self.keys().map(|key| PART_BYTES + key.len()).sum();
         let names: usize = self.names.iter().map(|name| name.len()).sum();
-        Ok(key.len() + keys + names + bytes + count * PART_BYTES)
+        Ok(step.key.len() + keys + names + bytes + count * PART_BYTES)
     }
 
     fn rights(&self, namespace: &str, user: &Rights<'_>) -> Checked {
@@ -191,13 +204,7 @@ fn of_group_change<'a>(group: &'a Bytes, change: &'a GroupChange) -> (Contents<'
         GroupChange::Deliver(it) => {
             let most = it.limit.saturating_mul(1 + it.others.len() as u64);
             let contents = of(&it.consumer, it.after.len()).returning(most);
-            (
-                Contents {
-                    targets: &it.others,
-                    ..contents
-                },
-                most.max(1),
-            )
+            (contents.changing(&it.others), most.max(1))
         }
         GroupChange::Claim(it) => match &it.candidates {
             Candidates::Named { ids, .. } => (
@@ -234,15 +241,9 @@ fn of_lookup(lookup: &Lookup) -> Contents<'_> {
         Lookup::Groups(lookup) => of_group_lookup(lookup),
         Lookup::Scan { .. } => Contents::default().returning(2),
         Lookup::Sample(sample) => Contents::default().returning(sample.count),
-        Lookup::Combine(it) => Contents {
-            values: measure(it.weights.iter().map(|_| 0)),
-            ..Contents::default().returning(u64::MAX)
-        },
+        Lookup::Combine(it) => Contents::uniform(it.weights.len(), 0).returning(u64::MAX),
     };
-    Contents {
-        sources: [lookup.sources(), &[]],
-        ..contents
-    }
+    contents.reading([lookup.sources(), &[]])
 }
 
 /// Returns the contents, and whether the mutation can add data. One that moves data must work in a full cluster,
@@ -251,20 +252,8 @@ fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
     let none = Contents::default();
     match mutation {
         Mutation::Push { values, .. } => (Contents::values(values), true),
-        Mutation::Pop { others, count, .. } => (
-            Contents {
-                targets: others,
-                ..none.returning(*count)
-            },
-            false,
-        ),
-        Mutation::Move { to, .. } => (
-            Contents {
-                targets: slice::from_ref(to),
-                ..none.returning(1)
-            },
-            false,
-        ),
+        Mutation::Pop { others, count, .. } => (none.changing(others).returning(*count), false),
+        Mutation::Move { to, .. } => (none.changing(slice::from_ref(to)).returning(1), false),
         Mutation::Replace { value, .. } | Mutation::AddScore(value, ..) => {
             (Contents::values([value]), true)
         }
@@ -277,66 +266,32 @@ fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
         Mutation::Remove(names) => (Contents::values(names), false),
         Mutation::RemoveSpan(span) => (Contents::span(span), false),
         Mutation::PopRandom(sample) => (none.returning(sample.count), false),
-        Mutation::MoveMember { name, to } => (
-            Contents {
-                targets: slice::from_ref(to),
-                ..Contents::values([name])
-            },
-            false,
-        ),
+        Mutation::MoveMember { name, to } => {
+            let member = Contents::values([name]);
+            (member.changing(slice::from_ref(to)), false)
+        }
         Mutation::StoreSelection(source, selection) => {
             let sources = [slice::from_ref(source), &[]];
-            (
-                Contents {
-                    sources,
-                    ..Contents::span(&selection.span)
-                },
-                true,
-            )
+            (Contents::span(&selection.span).reading(sources), true)
         }
         Mutation::StoreCombination(first, it) => {
             let sources = [slice::from_ref(first), &it.others];
-            (
-                Contents {
-                    sources,
-                    values: measure(it.weights.iter().map(|_| 0)),
-                    ..none
-                },
-                true,
-            )
+            let weights = Contents::uniform(it.weights.len(), 0);
+            (weights.reading(sources), true)
         }
         Mutation::Append { fields, .. } => {
-            let (count, bytes, _) =
-                measure(fields.iter().map(|(name, value)| name.len() + value.len()));
-            let largest = fields_size(fields.iter().map(|(name, value)| (name, value)));
-            (
-                Contents {
-                    values: (2 * count, bytes, largest),
-                    ..none
-                },
-                true,
-            )
+            let sizes = fields.iter().map(|(name, value)| name.len() + value.len());
+            let values = (2 * fields.len(), sizes.sum(), size_of_item(fields));
+            (Contents::measured(values), true)
         }
         Mutation::Group(name, change) => (of_group_change(name, change).0, false),
-        Mutation::RemoveItems(ids) => (
-            Contents {
-                values: measure(ids.iter().map(|_| 16)),
-                ..none
-            },
-            false,
-        ),
+        Mutation::RemoveItems(ids) => (Contents::uniform(ids.len(), 16), false),
     }
 }
 
 impl CommandPayload for Box<OnCollection<Lookup>> {
     const RULES: CommandRules<Self> = CommandRules {
-        limits: |lookup, bounds| {
-            of_lookup(&lookup.operation).check(
-                &lookup.namespace,
-                &lookup.key,
-                bounds.max_value_bytes,
-            )
-        },
+        limits: |lookup, bounds| of_lookup(&lookup.operation).check(lookup, bounds.max_value_bytes),
         rights: |lookup, user| {
             user.read(&lookup.namespace, &lookup.key)?;
             of_lookup(&lookup.operation).rights(&lookup.namespace, user)
@@ -381,11 +336,8 @@ impl CommandPayload for Box<OnCollection<Mutation>> {
                 rows.flat_map(|row| row.names())
                     .try_for_each(check_group_name)?;
             }
-            of_mutation(&mutation.operation).0.check(
-                &mutation.namespace,
-                &mutation.key,
-                bounds.max_value_bytes,
-            )
+            let (contents, _) = of_mutation(&mutation.operation);
+            contents.check(mutation, bounds.max_value_bytes)
         },
         rights: |mutation, user| {
             user.write(&mutation.namespace, &mutation.key)?;
@@ -432,9 +384,7 @@ impl QueryPayload for ReadSteps {
         limits: |read| {
             read.0.iter().try_for_each(|step| {
                 if let Step::Lookup(it) = step {
-                    return of_lookup(&it.operation)
-                        .check(&it.namespace, &it.key, usize::MAX)
-                        .map(drop);
+                    return of_lookup(&it.operation).check(it, usize::MAX).map(drop);
                 }
                 let (Step::Get(get) | Step::GetDate(get) | Step::GetType(get)) = step else {
                     return Err(invalid("a read has a step that writes"));
