@@ -67,6 +67,14 @@ pub(super) fn check_size(what: &str, bytes: usize, limit: usize) -> Result<(), E
     Ok(())
 }
 
+/// Checks a size against a limit that no setting changes.
+pub(super) fn check_fixed(what: &str, bytes: usize, limit: usize) -> Result<(), Error> {
+    if bytes > limit {
+        return Err(Error::too_large(what, bytes, limit, "fixed"));
+    }
+    Ok(())
+}
+
 /// Returns the size that the fields of a hash or an item count against the limit of a value.
 pub(super) fn fields_size<'a>(fields: impl IntoIterator<Item = (&'a Bytes, &'a Bytes)>) -> usize {
     let sizes = fields
@@ -97,12 +105,10 @@ pub fn check_name(name: &str) -> Result<(), Error> {
 #[cold]
 fn invalid_name(name: &str) -> Error {
     let start: String = name.chars().take(MAX_NAMESPACE_NAME_BYTES + 1).collect();
-    Error::Invalid {
-        message: format!(
-            "{start:?} is not a valid namespace name: use 1 to {MAX_NAMESPACE_NAME_BYTES} of A-Z a-z 0-9 \
-             . _ - and spaces, starting with a letter or digit, and not ending with a space"
-        ),
-    }
+    invalid(format!(
+        "{start:?} is not a valid namespace name: use 1 to {MAX_NAMESPACE_NAME_BYTES} of A-Z a-z 0-9 \
+         . _ - and spaces, starting with a letter or digit, and not ending with a space"
+    ))
 }
 
 pub(super) fn check_key(namespace: &str, key: &[u8]) -> Result<(), Error> {
@@ -153,12 +159,9 @@ pub(super) fn check_ttl(ttl: Duration, min: Duration, max: Duration) -> Result<(
     if (min..=max).contains(&ttl) {
         return Ok(());
     }
-    Err(Error::Invalid {
-        message: format!(
-            "a TTL of {ttl:?} is not between {min:?} and {} days",
-            max.as_secs() / (24 * 3600)
-        ),
-    })
+    let days = max.as_secs() / (24 * 3600);
+    let message = format!("a TTL of {ttl:?} is not between {min:?} and {days} days");
+    Err(invalid(message))
 }
 
 /// Rejects a list that would exceed the maximum size of a reply.
@@ -168,21 +171,14 @@ pub(super) fn check_access(list: &AccessList) -> Result<(), Error> {
         .map(|grant| grant.to_string().len() + 2)
         .sum::<usize>();
     let records = list.grantees.len() + list.tokens.len();
-    let (size, limit) = (grants + records * ACCESS_BYTES, MAX_LIST_BYTES);
-    if size > limit {
-        return Err(Error::too_large("list of users", size, limit, "fixed"));
-    }
-    Ok(())
+    let size = grants + records * ACCESS_BYTES;
+    check_fixed("list of users", size, MAX_LIST_BYTES)
 }
 
 /// Rejects a list that would exceed the maximum size of a reply.
 pub(super) fn check_namespaces(all: &[NamespaceInfo]) -> Result<(), Error> {
     let sizes = all.iter().map(|space| space.name.len() + NAMESPACE_BYTES);
-    let (size, limit) = (sizes.sum(), MAX_LIST_BYTES);
-    if size > limit {
-        return Err(Error::too_large("list of namespaces", size, limit, "fixed"));
-    }
-    Ok(())
+    check_fixed("list of namespaces", sizes.sum(), MAX_LIST_BYTES)
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ use super::{
 use crate::{
     limits::MAX_REPLY,
     service::limits::{
-        check_key, check_key_bytes, check_lifetime, check_name, check_size, fields_size, invalid,
+        check_fixed, check_key, check_key_bytes, check_lifetime, check_name, check_size,
+        fields_size, invalid,
     },
     state_machine::cost::estimate::DataUse,
 };
@@ -159,10 +160,7 @@ impl<'a> Contents<'a> {
 
 /// The names of groups and consumers are parts of stored keys.
 fn check_group_name(name: &[u8]) -> Result<(), Error> {
-    match name.len() {
-        ..=MAX_KEY_BYTES => Ok(()),
-        size => Err(Error::too_large("name", size, MAX_KEY_BYTES, "fixed")),
-    }
+    check_fixed("name", name.len(), MAX_KEY_BYTES)
 }
 
 fn of_group_lookup(lookup: &GroupLookup) -> Contents<'_> {

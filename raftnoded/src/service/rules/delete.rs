@@ -1,13 +1,10 @@
 //! Commands that delete keys.
 
-use common::{
-    Error,
-    types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind},
-};
+use common::types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind};
 
 use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
 use crate::{
-    service::limits::{check_key_bytes, check_name, check_prefix},
+    service::limits::{check_fixed, check_key_bytes, check_name, check_prefix},
     state_machine::cost::estimate::DataUse,
 };
 
@@ -15,15 +12,12 @@ impl CommandPayload for Delete {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |delete, _| {
             check_name(&delete.namespace)?;
-            let (mut size, limit) = (0, MAX_DELETE_BYTES);
+            let mut size = 0;
             for key in &delete.keys {
                 check_key_bytes(key)?;
                 size += key.len();
             }
-            if size > limit {
-                return Err(Error::too_large("list of keys", size, limit, "fixed"));
-            }
-            Ok(size)
+            check_fixed("list of keys", size, MAX_DELETE_BYTES).map(|()| size)
         },
         rights: |delete, user| {
             let mut keys = delete.keys.iter();
