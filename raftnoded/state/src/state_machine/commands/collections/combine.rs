@@ -90,14 +90,8 @@ pub(super) fn combine(
     kind: CollectionKind,
     combination: &Combination,
 ) -> Result<Vec<Element>, StoreError> {
-    let how = combination.aggregate;
-    let mut sources = sources(
-        state,
-        first,
-        kind,
-        &combination.others,
-        &combination.weights,
-    )?;
+    let (how, others) = (combination.aggregate, &combination.others);
+    let mut sources = sources(state, first, kind, others, &combination.weights)?;
     if combination.operator != SetOperator::Difference {
         // The smallest set limits an intersection. Sums are then rounded as in Redis, too.
         sources.sort_by_key(|source| source.0.len());

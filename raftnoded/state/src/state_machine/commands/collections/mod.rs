@@ -35,7 +35,7 @@ mod writer;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, End, Fault, GroupChange, Lookup, Mutation, OnCollection, StepResult},
+    protocol::{Answer, End, Fault, GroupChange, Lookup, Mutation, OnCollection, Span, StepResult},
     types::{CollectionKind, Element, Lifetime, StreamId},
 };
 
@@ -62,6 +62,7 @@ pub(crate) fn look_up(
     {
         return Ok(StepResult::Entry(Some(found.entry(key.clone(), false, 0))));
     }
+    let first = (namespace.as_str(), key);
     let elements = || state.elements(found.as_ref(), kind);
     let answer = match &step.operation {
         Lookup::Length => number(elements()?.len()),
@@ -78,28 +79,18 @@ pub(crate) fn look_up(
             skip,
             limit,
             within,
-        } => Answer::Numbers(list::search(
-            &elements()?,
-            value,
-            *from,
-            (*skip, *limit),
-            *within,
-        )?),
+        } => {
+            let ranks = list::search(&elements()?, value, *from, (*skip, *limit), *within)?;
+            Answer::Numbers(ranks)
+        }
         Lookup::Scan { cursor, count } => scan(&elements()?, *cursor, *count)?,
         Lookup::Sample(sample) => Answer::Elements(sample::choose(&elements()?, *sample)?),
-        Lookup::Combine(combination) => Answer::Elements(combine::combine(
-            state,
-            (namespace, key),
-            kind,
-            combination,
-        )?),
-        Lookup::CountCommon { others, limit } => number(combine::count_common(
-            state,
-            (namespace, key),
-            kind,
-            others,
-            *limit,
-        )?),
+        Lookup::Combine(combination) => {
+            Answer::Elements(combine::combine(state, first, kind, combination)?)
+        }
+        Lookup::CountCommon { others, limit } => {
+            number(combine::count_common(state, first, kind, others, *limit)?)
+        }
         Lookup::Groups(lookup) => group::read::look_up(elements()?, lookup, now)?,
         Lookup::Describe => {
             let record = elements()?.record;
@@ -262,7 +253,7 @@ fn pop(
             match target.kind == CollectionKind::List {
                 _ if writer.is_new() => Ok(None),
                 true => list::pop(writer, end, count).map(Some),
-                false => set::pop(writer, end, count).map(Some),
+                false => set::take(writer, Span::ALL, end, count).map(Some),
             }
         })?;
         if let Some(elements) = popped {

@@ -73,13 +73,10 @@ pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>,
         let (mut records, mut found, mut next) = (set.named_from(&[]), BTreeMap::new(), 0);
         for rank in ranks.iter().copied().collect::<BTreeSet<_>>() {
             skip(&mut records, rank - next)?;
-            found.extend(records.next().transpose()?.map(|record| (rank, record)));
-            meter.hold(
-                0,
-                found
-                    .get(&rank)
-                    .map_or(0, |(_, stored)| stored.len() as u64),
-            )?;
+            let record = records.next().transpose()?;
+            let size = record.as_ref().map_or(0, |(_, stored)| stored.len());
+            meter.hold(0, size as u64)?;
+            found.extend(record.map(|record| (rank, record)));
             next = rank + 1;
         }
         for (place, stored) in ranks.iter().filter_map(|rank| found.get(rank)) {

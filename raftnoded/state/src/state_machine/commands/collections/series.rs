@@ -105,6 +105,7 @@ fn take_all<'a>(
 }
 
 /// Changes a collection that has elements. Returns `None` for an operation that must run alone.
+#[expect(clippy::wildcard_enum_match_arm, reason = "any step can run alone")]
 fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answer>, StoreError> {
     Ok(Some(match mutation {
         Mutation::Push { end, values, .. } if values.len() <= SERIES_ELEMENTS => {
@@ -132,25 +133,6 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
         {
             group::change::change(writer, name, change)?
         }
-        Mutation::Group(..)
-        | Mutation::Push { .. }
-        | Mutation::Pop { .. }
-        | Mutation::Move { .. }
-        | Mutation::Replace { .. }
-        | Mutation::Insert { .. }
-        | Mutation::RemoveValue { .. }
-        | Mutation::Keep(..)
-        | Mutation::Add(..)
-        | Mutation::Remove(_)
-        | Mutation::RemoveSpan(_)
-        | Mutation::PopRandom(_)
-        | Mutation::MoveMember { .. }
-        | Mutation::StoreSelection(..)
-        | Mutation::StoreCombination(..)
-        | Mutation::Append { .. }
-        | Mutation::Trim(_)
-        | Mutation::RemoveItems(_)
-        | Mutation::SetCounters { .. }
-        | Mutation::Load { .. } => return Ok(None),
+        _ => return Ok(None),
     }))
 }

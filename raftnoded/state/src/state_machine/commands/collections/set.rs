@@ -35,16 +35,9 @@ pub(super) fn rank(set: &Elements<'_>, name: &Bytes, from: End) -> Result<Answer
     for (distance, (front, back)) in (0..).zip(set.all(End::Front).zip(set.all(End::Back))) {
         let (is_front, is_back) = (front?.0 == place, back?.0 == place);
         if is_front || is_back {
-            let is_own_end = if from == End::Front {
-                is_front
-            } else {
-                is_back
-            };
-            rank = if is_own_end {
-                distance
-            } else {
-                last.saturating_sub(distance)
-            };
+            let is_own_end = (is_front && from == End::Front) || (is_back && from == End::Back);
+            let from_other_end = last.saturating_sub(distance);
+            rank = if is_own_end { distance } else { from_other_end };
             break;
         }
     }
@@ -121,29 +114,18 @@ pub(super) fn remove(set: &mut Writer<'_, '_>, names: &[Bytes]) -> Result<u64, S
     Ok(before - set.len())
 }
 
-/// Removes the selected elements, and returns them.
+/// Removes the first elements of a span from one of its ends, and returns them.
 pub(super) fn take(
     set: &mut Writer<'_, '_>,
-    selection: &Selection,
-) -> Result<Vec<Element>, StoreError> {
-    let elements = set.read().select(selection)?;
-    elements.iter().try_for_each(|it| set.remove(it))?;
-    Ok(elements)
-}
-
-pub(super) fn pop(
-    set: &mut Writer<'_, '_>,
+    span: Span,
     from: End,
     limit: u64,
 ) -> Result<Vec<Element>, StoreError> {
-    take(
-        set,
-        &Selection {
-            from,
-            limit,
-            ..Span::ALL.into()
-        },
-    )
+    let mut selection = Selection::from(span);
+    (selection.from, selection.limit) = (from, limit);
+    let elements = set.read().select(&selection)?;
+    elements.iter().try_for_each(|it| set.remove(it))?;
+    Ok(elements)
 }
 
 pub(super) fn remove_span(set: &mut Writer<'_, '_>, span: &Span) -> Result<Answer, StoreError> {
@@ -151,19 +133,17 @@ pub(super) fn remove_span(set: &mut Writer<'_, '_>, span: &Span) -> Result<Answe
     if before > 0 && set.read().is_all(span) {
         set.restart()?;
     } else {
-        take(set, &span.clone().into())?;
+        take(set, span.clone(), End::Front, u64::MAX)?;
     }
     Ok(number(before - set.len()))
 }
 
 pub(super) fn pop_random(set: &mut Writer<'_, '_>, sample: Sample) -> Result<Answer, StoreError> {
-    let chosen = sample::choose(
-        &set.read(),
-        Sample {
-            repeats: false,
-            ..sample
-        },
-    )?;
+    let distinct = Sample {
+        repeats: false,
+        ..sample
+    };
+    let chosen = sample::choose(&set.read(), distinct)?;
     chosen.iter().try_for_each(|it| set.remove(it))?;
     Ok(Answer::Elements(chosen))
 }

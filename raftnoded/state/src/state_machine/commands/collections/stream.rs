@@ -16,13 +16,8 @@ pub(super) fn append(
     fields: &[(Bytes, Bytes)],
     limit: Option<Trim>,
 ) -> Result<Answer, StoreError> {
-    let next = stream
-        .read()
-        .record
-        .counters
-        .last
-        .next()
-        .ok_or(Fault::NoIdLeft)?;
+    let last = stream.read().record.counters.last;
+    let next = last.next().ok_or(Fault::NoIdLeft)?;
     let id = match id {
         NewId::Now => next.max(StreamId::new(stream.date(), 0)),
         NewId::Within(ms) if ms == next.ms() => next,
@@ -79,13 +74,7 @@ pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, Store
         group::change::restart(stream)?;
         kept.iter().try_for_each(|item| stream.insert(item))?;
     } else {
-        set::take(
-            stream,
-            &Selection {
-                limit,
-                ..span.into()
-            },
-        )?;
+        set::take(stream, span, End::Front, limit)?;
     }
     Ok(before - stream.len())
 }
