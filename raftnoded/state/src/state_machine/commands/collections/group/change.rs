@@ -12,8 +12,8 @@ use common::{
 };
 
 use super::{
-    CONSUMERS, ConsumerRecord, GROUPS, GroupRecord, PendingRecord, Time, before, find, get, groups,
-    pending_place, place, require, since,
+    ALL, ConsumerRecord, GROUPS, GroupRecord, PendingRecord, Time, before, find, get, groups,
+    pending_place, require, since,
 };
 use crate::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES};
 use crate::state_machine::commands::collections::{
@@ -99,6 +99,12 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         ROW_BYTES + (self.name.len() + consumer.len()) as u64
     }
 
+    /// Subtracts rows of a consumer from the size of the group.
+    fn shrink(&mut self, rows: u64, consumer: &[u8]) {
+        let size = rows * self.size_of(consumer);
+        self.record.bytes = self.record.bytes.saturating_sub(size);
+    }
+
     /// Returns a consumer to change it. A missing one is added.
     fn consumer(&mut self, name: &Bytes) -> Result<&mut ConsumerRecord, StoreError> {
         let (size, now) = (self.size_of(name), self.now());
@@ -106,10 +112,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             Entry::Occupied(known) => return Ok(known.into_mut()),
             Entry::Vacant(new) => new,
         };
-        let stored = get(
-            self.stream.read().state,
-            &place(self.record.id, CONSUMERS, name),
-        )?;
+        let stored = get(self.stream.read().state, &self.record.consumer_place(name))?;
         Ok(new.insert(stored.unwrap_or_else(|| {
             self.record.consumers += 1;
             self.record.bytes += size;
@@ -178,37 +181,26 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         let consumer = self.consumer(&old.consumer)?;
         consumer.pending = consumer.pending.saturating_sub(1);
         self.record.pending = self.record.pending.saturating_sub(1);
-        self.record.bytes = self
-            .record
-            .bytes
-            .saturating_sub(self.size_of(&old.consumer));
+        self.shrink(1, &old.consumer);
         Ok(())
     }
 
     fn finish(mut self) -> Result<(), StoreError> {
         for (name, consumer) in &self.consumers {
-            self.stream.put(
-                place(self.record.id, CONSUMERS, name),
-                record::encode(consumer),
-            )?;
+            let place = self.record.consumer_place(name);
+            self.stream.put(place, record::encode(consumer))?;
         }
         if self.lost_low {
-            let all = (StreamId::default(), StreamId::MAX);
-            let first = self
-                .record
-                .pending(self.stream.read().state, all, End::Front)
-                .next();
+            let state = self.stream.read().state;
+            let first = self.record.pending(state, ALL, End::Front).next();
             self.record.low = first.transpose()?.map_or(self.record.low, |(id, _)| id);
         }
         if self.stored == Some(self.record) {
             return Ok(());
         }
-        let bytes = self
-            .record
-            .bytes
-            .wrapping_sub(self.stored.map_or(0, |it| it.bytes));
-        self.stream
-            .resize(self.stored.is_none().into(), bytes.cast_signed());
+        let before = self.stored.map_or(0, |stored| stored.bytes);
+        let growth = self.record.bytes.wrapping_sub(before).cast_signed();
+        self.stream.resize(self.stored.is_none().into(), growth);
         let place = self.stream.read().record.place(GROUPS, self.name);
         self.stream.put(place, record::encode(&self.record))
     }
@@ -220,11 +212,8 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         room: &mut Room,
     ) -> Result<Vec<Element>, StoreError> {
         let (stream, mut items) = (self.stream.read(), Vec::new());
-        let span = self
-            .record
-            .last
-            .next()
-            .map(|first| Span::Ids(first, StreamId::MAX));
+        let first = self.record.last.next();
+        let span = first.map(|first| Span::Ids(first, StreamId::MAX));
         let mut records = span.iter().flat_map(|span| stream.within(span, End::Front));
         while (items.len() as u64) < delivery.limit
             && let Some((place, stored)) = records.next().transpose()?
@@ -307,10 +296,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
     }
 
     fn remove_consumer(&mut self, name: &Bytes) -> Result<u64, StoreError> {
-        let (state, place) = (
-            self.stream.read().state,
-            place(self.record.id, CONSUMERS, name),
-        );
+        let (state, place) = (self.stream.read().state, self.record.consumer_place(name));
         let Some(consumer) = get::<ConsumerRecord>(state, &place)? else {
             return Ok(0);
         };
@@ -326,10 +312,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         self.lost_low |= ids.first() == Some(&self.record.low);
         self.record.pending = self.record.pending.saturating_sub(count);
         self.record.consumers = self.record.consumers.saturating_sub(1);
-        self.record.bytes = self
-            .record
-            .bytes
-            .saturating_sub((count + 1) * self.size_of(name));
+        self.shrink(count + 1, name);
         self.stream.notify("xgroup-delconsumer");
         self.stream.delete(place).map(|()| count)
     }
@@ -364,15 +347,12 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         limit: u64,
         claimed: &mut Claimed,
     ) -> Result<StreamId, StoreError> {
-        let (mut attempts, room) = (
-            limit.saturating_mul(CLAIM_ATTEMPTS),
-            &mut Room::new(DELIVERY_BYTES),
-        );
+        let mut attempts = limit.saturating_mul(CLAIM_ATTEMPTS);
+        let room = &mut Room::new(DELIVERY_BYTES);
         loop {
             // In parts, because the records cannot change during a scan.
-            let all =
-                self.record
-                    .pending(self.stream.read().state, (first, StreamId::MAX), End::Front);
+            let (state, rest) = (self.stream.read().state, (first, StreamId::MAX));
+            let all = self.record.pending(state, rest, End::Front);
             let part = all
                 .take(to_usize(limit).clamp(1, 1000) + 1)
                 .collect::<Result<Vec<_>, _>>()?;
@@ -508,9 +488,8 @@ pub(crate) fn change(
         _ if stream.is_new() => return Err(Fault::NoKey.into()),
         GroupChange::Destroy => destroy(stream, name)?.into(),
         GroupChange::Rewind(start) => Open::change(stream, name, |group| {
-            group.record.last = start
-                .after
-                .unwrap_or(group.stream.read().record.counters.last);
+            let newest = group.stream.read().record.counters.last;
+            group.record.last = start.after.unwrap_or(newest);
             group.record.read = start.read;
             group.stream.notify("xgroup-setid");
             Ok(1)
@@ -561,12 +540,8 @@ fn deliver_from(
         }
     };
     let bytes = items.iter().map(Element::size).sum();
-    group
-        .stream
-        .read()
-        .state
-        .meter
-        .hold(items.len() as u64, bytes)?;
+    let meter = group.stream.read().state.meter;
+    meter.hold(items.len() as u64, bytes)?;
     group.visit(&delivery.consumer, is_new && !items.is_empty())?;
     group.finish().map(|()| items)
 }
@@ -576,7 +551,7 @@ pub(crate) fn load(stream: &mut Writer<'_, '_>, row: &GroupRow) -> Result<(), St
     let clock = stream.clock();
     match row {
         GroupRow::Group(group) => {
-            // The stream may count its items anew, so only the lag still holds.
+            // The stream may count its items again, so only the lag still holds.
             let added = stream.read().record.counters.added;
             let read = group
                 .lag
@@ -607,12 +582,10 @@ pub(crate) fn restart(stream: &mut Writer<'_, '_>) -> Result<(), StoreError> {
     let old = stream.read().record;
     let all = groups(&stream.read(), &[]).collect::<Result<Vec<_>, _>>()?;
     stream.restart()?;
+    let new = stream.read().record;
     for (name, group) in all {
         stream.delete(old.place(GROUPS, &name))?;
-        stream.put(
-            stream.read().record.place(GROUPS, &name),
-            record::encode(&group),
-        )?;
+        stream.put(new.place(GROUPS, &name), record::encode(&group))?;
         stream.resize(1, group.bytes.cast_signed());
     }
     Ok(())

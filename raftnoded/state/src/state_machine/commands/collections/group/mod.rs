@@ -43,6 +43,9 @@ pub(crate) const GROUPS: u8 = 2;
 pub(crate) const CONSUMERS: u8 = 3;
 pub(crate) const PENDING: u8 = 4;
 
+/// The first and the last possible id of an item.
+const ALL: (StreamId, StreamId) = (StreamId::MIN, StreamId::MAX);
+
 /// A time of the clock. An import or a claim can name one before its start.
 type Time = i64;
 
@@ -148,11 +151,8 @@ fn require(stream: &Elements<'_>, name: &[u8]) -> Result<GroupRecord, StoreError
 /// Returns the ids of the groups of a collection.
 pub(crate) fn ids(reader: &dyn Reader, collection: u64) -> Result<Vec<u64>, EngineError> {
     let [start, end] = [GROUPS, GROUPS + 1].map(|section| place(collection, section, &[]));
-    let all = scan(
-        reader,
-        (Bound::Included(start), Bound::Excluded(end)),
-        false,
-    );
+    let range = (Bound::Included(start), Bound::Excluded(end));
+    let all = scan(reader, range, false);
     all.filter_map(|found| found.and_then(|it| id_in(&it.0, &it.1)).transpose())
         .collect()
 }
@@ -165,6 +165,10 @@ pub(crate) fn id_in(place: &[u8], stored: &[u8]) -> Result<Option<u64>, EngineEr
 }
 
 impl GroupRecord {
+    fn consumer_place(&self, name: &[u8]) -> RawKey {
+        place(self.id, CONSUMERS, name)
+    }
+
     /// Returns the pending items within two ids.
     fn pending<'a>(
         &self,

@@ -12,8 +12,8 @@ use common::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    CONSUMERS, ConsumerRecord, GroupRecord, PendingRecord, find, get, groups, named, place,
-    require, since,
+    ALL, CONSUMERS, ConsumerRecord, GroupRecord, PendingRecord, find, get, groups, named, require,
+    since,
 };
 use crate::engine::Reader;
 use crate::limits::{MAX_PAGE, PAGE_BYTES};
@@ -26,8 +26,6 @@ use crate::state_machine::refusal::StoreError;
 
 /// The most items that one page counts for the lags of its groups.
 const MAX_COUNTED: usize = 200_000;
-
-const ALL: (StreamId, StreamId) = (StreamId::MIN, StreamId::MAX);
 
 /// A group at a time of the clock.
 struct Shown<'a> {
@@ -156,7 +154,7 @@ pub(crate) fn look_up(
             let all: Box<dyn Iterator<Item = Row>> = match consumer {
                 None => Box::new(group.pending(*ids, End::Front)),
                 Some(name) => {
-                    let found = get(stream.state, &place(group.record.id, CONSUMERS, name))?;
+                    let found = get(stream.state, &group.record.consumer_place(name))?;
                     let own =
                         found.map(|it| group.record.pending_of(stream.state, (name, &it), *ids));
                     Box::new(own.into_iter().flatten().map(|found| group.row(found)))
@@ -193,6 +191,23 @@ pub fn backlog(
         false => 0,
     };
     Ok(find(&stream, group)?.map(of_group))
+}
+
+/// Counts the lag of a group if its counters do not tell it, and subtracts the counted items from `countable`.
+fn with_lag(mut group: Group, stream: Elements<'_>, countable: &mut usize) -> Group {
+    if let (None, Some(next)) = (group.lag, group.last_delivered.next()) {
+        let span = Span::Ids(next, StreamId::MAX);
+        // Its own meter ends the count, and not the page, if the items are large.
+        let meter = Meter::default();
+        let state = State::new(stream.state.reader, stream.state.clock, &meter);
+        let items = Elements { state, ..stream };
+        let mut counted = items.within(&span, End::Front).take(*countable);
+        let count = counted.try_fold(0, |count, found| found.map(|_| count + 1));
+        let count = count.unwrap_or(*countable);
+        group.lag = (count < *countable).then_some(count as u64);
+        *countable -= count;
+    }
+    group
 }
 
 /// The row with which a page starts, after the name of its group.
@@ -250,26 +265,7 @@ pub fn read_groups(
             Position::Consumer(name) => (None, Some(&name[..]), StreamId::MIN),
             Position::Pending(id) => (None, None, *id),
         };
-        let group = group.map(|mut group| {
-            if let (None, Some(next)) = (group.lag, group.last_delivered.next()) {
-                let span = Span::Ids(next, StreamId::MAX);
-                // Its own meter ends the count, and not the page, if the items are large.
-                let meter = &Meter::default();
-                let items = Elements {
-                    state: State {
-                        meter,
-                        ..stream.state
-                    },
-                    ..stream
-                };
-                let mut counted = items.within(&span, End::Front).take(countable);
-                let count = counted.try_fold(0, |count, found| found.map(|_| count + 1));
-                let count = count.unwrap_or(countable);
-                group.lag = (count < countable).then_some(count as u64);
-                countable -= count;
-            }
-            Ok(GroupRow::Group(group))
-        });
+        let group = group.map(|group| Ok(GroupRow::Group(with_lag(group, stream, &mut countable))));
         let consumers = consumer
             .filter(|_| has_consumers)
             .map(|first| shown.consumers(first));
