@@ -8,10 +8,7 @@ use common::{
     types::{Edit, EditReply, Rejection, Rename, RenameReply, ValueChange, ValueType},
 };
 
-use super::{
-    collections::hash,
-    put::{self, number},
-};
+use super::{collections::hash, put};
 use crate::limits::SKETCH_WORK;
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::{entry, keys::Key, namespace};
@@ -27,16 +24,11 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
     let limit = store.policy.max_value_bytes;
     let result = match &edit.change {
         ValueChange::Append(bytes) => rewrite(store, edit, |_, old| {
-            Ok(splice(
-                old,
-                old.map_or(0, <[u8]>::len) as u64,
-                bytes,
-                limit,
-            )?)
+            Ok(splice(old, length(old), bytes, limit)?)
         }),
         ValueChange::Overwrite { offset, bytes } => {
             rewrite(store, edit, |_, old| match bytes.is_empty() {
-                true => Ok((None, signed(old.map_or(0, <[u8]>::len)))),
+                true => Ok((None, length(old).cast_signed())),
                 false => Ok(splice(old, *offset, bytes, limit)?),
             })
         }
@@ -46,7 +38,7 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
             only_new: false,
         } if fields.is_empty() => rewrite(store, edit, |store, old| {
             let json = hash::parse(store, namespace, key, old)?.to_json();
-            put::check_size(json.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+            put::check_size(json.len() as u64, length(old), limit)?;
             Ok((Some((json, Content::Value(Some(ValueType::Hash)))), 0))
         }),
         ValueChange::SetFields { fields, only_new } => {
@@ -64,13 +56,7 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
             Ok(hash.remove(names)?.cast_signed())
         }),
         ValueChange::IncrementField { field, by } => hash::change(store, namespace, key, |hash| {
-            let current = hash.get(field)?.map_or(Some(0), |value| number(&value));
-            let current = current.ok_or_else(|| Rejection::NotAnInteger {
-                namespace: namespace.clone(),
-                key: key.clone(),
-            })?;
-            let (by, sum) = (*by, current.checked_add(*by));
-            let sum = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
+            let sum = put::add(namespace, key, hash.get(field)?.as_deref(), *by)?;
             hash.set(field, sum.to_string().into()).map(|_| sum)
         }),
         ValueChange::Merge(other) => rewrite(store, edit, |store, old| {
@@ -148,7 +134,7 @@ fn merge(
         return Ok((None, 0));
     }
     let (value, limit) = (all.to_bytes(), store.policy.max_value_bytes);
-    put::check_size(value.len() as u64, old.map_or(0, <[u8]>::len) as u64, limit)?;
+    put::check_size(value.len() as u64, length(old), limit)?;
     Ok((Some((value, Content::HyperLogLog)), 1))
 }
 
@@ -163,13 +149,14 @@ fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<E
     value.extend_from_slice(old);
     value.resize(old.len().max(end), 0);
     value[end - bytes.len()..end].copy_from_slice(bytes);
-    let length = signed(value.len());
+    let length = value.len() as i64;
     let content = Content::Value(ValueType::of_string(&value));
     Ok((Some((value, content)), length))
 }
 
-fn signed(count: usize) -> i64 {
-    i64::try_from(count).unwrap_or(i64::MAX)
+/// Returns the length of a value. A missing one is empty.
+fn length(value: Option<&[u8]>) -> u64 {
+    value.map_or(0, <[u8]>::len) as u64
 }
 
 pub(crate) fn rename(store: &mut Store<'_>, rename: &Rename) -> Result<RenameReply, StoreError> {

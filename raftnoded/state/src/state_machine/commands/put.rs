@@ -123,27 +123,12 @@ pub(crate) fn increment(
     store: &mut Store<'_>,
     increment: &Increment,
 ) -> Result<IncrementReply, StoreError> {
-    let Increment {
-        namespace,
-        key,
-        by,
-        lifetime,
-    } = increment;
+    let (namespace, key) = (&increment.namespace, &increment.key);
     let found = lookup::shown(store, namespace, key)?;
-    let current = match &found {
-        None => 0,
-        Some(found) => {
-            number(found.value(namespace, key)?).ok_or_else(|| Rejection::NotAnInteger {
-                namespace: namespace.clone(),
-                key: key.clone(),
-            })?
-        }
-    };
-    let by = *by;
-    let sum = current.checked_add(by);
-    let value = sum.ok_or(Rejection::IntegerOverflow { current, by })?;
+    let old = found.as_ref().map(|found| found.value(namespace, key));
+    let value = add(namespace, key, old.transpose()?, increment.by)?;
     let sum = Put {
-        lifetime: *lifetime,
+        lifetime: increment.lifetime,
         ..Put::new(namespace, key.clone(), value.to_string())
     };
     let value_type = found.and_then(|it| it.head.value_type);
@@ -156,9 +141,25 @@ pub(crate) fn increment(
     })
 }
 
+/// Adds to the integer in a value or a field of a key. A missing one is 0.
+pub(crate) fn add(
+    namespace: &str,
+    key: &Bytes,
+    old: Option<&[u8]>,
+    by: i64,
+) -> Result<i64, Rejection> {
+    let current = old.map_or(Some(0), number);
+    let current = current.ok_or_else(|| Rejection::NotAnInteger {
+        namespace: namespace.to_owned(),
+        key: key.clone(),
+    })?;
+    let sum = current.checked_add(by);
+    sum.ok_or(Rejection::IntegerOverflow { current, by })
+}
+
 /// Parses an optional minus sign and digits. It ignores ASCII whitespace around them, because a value
 /// that was written with an editor or through a pipe usually ends in a newline.
-pub(crate) fn number(value: &[u8]) -> Option<i64> {
+fn number(value: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(value.trim_ascii()).ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
     digits
