@@ -191,19 +191,6 @@ fn end_at(store: &mut Store<'_>, id: u64, lease: &mut LeaseRecord, ends: u64) {
     lease::store(&mut store.batch, id, lease);
 }
 
-/// Stores which entries of an expired lease are removed.
-pub(crate) fn removed_to(
-    store: &mut Store<'_>,
-    id: u64,
-    space: NamespaceId,
-    key: &[u8],
-) -> Result<(), EngineError> {
-    let mut lease = lease::require(&store.batch, id)?;
-    lease.removed_to = Some((space, Bytes::copy_from_slice(key)));
-    lease::store(&mut store.batch, id, &lease);
-    Ok(())
-}
-
 /// Removes a lease without entries.
 pub(crate) fn forget(store: &mut Store<'_>, id: u64) -> Result<(), EngineError> {
     let lease = lease::require(&store.batch, id)?;
@@ -256,7 +243,9 @@ pub(crate) fn remove_lease(
     }
     if let Some(last) = doomed.last() {
         let (space, key) = lease::attached(last)?;
-        removed_to(store, id, space, key)?;
+        let mut lease = lease::require(&store.batch, id)?;
+        lease.removed_to = Some((space, Bytes::copy_from_slice(key)));
+        lease::store(&mut store.batch, id, &lease);
     }
     Ok((doomed.len(), false))
 }

@@ -75,7 +75,9 @@ pub(crate) fn delete(
     }
     store.remove_namespace(name);
     store.batch.delete(Key::Name(space.id).encode());
-    hash::forget_setting(store, name)?;
+    if hash::has_setting(&store.batch, name)? {
+        store.batch.delete(Key::LargeHashes(name).encode());
+    }
     // The leases of its etcd clients expire.
     if store.has(Feature::Etcd) {
         store.batch.delete(Key::Etcd(name).encode());

@@ -41,20 +41,13 @@ pub fn schedule(reader: &dyn Reader, name: &str) -> Result<Schedule, StoreError>
 /// Returns the record of a paused schedule for that of a schedule, and other records as they are. The
 /// state of a new cluster needs this: a test restore must not write to the storage of the old cluster.
 pub(crate) fn paused((place, bytes): Record) -> Record {
-    let Ok(key @ Key::Schedule(_)) = Key::decode(&place) else {
-        return (place, bytes);
-    };
     // A damaged record stays as it is. It is reported when it is used.
-    let Ok(schedule) = record::decode::<Schedule>(key, &bytes) else {
-        return (place, bytes);
-    };
-    let schedule = Schedule {
-        paused: true,
-        requested: None,
-        running: None,
-        ..schedule
-    };
-    let bytes = record::encode(&schedule);
+    if let Ok(key @ Key::Schedule(_)) = Key::decode(&place)
+        && let Ok(mut schedule) = record::decode::<Schedule>(key, &bytes)
+    {
+        (schedule.paused, schedule.requested, schedule.running) = (true, None, None);
+        return (place, record::encode(&schedule));
+    }
     (place, bytes)
 }
 

@@ -132,14 +132,13 @@ pub fn preview_settings(
 /// Takes the first two steps by which the leader would trim a history. If both erase something, it estimates the rest.
 fn trim(store: &mut Store<'_>, name: &str, losses: &mut Losses) -> Result<(), StoreError> {
     let id = namespace::require(&store.batch, name)?.id;
-    let mut history = describe_histories(&store.batch, Some(name))?
-        .pop()
-        .unwrap_or_default();
+    let describe = |state: &dyn Reader| {
+        describe_histories(state, Some(name)).map(|mut one| one.pop().unwrap_or_default())
+    };
+    let mut history = describe(&store.batch)?;
     for _ in 0..2 {
         history::limits::trim(&mut store.recorder, &mut store.cx, id, 0)?;
-        let trimmed = describe_histories(&store.batch, Some(name))?
-            .pop()
-            .unwrap_or_default();
+        let trimmed = describe(&store.batch)?;
         if trimmed.bytes >= history.bytes {
             return Ok(());
         }

@@ -135,7 +135,7 @@ fn save(
     let fits = check_size(json.len() as u64, before, store.policy.max_value_bytes);
     let has_many = fields.0.len() > MANY_FIELDS;
     if !store.has(Feature::Collections)
-        || (fits.is_ok() && !(has_many && is_on(&store.batch, namespace)?))
+        || (fits.is_ok() && !(has_many && has_setting(&store.batch, namespace)?))
     {
         fits?;
         let content = Content::Value(Some(ValueType::Hash));
@@ -150,7 +150,8 @@ fn save(
     })
 }
 
-fn is_on(reader: &dyn Reader, namespace: &str) -> Result<bool, EngineError> {
+/// Returns whether a namespace has large hashes. It need not exist.
+pub(crate) fn has_setting(reader: &dyn Reader, namespace: &str) -> Result<bool, EngineError> {
     Ok(reader.get(&Key::LargeHashes(namespace).encode())?.is_some())
 }
 
@@ -160,7 +161,7 @@ fn is_on(reader: &dyn Reader, namespace: &str) -> Result<bool, EngineError> {
 /// [`Rejection::NamespaceNotFound`]
 pub fn has_large_hashes(reader: &dyn Reader, namespace: &str) -> Result<bool, StoreError> {
     namespace::require(reader, namespace)?;
-    Ok(is_on(reader, namespace)?)
+    Ok(has_setting(reader, namespace)?)
 }
 
 pub(crate) fn set_large(store: &mut Store<'_>, set: &SetLargeHashes) -> Result<(), StoreError> {
@@ -169,14 +170,6 @@ pub(crate) fn set_large(store: &mut Store<'_>, set: &SetLargeHashes) -> Result<(
     match set.is_on {
         true => store.batch.put(place, &[][..]),
         false => store.batch.delete(place),
-    }
-    Ok(())
-}
-
-/// Forgets the setting of a deleted namespace.
-pub(crate) fn forget_setting(store: &mut Store<'_>, namespace: &str) -> Result<(), EngineError> {
-    if is_on(&store.batch, namespace)? {
-        store.batch.delete(Key::LargeHashes(namespace).encode());
     }
     Ok(())
 }

@@ -16,17 +16,15 @@ use crate::state_machine::layout::keys::NamespaceId;
 const MAX_COUNTS: usize = 256;
 
 /// Identifies a listing across its pages.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Listing<'a> {
+#[derive(PartialEq, Eq)]
+pub(super) struct Listing {
     pub namespace: NamespaceId,
     pub revision: Revision,
-    pub end: &'a [u8],
+    pub end: Vec<u8>,
 }
 
 struct Known {
-    namespace: NamespaceId,
-    revision: Revision,
-    end: Box<[u8]>,
+    listing: Listing,
     after: Bytes,
     count: u64,
 }
@@ -37,26 +35,20 @@ pub struct Counts(Mutex<VecDeque<Known>>);
 
 impl Counts {
     /// Returns the closest key before `start` of which it knows how many keys follow, and that number.
-    pub(super) fn before(&self, listing: Listing<'_>, start: &[u8]) -> Option<(Bytes, u64)> {
-        let is_usable = |it: &&Known| {
-            (it.namespace, it.revision) == (listing.namespace, listing.revision)
-                && *it.end == *listing.end
-                && it.after[..] < *start
-        };
+    pub(super) fn before(&self, listing: &Listing, start: &[u8]) -> Option<(Bytes, u64)> {
+        let is_usable = |known: &&Known| known.listing == *listing && known.after[..] < *start;
         let all = self.0.lock();
         let closest = all.iter().filter(is_usable).max_by_key(|it| &it.after)?;
         Some((closest.after.clone(), closest.count))
     }
 
     /// Notes how many keys of a listing follow a key.
-    pub(super) fn add(&self, listing: Listing<'_>, after: Bytes, count: u64) {
+    pub(super) fn add(&self, listing: Listing, after: Bytes, count: u64) {
         if listing.end.len() <= 2 * MAX_KEY_BYTES {
             let mut all = self.0.lock();
             all.truncate(MAX_COUNTS - 1);
             all.push_front(Known {
-                namespace: listing.namespace,
-                revision: listing.revision,
-                end: listing.end.into(),
+                listing,
                 after,
                 count,
             });

@@ -164,9 +164,9 @@ impl<'a> State<'a> {
         let listing = Listing {
             namespace: self.space.record.id,
             revision: self.revision,
-            end: &keys.end,
+            end: keys.end.to_vec(),
         };
-        let count = match counts.before(listing, &keys.key) {
+        let count = match counts.before(&listing, &keys.key) {
             Some((after, rest)) => {
                 let passed = KeyRange::ALL.within(Excluded(&after), Excluded(&keys.key));
                 rest.saturating_sub(self.count(passed)?)

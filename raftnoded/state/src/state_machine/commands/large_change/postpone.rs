@@ -37,13 +37,9 @@ fn start_of(reader: &dyn Reader, large: &LargeChange) -> Result<Option<u64>, Eng
 
 /// Returns that start for the large change in a namespace. The keys that were live then are still live for its plan.
 pub(crate) fn start_in(reader: &dyn Reader, namespace: &str) -> Result<Option<u64>, EngineError> {
-    match large_changes(reader)?
-        .iter()
-        .find(|large| large.namespace == namespace)
-    {
-        Some(large) => start_of(reader, large),
-        None => Ok(None),
-    }
+    let running = large_changes(reader)?;
+    let large = running.iter().find(|large| large.namespace == namespace);
+    large.map_or(Ok(None), |large| start_of(reader, large))
 }
 
 fn new_end(start: u64, clock: u64) -> u64 {
@@ -57,15 +53,9 @@ pub(crate) fn instead_of_expiry(
     (id, key): (NamespaceId, &[u8]),
     end: u64,
 ) -> Result<Option<u64>, EngineError> {
-    let start = match store
-        .locks
-        .holders()
-        .iter()
-        .find(|large| large.has_key(id, key))
-    {
-        Some(large) => start_of(&store.batch, large)?,
-        None => None,
-    };
+    let mut holders = store.locks.holders().iter();
+    let large = holders.find(|large| large.has_key(id, key));
+    let start = large.map_or(Ok(None), |large| start_of(&store.batch, large))?;
     // A key that had expired before must not return.
     let start = start.filter(|start| *start < end);
     let until = start.map(|start| new_end(start, store.clock));

@@ -160,7 +160,7 @@ impl<'a> Past<'a> {
     /// # Errors
     /// [`Error::ValueNotKept`], or the key is a Bloom filter or a collection.
     pub fn get(&self, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
-        let Some((stored, _)) = self.find(&get.key)? else {
+        let Some(stored) = self.record(&get.key)? else {
             return Ok(None);
         };
         let found = self.read(&get.key, stored, false)?;
