@@ -322,6 +322,11 @@ impl Service {
         })
     }
 
+    /// Returns the replica if this member leads.
+    fn leading(&self) -> Option<&Arc<Replica>> {
+        self.replica.get().filter(|it| it.consensus.leads())
+    }
+
     /// Starts a request, unless the member is stopping. It runs until the result is dropped.
     pub(crate) fn admit(&self) -> Result<TaskTrackerToken, Error> {
         let admitted = self.requests.token();
@@ -430,14 +435,10 @@ impl Service {
         if self.requests.is_closed() {
             return Role::Stopping;
         }
-        match self
-            .replica
-            .get()
-            .map(|replica| replica.consensus.view().role)
-        {
+        match self.replica.get() {
             None if self.is_joining() => Role::Joining,
             None => Role::Forming,
-            Some(role) => role,
+            Some(replica) => replica.consensus.view().role,
         }
     }
 }

@@ -314,6 +314,10 @@ fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
 }
 
 /// Returns whether a reply may have an entry that has expired since the last write.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the search for expired keys works for any reply"
+)]
 fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, Error> {
     let judge =
         |entries: &[Option<Entry>]| match entries.iter().flatten().filter_map(|it| it.ttl).min() {
@@ -324,26 +328,6 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
         QueryReply::Entry(reply) => judge(std::slice::from_ref(&reply.entry)),
         QueryReply::Found(reply) => judge(&reply.entries),
         QueryReply::Steps(reply) => Ok(reply.has_expired || reading.is_date_outdated()?),
-        QueryReply::Elements(_) => reading.is_tick_due(),
-        QueryReply::Entries(_)
-        | QueryReply::Typed(_)
-        | QueryReply::Browsed(_)
-        | QueryReply::LargeHashes(_)
-        | QueryReply::Caches(_)
-        | QueryReply::Settings(_)
-        | QueryReply::SettingsPreview(_)
-        | QueryReply::Count(_)
-        | QueryReply::Namespace(_)
-        | QueryReply::Namespaces(_)
-        | QueryReply::Leases(_)
-        | QueryReply::Lease(_)
-        | QueryReply::Revision(_)
-        | QueryReply::View(_)
-        | QueryReply::Closed(())
-        | QueryReply::Schedules(_)
-        | QueryReply::Blocks(_)
-        | QueryReply::Access(_)
-        | QueryReply::EtcdTenants(_)
-        | QueryReply::Sender(_) => Ok(false),
+        _ => reading.is_tick_due(),
     }
 }

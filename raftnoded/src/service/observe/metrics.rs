@@ -369,10 +369,7 @@ impl Service {
     }
 
     fn add_backups(&self, metrics: &mut Metrics) {
-        let leader = self
-            .replica
-            .get()
-            .filter(|replica| replica.consensus.leads());
+        let leader = self.leading();
         let schedules = leader.map_or_else(Vec::new, |replica| schedules::all(replica));
         let mut add = |name, help: &str, value: fn(&ScheduleInfo) -> Option<u64>| {
             let mut metric = metrics.gauge(name, &format!("{help} Only the leader reports it."));

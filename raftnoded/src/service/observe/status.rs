@@ -21,6 +21,9 @@ use crate::{
 /// election.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A log sync that takes longer than this never ends.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
 impl Service {
     /// Returns the status for a client. Works in every state of the member.
     pub(crate) async fn show_status(&self, sender: Identity) -> Result<MemberStatus, Error> {
@@ -31,32 +34,23 @@ impl Service {
     /// Returns the newer fields of the status.
     pub(crate) fn details(&self) -> MemberDetails {
         let mut details = MemberDetails::default();
-        details.level = self.replica.get().map_or(0, |it| it.consensus.level());
         details.supported_level = SUPPORTED_LEVEL;
         details.required_level = self.node.required.get();
-        details.memory_bytes = self.replica.get().map_or(0, |it| it.engine.memory_bytes());
         details.max_memory_bytes = self.node.config.max_memory.0;
-        details.waiting_for_memory = self
-            .budget
-            .gauges()
-            .iter()
-            .map(|it| it.delayed as u64)
-            .sum();
+        let pools = self.budget.gauges();
+        details.waiting_for_memory = pools.iter().map(|pool| pool.delayed as u64).sum();
         details.unreachable_voters = self.unreachable_voters();
         details.unfit = self.unfit().map(|it| it.to_string());
         details.redis_address = self.node.redis_address.clone();
-        if let Some(scrub) = self.replica.get().map(|it| it.consensus.scrub_status()) {
+        if let Some(replica) = self.replica.get() {
+            let (consensus, scrub) = (&replica.consensus, replica.consensus.scrub_status());
+            details.level = consensus.level();
+            details.memory_bytes = replica.engine.memory_bytes();
             details.scrubbed = scrub.scrubbed;
             (details.scrub_stage, details.scrub_problem) = (scrub.stage, scrub.problem);
+            (details.differing, details.disputing) = (consensus.differing(), consensus.disputing());
+            details.dead_tokens.clone_from(&replica.dead_tokens);
         }
-        if let Some(replica) = self.replica.get() {
-            details.differing = replica.consensus.differing();
-            details.disputing = replica.consensus.disputing();
-        }
-        details.dead_tokens = self
-            .replica
-            .get()
-            .map_or_else(Vec::new, |it| it.dead_tokens.clone());
         details
     }
 
@@ -134,11 +128,7 @@ impl Service {
         status.alarms.extend(tasks::alarm());
         status.alarms.extend(self.connections_alarm());
         // One member is enough to report them.
-        if let Some(replica) = self
-            .replica
-            .get()
-            .filter(|replica| replica.consensus.leads())
-        {
+        if let Some(replica) = self.leading() {
             let (alarms, notices) = schedules::reports(replica);
             status.alarms.extend(alarms);
             status.alarms.extend(usage.alarms);
@@ -146,28 +136,18 @@ impl Service {
         }
         status
     }
-}
 
-/// A log sync that takes longer than this never ends.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
-
-impl Service {
     /// Checks whether the process works. If not, a restart helps.
     ///
     /// # Errors
     /// The reason.
     pub fn check_live(&self) -> Result<(), String> {
-        let waiting = match self.replica.get() {
-            Some(replica) => replica.consensus.log().waiting(),
-            None => Duration::ZERO,
-        };
-        match waiting > SYNC_TIMEOUT {
-            true => Err(format!(
-                "the disk has not responded for {} s",
-                waiting.as_secs()
-            )),
-            false => Ok(()),
+        let waiting = self.replica.get().map(|it| it.consensus.log().waiting());
+        if let Some(long) = waiting.filter(|waiting| *waiting > SYNC_TIMEOUT) {
+            let seconds = long.as_secs();
+            return Err(format!("the disk has not responded for {seconds} s"));
         }
+        Ok(())
     }
 
     /// Checks whether this member can serve requests; with `stale`, whether it can serve stale
