@@ -178,6 +178,28 @@ mod tests {
         }
     }
 
+    /// Returns whether a function names entries, and writes a record that it does not show to be of another kind.
+    fn may_write_entries(function: &str) -> bool {
+        let code = tokens(function).concat();
+        let is_entry = |code: &str| code.contains("Key::Entry(") || code.contains("keys::entries(");
+        let calls = ["batch.put(", "batch.delete(", "put_value(", "record::put("];
+        let rests = calls.iter().flat_map(|call| code.split(call).skip(1));
+        let mut arguments = rests.filter_map(|rest| rest.split(';').next());
+        is_entry(&code) && arguments.any(|all| is_entry(all) || !all.contains("Key::"))
+    }
+
+    /// Any other write would miss the history, the quotas, the indexes and the events.
+    #[test]
+    fn only_the_store_writes_entries() {
+        let root = Path::new("state/src/state_machine");
+        let mut files = sources(root);
+        files.retain(|file| {
+            let code = fs::read_to_string(file).unwrap();
+            !file.starts_with(root.join("tests")) && code.split("fn ").any(may_write_entries)
+        });
+        assert_eq!(files, [root.join("store/write.rs")]);
+    }
+
     #[test]
     fn imports_point_down_and_only_raft_uses_openraft() {
         let mut wrong = Vec::new();

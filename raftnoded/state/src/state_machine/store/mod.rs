@@ -8,6 +8,8 @@
 //! cache order -> counts for quotas -> expiry -> parts and the record -> history -> notifications -> events
 //! ```
 //!
+//! A test in `raftnoded/src/lib.rs` looks for other writes of entries.
+//!
 //! A [`Store`] has the state of these parts. So it can also undo a refused transaction in all of them at once.
 //!
 //! | layer | job |
