@@ -370,18 +370,18 @@ impl Contender {
         }
     }
 
-    /// Waits until the lease may expire within `notice`, because it was not renewed.
+    /// Waits until the lease may expire within `margin`, because it was not renewed.
     ///
     /// Work that needs time to stop must begin to stop then, so that it has ended before the next holder starts. A
     /// shorter [pause between renewals](LockRequest::renew_every) leaves more time for an outage before that.
-    pub async fn expires_within(&self, notice: Duration) {
+    pub async fn expires_within(&self, margin: Duration) {
         loop {
             let earliest = self.ends.borrow().earliest;
             let left = earliest.saturating_duration_since(Instant::now());
-            if left <= notice {
+            if left <= margin {
                 return;
             }
-            tokio::time::sleep(left - notice).await;
+            tokio::time::sleep(left - margin).await;
         }
     }
 

@@ -198,11 +198,11 @@ impl Claim<'_> {
         let lost = async |contender: &Contender| {
             tokio::select! {
                 () = contender.lost() => {}
-                () = contender.expires_within(tenure.stop_notice()), if has_command => {}
+                () = contender.expires_within(tenure.stop_margin()), if has_command => {}
             }
             self.lost()
         };
-        let must_end = async |it: &Contender| it.expires_within(tenure.kill_notice()).await;
+        let must_end = async |it: &Contender| it.expires_within(tenure.kill_margin()).await;
         tenure
             .run(
                 command,

@@ -81,17 +81,17 @@ impl Tenure<'_> {
     }
 
     /// Returns how long before the end of the lease the command gets SIGKILL.
-    pub(crate) fn kill_notice(self) -> Duration {
+    pub(crate) fn kill_margin(self) -> Duration {
         KILL_TIME.min(self.ttl / 20)
     }
 
     /// Returns how long before the end of the lease the command gets SIGTERM. A short TTL is mostly needed for renewals.
-    pub(crate) fn stop_notice(self) -> Duration {
+    pub(crate) fn stop_margin(self) -> Duration {
         let grace = match self.ttl >= 2 * GRACE {
             true => GRACE,
             false => self.ttl / 4,
         };
-        grace + self.kill_notice()
+        grace + self.kill_margin()
     }
 
     /// Runs a command, or waits for a signal if there is none. Then it gives up `held` with `release`. If `keep`

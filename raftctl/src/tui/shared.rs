@@ -36,7 +36,7 @@ pub(crate) struct Shared {
     pub(crate) rights: Rights,
     pub(crate) actions: Vec<TerminalAction>,
     /// The last result or error, and when it was shown.
-    pub(crate) notice: Option<(String, Style, Instant)>,
+    pub(crate) message: Option<(String, Style, Instant)>,
 }
 
 impl Shared {
@@ -47,12 +47,12 @@ impl Shared {
 
     /// Shows a result in the footer.
     pub(crate) fn show_message(&mut self, text: impl Into<String>) {
-        self.notice = Some((text.into(), theme::BOLD, self.monitor.now));
+        self.message = Some((text.into(), theme::BOLD, self.monitor.now));
     }
 
     /// Shows an error in the footer.
     pub(crate) fn show_error(&mut self, text: impl Into<String>) {
         let text = format!("! {}", text.into());
-        self.notice = Some((text, theme::BAD, self.monitor.now));
+        self.message = Some((text, theme::BAD, self.monitor.now));
     }
 }

@@ -54,7 +54,7 @@ impl Dashboard {
     }
 
     fn draw_footer(&mut self, buffer: &mut Buffer, row: Rect) {
-        if let Some((text, style, _)) = &self.shared.notice {
+        if let Some((text, style, _)) = &self.shared.message {
             return put(buffer, inset(row, 1), 0, Span::styled(text.clone(), *style));
         }
         let focused = self.view().0.focused_pane().is_some();

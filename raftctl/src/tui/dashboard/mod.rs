@@ -44,8 +44,8 @@ use super::{
     widgets::{Pane, input::Input},
 };
 
-/// How long a notice stays.
-const NOTICE: Duration = Duration::from_secs(6);
+/// How long a message stays in the footer.
+const MESSAGE_TIME: Duration = Duration::from_secs(6);
 
 /// A dialog or a line above the screen. It receives the keys.
 // There is only one.
@@ -104,7 +104,7 @@ impl Dashboard {
                 rights: Rights::new(requests.client.credentials()),
                 requests,
                 actions: Vec::new(),
-                notice: None,
+                message: None,
             },
             screen: Screen::Overview,
             overview: Overview::default(),
@@ -145,7 +145,7 @@ impl Dashboard {
     pub(crate) fn update(&mut self, now: Instant, clock: SystemTime) {
         let shared = &mut self.shared;
         shared.monitor.tick(now, clock);
-        shared.notice.take_if(|notice| now - notice.2 >= NOTICE);
+        shared.message.take_if(|it| now - it.2 >= MESSAGE_TIME);
         let thawed = shared.frozen.is_none();
         let log = (self.screen == Screen::Raft && thawed).then(|| shared.monitor.log_address());
         let polling = PollSettings {

@@ -66,7 +66,7 @@ impl Dashboard {
                 !filter.is_empty() || screen == Screen::Table && self.tables.ascend()
             }
         };
-        self.shared.notice = None;
+        self.shared.message = None;
         if !has_moved {
             self.leave_screen();
         }

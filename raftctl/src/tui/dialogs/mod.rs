@@ -95,7 +95,7 @@ fn open_with<T: 'static>(
 ) {
     let same = subject.clone();
     // The last result would hide the keys of the dialog in the footer.
-    it.shared.notice.take_if(|_| !dialog.only_informs());
+    it.shared.message.take_if(|_| !dialog.only_informs());
     let cluster = match dialog.only_informs() {
         true => String::new(),
         false => format!("In cluster {}.\n", escape(&it.shared.settings.cluster)),

@@ -3,7 +3,7 @@
 use super::{rights::log_in, *};
 
 fn footer(it: &mut Tester) -> String {
-    it.dashboard.shared.notice = None;
+    it.dashboard.shared.message = None;
     it.text(SIZES[1]).lines().last().unwrap().to_owned()
 }
 

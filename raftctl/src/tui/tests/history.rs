@@ -218,7 +218,7 @@ fn an_impossible_undo_cannot_be_confirmed() {
         // The reply to a cancelled dry run opens nothing.
         it.press("u<Esc>");
         it.planned(Ok(plan()));
-        assert!(it.dashboard.overlay.is_none() && it.dashboard.shared.notice.is_none());
+        assert!(it.dashboard.overlay.is_none() && it.dashboard.shared.message.is_none());
     });
 }
 
