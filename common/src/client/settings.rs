@@ -80,18 +80,16 @@ impl Client {
         if parts.len() > 1 {
             self.check_parts(change).await?;
         }
-        let (mut info, mut history) = (None, None);
+        let (mut info, mut history, mut is_partial) = (None, None, false);
         for (position, part) in (0..).zip(&parts) {
             match self.for_part(position).submit(part).await {
                 Ok(Outcome::Namespace(reply)) => info = Some(reply),
                 Ok(Outcome::History(reply)) => history = reply,
                 Ok(_) => {}
                 Err(Error::UpgradeRequired { .. }) if part.ends_history() => {}
-                Err(cause) => {
-                    let is_partial = position > 0;
-                    return Err(ConfigureError { cause, is_partial });
-                }
+                Err(cause) => return Err(ConfigureError { cause, is_partial }),
             }
+            is_partial |= !part.keeps_limits();
         }
         let info = info.ok_or_else(mismatch)?;
         Ok(match self.describe_settings(name, Linearizable).await {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Command, SetEviction, SetHistory, SetLargeHashes, etcd};
 use crate::{
-    error::Error,
+    error::{Error, ErrorCode},
     types::{Change, CreateNamespace, HistoryInfo, NamespaceInfo, NamespaceSettings, SetNamespace},
 };
 
@@ -113,14 +113,33 @@ impl Command {
     pub fn ends_history(&self) -> bool {
         matches!(self, Self::SetHistory(set) if set.max_age == Change::Clear)
     }
+
+    /// Returns whether it is the part for the limits, and keeps all of them.
+    pub(crate) fn keeps_limits(&self) -> bool {
+        let Self::SetNamespace(set) = self else {
+            return false;
+        };
+        let sizes = [set.max_keys, set.max_bytes, set.max_value_bytes];
+        sizes == [Change::Keep; 3] && set.default_ttl == Change::Keep
+    }
 }
 
 /// Why a [`Configure`] has failed.
 #[derive(Debug)]
 pub struct ConfigureError {
     pub cause: Error,
-    /// Whether an older cluster has applied some of its [parts](Configure::parts).
+    /// Whether an older cluster has changed the namespace with some of its [parts](Configure::parts).
     pub is_partial: bool,
+}
+
+impl ConfigureError {
+    /// Returns whether the cluster refuses a setting, so that the same change would fail again.
+    pub fn is_refusal(&self) -> bool {
+        matches!(
+            self.cause.code(),
+            ErrorCode::Invalid | ErrorCode::UpgradeRequired
+        )
+    }
 }
 
 impl From<Error> for ConfigureError {

@@ -132,8 +132,13 @@ pub(super) async fn set(
     output.done_as(&in_full(&after), summary(&change, &after))
 }
 
-/// Converts an error. `done` and `hint` apply if an older cluster has made a part of the change.
-fn failure(error: ConfigureError, done: &str, hint: &str) -> Failure {
+/// Converts an error. If an older cluster has made a part of the change, `done` says so, and `resume` completes it.
+fn failure(error: ConfigureError, done: &str, resume: &str) -> Failure {
+    let hint = if error.is_refusal() {
+        "check with `raftctl ns describe` which settings it has; the same change would be refused again"
+    } else {
+        resume
+    };
     let failure = Failure::from(error.cause);
     if error.is_partial {
         failure.after(done, hint)
@@ -245,4 +250,28 @@ fn summary(change: &Configure, after: &Description) -> String {
         }
     }
     words.join("  ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partial_change_is_repeated_only_if_that_can_succeed() {
+        let repeats = |cause| {
+            let error = ConfigureError {
+                cause,
+                is_partial: true,
+            };
+            let hint = failure(error, "done", "repeat it").hint();
+            hint.expect("a hint").ends_with("repeat it")
+        };
+        assert!(repeats(Error::ShuttingDown));
+        assert!(!repeats(Error::UpgradeRequired {
+            reason: String::new()
+        }));
+        assert!(!repeats(Error::Invalid {
+            message: String::new()
+        }));
+    }
 }

@@ -212,14 +212,18 @@ async fn configure(
 }
 
 /// Converts an error. After a part of the change, the cause alone would promise that nothing was changed.
-fn problem(ConfigureError { cause, is_partial }: ConfigureError) -> Problem {
-    if !is_partial || cause.code() == ErrorCode::InvalidTag {
-        return cause.into();
+fn problem(error: ConfigureError) -> Problem {
+    if !error.is_partial || error.cause.code() == ErrorCode::InvalidTag {
+        return error.cause.into();
     }
-    let cause = cause.to_string().replace("; nothing was changed", "");
-    let detail = format!(
-        "the namespace may have only some of its new settings; set them again with PATCH (cause: {cause})"
-    );
+    let advice = if error.is_refusal() {
+        "GET shows them, and the same change would be refused again"
+    } else {
+        "set them again with PATCH"
+    };
+    let cause = error.cause.to_string().replace("; nothing was changed", "");
+    let detail =
+        format!("the namespace may have only some of its new settings; {advice} (cause: {cause})");
     Problem::new(
         StatusCode::GATEWAY_TIMEOUT,
         ErrorCode::OutcomeUnknown.as_str(),
