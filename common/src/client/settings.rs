@@ -4,8 +4,8 @@ use super::{Client, Writes};
 use crate::{
     error::Error,
     protocol::{
-        Configure, ConfigureError, DescribeSettings, Description, Outcome, PreviewSettings,
-        Recipient, SettingsPreview, mismatch,
+        Configure, ConfigureError, Configured, DescribeSettings, Description, Outcome,
+        PreviewSettings, Recipient, SettingsPreview, mismatch,
     },
     types::{
         Consistency::{self, Linearizable},
@@ -16,10 +16,13 @@ use crate::{
 impl Client {
     /// Creates a namespace or changes its settings. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
-    pub async fn configure(&self, change: &Configure) -> Result<Description, ConfigureError> {
+    pub async fn configure(&self, change: &Configure) -> Result<Configured, ConfigureError> {
         match self.request(Box::new(change.clone())).await {
             Err(Error::UpgradeRequired { .. }) => self.configure_in_parts(change).await,
-            reply => Ok(*reply?),
+            reply => Ok(Configured {
+                space: *reply?,
+                is_complete: true,
+            }),
         }
     }
 
@@ -75,7 +78,7 @@ impl Client {
     }
 
     /// Sends the parts of a change one by one.
-    async fn configure_in_parts(&self, change: &Configure) -> Result<Description, ConfigureError> {
+    async fn configure_in_parts(&self, change: &Configure) -> Result<Configured, ConfigureError> {
         let (name, parts) = (change.name(), change.parts());
         if parts.len() > 1 {
             self.check_parts(change).await?;
@@ -92,7 +95,9 @@ impl Client {
             is_partial |= !part.keeps_limits();
         }
         let info = info.ok_or_else(mismatch)?;
-        Ok(match self.describe_settings(name, Linearizable).await {
+        let described = self.describe_settings(name, Linearizable).await;
+        let is_complete = described.is_ok();
+        let space = match described {
             Ok(described) => Description { info, ..described },
             // The change has succeeded, so a failed read must not report an error.
             Err(_) => Description {
@@ -102,7 +107,8 @@ impl Client {
                 evicted: (change.evict == Some(true)).then_some(0),
                 is_etcd: change.recipient == Recipient::NewForEtcd,
             },
-        })
+        };
+        Ok(Configured { space, is_complete })
     }
 
     /// Fails if a later part would be refused, so that the first one is not sent. An older release cannot tell.

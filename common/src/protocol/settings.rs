@@ -124,6 +124,15 @@ impl Command {
     }
 }
 
+/// A namespace after a [`Configure`].
+#[derive(Debug)]
+pub struct Configured {
+    pub space: Description,
+    /// Whether `space` has all settings. After a failed read in an older cluster, it has only the limits and the
+    /// settings that the change names.
+    pub is_complete: bool,
+}
+
 /// Why a [`Configure`] has failed.
 #[derive(Debug)]
 pub struct ConfigureError {

@@ -2,7 +2,7 @@
 
 use common::{
     Client, Error, ErrorCode,
-    protocol::{Configure, ConfigureError, Description, Recipient, SettingsPreview},
+    protocol::{Configure, ConfigureError, Configured, Description, Recipient, SettingsPreview},
     types::{Change, DEFAULT_MAX_VALUE_BYTES, SetNamespace},
 };
 
@@ -15,6 +15,8 @@ use crate::{
         text::{counted, escape, exact, grouped, size},
     },
 };
+
+const UNREAD: &str = "not all settings could be read; `raftctl ns describe` shows them";
 
 impl SettingsArgs {
     /// Checks the options, and returns their command.
@@ -84,16 +86,18 @@ pub(super) async fn create(
         let hint = "export its keys, delete it, and import them into the new one";
         return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
     }
-    let created = created.map_err(|error| {
+    let Configured { space, is_complete } = created.map_err(|error| {
         let done = format!("namespace {name:?} was created without some of its settings");
         failure(error, &done, "add them with `raftctl ns set`")
     })?;
-    let info = &created.info;
+    let info = &space.info;
     let (id, revision) = (info.id, info.create_revision);
     let text = format!("created {}  id {id}  revision {revision}", escape(name));
-    output.done_as(&in_full(&created), text)?;
+    output.done_as(&in_full(&space), text)?;
     output.flush()?;
-    if created.history.is_none() && created.evicted.is_none() {
+    if !is_complete {
+        output.note(UNREAD);
+    } else if space.history.is_none() && space.evicted.is_none() {
         let off = "keeps no history, so its changes cannot be undone";
         output.remark(
             &if info.settings.default_ttl.is_some() && !change.names_history() {
@@ -120,16 +124,20 @@ pub(super) async fn set(
         return print_preview(&change, &client.preview_settings(&change).await?, output);
     }
     confirm(&change, &client, invocation).await?;
-    let after = client.configure(&change).await.map_err(|error| {
+    let Configured { space, is_complete } = client.configure(&change).await.map_err(|error| {
         let done = format!("namespace {name:?} has some of its new settings");
         failure(error, &done, "run the command again")
     })?;
-    if is_over_limits(&after) {
+    if !is_complete {
+        output.note(UNREAD);
+        return output.done_as(&in_full(&space), escape(name));
+    }
+    if is_over_limits(&space) {
         output.note(&format!(
             "{name} exceeds its limits: only deletes are accepted"
         ));
     }
-    output.done_as(&in_full(&after), summary(&change, &after))
+    output.done_as(&in_full(&space), summary(&change, &space))
 }
 
 /// Converts an error. If an older cluster has made a part of the change, `done` says so, and `resume` completes it.

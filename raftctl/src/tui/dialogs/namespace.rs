@@ -116,7 +116,8 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
                 .configure(&create)
                 .await
                 .map_err(|error| error.cause)?;
-            let note = created.history.map_or(" without a history", |_| "");
+            let is_off = created.is_complete && created.space.history.is_none();
+            let note = if is_off { " without a history" } else { "" };
             Ok(format!("created namespace {name}{note}"))
         })))
     });

@@ -202,13 +202,13 @@ async fn configure(
         let preview = steps.client.preview_settings(change).await?;
         return Ok(in_full(&preview.after, Some(preview.losses)));
     }
-    let space = steps.main().configure(change).await.map_err(problem)?;
+    let configured = steps.main().configure(change).await.map_err(problem)?;
     let status = if change.creates() {
         StatusCode::CREATED
     } else {
         StatusCode::OK
     };
-    Ok((status, in_full(&space, None)).into_response())
+    Ok((status, in_full(&configured.space, None)).into_response())
 }
 
 /// Converts an error. After a part of the change, the cause alone would promise that nothing was changed.
