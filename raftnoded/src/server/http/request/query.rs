@@ -130,6 +130,10 @@ impl<'de> Deserializer<'de> for Value {
         visitor.visit_i64(self.number()?)
     }
 
+    fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
+        visitor.visit_f64(self.number()?)
+    }
+
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
         visitor.visit_some(self)
     }
@@ -145,7 +149,7 @@ impl<'de> Deserializer<'de> for Value {
     }
 
     forward_to_deserialize_any! {
-        i8 i16 i32 i128 u8 u16 u128 f32 f64 char str string bytes unit unit_struct newtype_struct
+        i8 i16 i32 i128 u8 u16 u128 f32 char str string bytes unit unit_struct newtype_struct
         seq tuple tuple_struct map struct identifier ignored_any
     }
 }
@@ -160,6 +164,7 @@ mod tests {
     struct Options {
         prefix: Option<Bytes>,
         limit: Option<u32>,
+        rate: Option<f64>,
         #[serde(default)]
         reverse: bool,
     }
@@ -176,9 +181,10 @@ mod tests {
 
     #[test]
     fn a_prefix_is_bytes_and_a_flag_may_stand_alone() {
-        let (shared, options) = parsed("prefix=a+b%2F%ff&timeout=5s&reverse").unwrap();
+        let (shared, options) = parsed("prefix=a+b%2F%ff&timeout=5s&rate=0.25&reverse").unwrap();
         assert_eq!(options.prefix.as_deref(), Some(&b"a b/\xff"[..]));
         assert!(options.reverse);
+        assert_eq!(options.rate, Some(0.25));
         assert_eq!(shared.timeout.as_deref(), Some("5s"));
     }
 
