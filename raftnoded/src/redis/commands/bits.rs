@@ -5,9 +5,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use common::protocol::Step;
 
-use super::{Answer, Plan, Reply, Request, get as read, integer, option, syntax_error};
+use super::{Answer, OpenRun, Plan, Reply, Request, integer, option, syntax_error};
 
 /// The number of bits that a value can have in Redis.
 const MAX_BITS: u64 = 1 << 32;
@@ -189,32 +188,27 @@ impl Access {
 
 /// Reads the value of the first argument.
 fn with_value(
-    namespace: &str,
     request: &Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     reply: impl FnOnce(Option<Bytes>) -> Reply + Send + 'static,
 ) -> Plan<Answer> {
-    steps.push(read(namespace, &request[1]));
+    run.read(&request[1]);
     Ok(Box::new(|results| results.value().map(reply)))
 }
 
-pub(super) fn getbit(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn getbit(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let at = offset(&request[2], None)?;
-    with_value(namespace, &request, steps, move |value| {
+    with_value(&request, run, move |value| {
         Reply::Integer(bit(&value.unwrap_or_default(), at).into())
     })
 }
 
-pub(super) fn bitfield_ro(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn bitfield_ro(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let all = Access::parse_all(&request[2..])?;
     if all.iter().any(|it| it.change.is_some()) {
         return Err(Reply::error("BITFIELD_RO only supports the GET subcommand"));
     }
-    with_value(namespace, &request, steps, move |value| {
+    with_value(&request, run, move |value| {
         let value = value.unwrap_or_default();
         Reply::Array(
             all.iter()
@@ -273,12 +267,12 @@ fn split(value: &[u8], bits: Range<u64>) -> (Range<u64>, &[u8], Range<u64>) {
     }
 }
 
-pub(super) fn bitcount(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn bitcount(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     if request.len() == 3 {
         return Err(syntax_error());
     }
     let part = Part::parse(&request[2..])?;
-    with_value(namespace, &request, steps, move |value| {
+    with_value(&request, run, move |value| {
         let is_reversed = part.first < 0 && part.last.is_some_and(|last| last < part.first);
         let value = value.filter(|_| !is_reversed).unwrap_or_default();
         let (before, whole, after) = split(&value, part.bits(&value));
@@ -290,13 +284,13 @@ pub(super) fn bitcount(namespace: &str, request: Request, steps: &mut Vec<Step>)
     })
 }
 
-pub(super) fn bitpos(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn bitpos(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let wanted = match integer(&request[2])? {
         wanted @ (0 | 1) => wanted == 1,
         _ => return Err(Reply::error("The bit argument must be 1 or 0.")),
     };
     let part = Part::parse(&request[3..])?;
-    with_value(namespace, &request, steps, move |value| {
+    with_value(&request, run, move |value| {
         let Some(value) = value else {
             return Reply::Integer(-i64::from(wanted));
         };

@@ -7,7 +7,7 @@ use common::{
     types::{AddItems, AddItemsReply, Condition, Get, MAX_ITEMS},
 };
 
-use super::{Answer, Plan, Reply, Request, Results, get as read, integer, option, syntax_error};
+use super::{Answer, OpenRun, Plan, Reply, Request, Results, integer, option, syntax_error};
 use crate::redis::reply::WRONG_TYPE;
 
 fn add(
@@ -34,7 +34,7 @@ fn flag(flag: bool) -> Reply {
     Reply::Integer(flag.into())
 }
 
-pub(super) fn reserve(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn reserve(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let error_rate = str::from_utf8(&request[2]).ok();
     let error_rate = error_rate.and_then(|text| text.parse().ok());
     let error_rate = error_rate.ok_or_else(|| Reply::error("bad error rate"))?;
@@ -62,7 +62,7 @@ pub(super) fn reserve(namespace: &str, request: Request, steps: &mut Vec<Step>) 
         error => Reply::from(&error),
     })?;
     let absent = Some(Condition::Absent);
-    steps.push(add(namespace, &request[1], &[], filter, absent));
+    run.push(add(run.namespace, &request[1], &[], filter, absent));
     Ok(Box::new(|results| {
         if let Some(Rejection::ConditionFailed { .. }) = results.rejection() {
             return Err(Reply::error("item exists"));
@@ -71,16 +71,12 @@ pub(super) fn reserve(namespace: &str, request: Request, steps: &mut Vec<Step>) 
     }))
 }
 
-fn add_all(
-    namespace: &str,
-    request: &Request,
-    steps: &mut Vec<Step>,
-    reply: fn(Vec<Reply>) -> Reply,
-) -> Plan<Answer> {
+fn add_all(request: &Request, run: &mut OpenRun, reply: fn(Vec<Reply>) -> Reply) -> Plan<Answer> {
     let parts = request[2..].chunks(MAX_ITEMS);
     let count = parts.len();
     let filter = BloomFilter::small();
-    steps.extend(parts.map(|items| add(namespace, &request[1], items, filter.clone(), None)));
+    run.steps
+        .extend(parts.map(|items| add(run.namespace, &request[1], items, filter.clone(), None)));
     Ok(Box::new(move |results| {
         let mut replies = Vec::new();
         for _ in 0..count {
@@ -94,27 +90,22 @@ fn only(mut replies: Vec<Reply>) -> Reply {
     replies.pop().unwrap_or(Reply::Null)
 }
 
-pub(super) fn add_one(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    add_all(namespace, &request, steps, only)
+pub(super) fn add_one(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    add_all(&request, run, only)
 }
 
-pub(super) fn madd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    add_all(namespace, &request, steps, Reply::Array)
+pub(super) fn madd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    add_all(&request, run, Reply::Array)
 }
 
 /// Looks up items. A missing filter has none.
-fn check(
-    namespace: &str,
-    request: &Request,
-    steps: &mut Vec<Step>,
-    reply: fn(Vec<Reply>) -> Reply,
-) -> Plan<Answer> {
+fn check(request: &Request, run: &mut OpenRun, reply: fn(Vec<Reply>) -> Reply) -> Plan<Answer> {
     let parts = request[2..].chunks(MAX_ITEMS);
     let counts: Vec<_> = parts.clone().map(<[Bytes]>::len).collect();
-    steps.extend(parts.map(|items| {
+    run.steps.extend(parts.map(|items| {
         Step::Get(Get {
             items: items.to_vec(),
-            ..Get::new(namespace, request[1].clone())
+            ..Get::new(run.namespace, request[1].clone())
         })
     }));
     Ok(Box::new(move |results| {
@@ -132,15 +123,15 @@ fn check(
     }))
 }
 
-pub(super) fn exists(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    check(namespace, &request, steps, only)
+pub(super) fn exists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    check(&request, run, only)
 }
 
-pub(super) fn mexists(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    check(namespace, &request, steps, Reply::Array)
+pub(super) fn mexists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    check(&request, run, Reply::Array)
 }
 
-pub(super) fn info(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn info(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let wanted = match &request[2..] {
         [] => None,
         [field] => {
@@ -150,7 +141,7 @@ pub(super) fn info(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
         }
         _ => return Err(syntax_error()),
     };
-    steps.push(read(namespace, &request[1]));
+    run.read(&request[1]);
     Ok(Box::new(move |results| {
         let entry = results.entry()?.ok_or_else(|| Reply::error("not found"))?;
         let filter = entry.bloom;

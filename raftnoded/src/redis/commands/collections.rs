@@ -10,7 +10,8 @@ use common::{
 };
 
 use super::{
-    Answer, Pattern, Plan, Reply, Request, Results, integer, mismatch, option, syntax_error,
+    Answer, OpenRun, Pattern, Plan, Reply, Request, Results, integer, mismatch, option,
+    syntax_error,
 };
 use crate::limits::MAX_WAITED_KEYS;
 
@@ -35,24 +36,30 @@ impl On<'_> {
     pub(crate) fn mutation(self, mutation: Mutation) -> Step {
         Step::Mutate(self.with(mutation))
     }
+}
 
+impl OpenRun<'_> {
+    /// Adds a step that reads a collection, and replies with its result.
     pub(super) fn look(
-        self,
+        &mut self,
+        kind: CollectionKind,
+        key: &Bytes,
         lookup: Lookup,
-        steps: &mut Vec<Step>,
         reply: impl FnOnce(Found) -> Reply + Send + 'static,
     ) -> Plan<Answer> {
-        steps.push(self.lookup(lookup));
+        self.push(On(kind, self.namespace, key).lookup(lookup));
         Ok(Box::new(|results| found(results).map(reply)))
     }
 
+    /// Adds a step that changes a collection, and replies with its result.
     pub(super) fn change(
-        self,
+        &mut self,
+        kind: CollectionKind,
+        key: &Bytes,
         mutation: Mutation,
-        steps: &mut Vec<Step>,
         reply: impl FnOnce(Found) -> Reply + Send + 'static,
     ) -> Plan<Answer> {
-        steps.push(self.mutation(mutation));
+        self.push(On(kind, self.namespace, key).mutation(mutation));
         Ok(Box::new(|results| found(results).map(reply)))
     }
 }
@@ -224,31 +231,24 @@ impl Pop {
     /// Adds the step. The reply has the key, then the result of `rest`.
     pub(super) fn add(
         self,
-        (kind, namespace): (CollectionKind, &str),
-        steps: &mut Vec<Step>,
+        kind: CollectionKind,
+        run: &mut OpenRun,
         rest: fn(&[Element]) -> Vec<Reply>,
     ) -> Plan<Answer> {
         let Self { keys, end, count } = self;
         let others = keys[1..].to_vec();
         let first = keys[0].clone();
-        On(kind, namespace, &first).change(
-            Mutation::Pop { others, end, count },
-            steps,
-            move |found| {
-                let Found::Numbered(position, popped) = found else {
-                    return Reply::NullArray;
-                };
-                let key = usize::try_from(position)
-                    .ok()
-                    .and_then(|at| keys.get(at).cloned());
-                Reply::Array(
-                    [Reply::maybe(key)]
-                        .into_iter()
-                        .chain(rest(&popped))
-                        .collect(),
-                )
-            },
-        )
+        let pop = Mutation::Pop { others, end, count };
+        run.change(kind, &first, pop, move |found| {
+            let Found::Numbered(position, popped) = found else {
+                return Reply::NullArray;
+            };
+            let key = usize::try_from(position)
+                .ok()
+                .and_then(|at| keys.get(at).cloned());
+            let replies = [Reply::maybe(key)].into_iter().chain(rest(&popped));
+            Reply::Array(replies.collect())
+        })
     }
 }
 

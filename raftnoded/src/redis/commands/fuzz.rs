@@ -92,7 +92,11 @@ fn redis() {
             };
             seen += name;
             let mut steps = Vec::new();
-            let Ok(answer) = draft.add.run("default", draft.request, &mut steps) else {
+            let mut open = super::OpenRun {
+                namespace: "default",
+                steps: &mut steps,
+            };
+            let Ok(answer) = draft.add.run(draft.request, &mut open) else {
                 rejected = true;
                 continue;
             };

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use common::{
     protocol::{
         Answer as Found, Candidates, Claim, Claimed, Delivered, Delivery, End, Fault, GroupChange,
-        GroupLookup, GroupRow, Lookup, Mutation, Start, Step,
+        GroupLookup, GroupRow, Lookup, Mutation, Start,
     },
     types::{CollectionKind::Stream, Element, StreamId},
 };
 
 use super::{
-    Answer, Plan, Reply, Request, Results,
+    Answer, OpenRun, Plan, Reply, Request, Results,
     collections::{On, elements, found, number, unsigned},
     help, integer, mismatch, option,
     streams::{READ_LIMIT, Read, bound, id, id_reply, item, items},
@@ -77,7 +77,7 @@ fn start(arguments: &[Bytes], may_create: bool) -> Plan<(Start, bool)> {
     Ok((Start { after, read }, creates_stream))
 }
 
-pub(super) fn xgroup(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let subcommand = option(&request[1]);
     let [_, _, key, group, rest @ ..] = &request[..] else {
         let forms = [
@@ -112,7 +112,7 @@ pub(super) fn xgroup(namespace: &str, request: Request, steps: &mut Vec<Step>) -
         _ => return Err(unsupported("XGROUP", &subcommand)),
     };
     let (key, group) = (key.clone(), group.clone());
-    steps.push(On(Stream, namespace, &key).mutation(Mutation::Group(group.clone(), change)));
+    run.push(On(Stream, run.namespace, &key).mutation(Mutation::Group(group.clone(), change)));
     Ok(Box::new(move |results| match results.fault() {
         // Libraries look for the first words.
         Some(Fault::NoKey) => Err(Reply::error(
@@ -123,7 +123,7 @@ pub(super) fn xgroup(namespace: &str, request: Request, steps: &mut Vec<Step>) -
     }))
 }
 
-pub(super) fn xreadgroup(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xreadgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let read = Read::parse(&request)?;
     let missing = || Reply::error("Missing GROUP option for XREADGROUP");
     let (group, consumer) = read.group.clone().ok_or_else(missing)?;
@@ -148,7 +148,7 @@ pub(super) fn xreadgroup(namespace: &str, request: Request, steps: &mut Vec<Step
         needs_ack: read.needs_ack,
     };
     let deliver = Mutation::Group(group.clone(), GroupChange::Deliver(delivery));
-    steps.push(On(Stream, namespace, &keys[0]).mutation(deliver));
+    run.push(On(Stream, run.namespace, &keys[0]).mutation(deliver));
     Ok(Box::new(move |results| {
         if let Some(Fault::NoGroup(position)) = results.fault() {
             let key = keys.get(position as usize).ok_or_else(mismatch)?;
@@ -171,13 +171,13 @@ pub(super) fn xreadgroup(namespace: &str, request: Request, steps: &mut Vec<Step
     }))
 }
 
-pub(super) fn xack(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xack(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let ids = request[3..]
         .iter()
         .map(|it| id(it, 0))
         .collect::<Plan<_>>()?;
     let acknowledge = Mutation::Group(request[2].clone(), GroupChange::Acknowledge(ids));
-    On(Stream, namespace, &request[1]).change(acknowledge, steps, number)
+    run.change(Stream, &request[1], acknowledge, number)
 }
 
 /// Parses a time or a count. A negative one is 0.
@@ -185,7 +185,7 @@ fn amount(argument: &[u8]) -> Plan<u64> {
     Ok(u64::try_from(integer(argument)?).unwrap_or(0))
 }
 
-pub(super) fn xpending(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xpending(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (key, group) = (request[1].clone(), request[2].clone());
     let (min_idle, range) = match &request[3..] {
         [name, millis, range @ ..] if option(name) == "idle" => (amount(millis)?, range),
@@ -205,7 +205,7 @@ pub(super) fn xpending(namespace: &str, request: Request, steps: &mut Vec<Step>)
         }
         _ => return Err(syntax_error()),
     };
-    steps.push(On(Stream, namespace, &key).lookup(Lookup::Groups(lookup)));
+    run.push(On(Stream, run.namespace, &key).lookup(Lookup::Groups(lookup)));
     Ok(Box::new(move |results| {
         of_group(results, &key, &group).map(reply)
     }))
@@ -271,15 +271,14 @@ fn claim_of(request: &Request, candidates: Candidates) -> Plan<Claim> {
 
 /// Adds the step of a claim. `reply` gets the reply for the items, and the rest of the result.
 fn add_claim(
-    namespace: &str,
     request: &Request,
     claim: Claim,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     reply: fn(Reply, Claimed) -> Reply,
 ) -> Plan<Answer> {
     let (key, group, only_ids) = (request[1].clone(), request[2].clone(), claim.only_ids);
     let change = Mutation::Group(group.clone(), GroupChange::Claim(claim));
-    steps.push(On(Stream, namespace, &key).mutation(change));
+    run.push(On(Stream, run.namespace, &key).mutation(change));
     Ok(Box::new(move |results| {
         let Found::Claimed(mut claimed) = of_group(results, &key, &group)? else {
             return Err(mismatch());
@@ -294,7 +293,7 @@ fn add_claim(
     }))
 }
 
-pub(super) fn xclaim(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xclaim(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let ids: Vec<StreamId> = request[5..].iter().map_while(|it| id(it, 0).ok()).collect();
     let mut options = request[5 + ids.len()..].iter();
     let mut claim = claim_of(&request, Candidates::Named { ids, force: false })?;
@@ -316,10 +315,10 @@ pub(super) fn xclaim(namespace: &str, request: Request, steps: &mut Vec<Step>) -
             }
         }
     }
-    add_claim(namespace, &request, claim, steps, |items, _| items)
+    add_claim(&request, claim, run, |items, _| items)
 }
 
-pub(super) fn xautoclaim(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xautoclaim(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (first, mut limit, mut only_ids) =
         (bound(&request[5], End::Front)?, DEFAULT_CLAIMED, false);
     let mut options = request[6..].iter();
@@ -339,7 +338,7 @@ pub(super) fn xautoclaim(namespace: &str, request: Request, steps: &mut Vec<Step
         only_ids,
         ..claim_of(&request, Candidates::From { first, limit })?
     };
-    add_claim(namespace, &request, claim, steps, |items, claimed| {
+    add_claim(&request, claim, run, |items, claimed| {
         let lost = claimed.lost.into_iter().map(id_reply).collect();
         Reply::Array(vec![id_reply(claimed.next), items, Reply::Array(lost)])
     })

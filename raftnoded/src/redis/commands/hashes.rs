@@ -5,14 +5,15 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     Rejection,
-    protocol::{Answer as Found, Lookup, Span, Step, StepResult},
+    protocol::{Answer as Found, Lookup, Span, StepResult},
     types::{CollectionKind, Element, ValueChange},
 };
 
 use super::{
-    Answer, Plan, Reply, Request,
+    Answer, OpenRun, Plan, Reply, Request,
     collections::{
-        ElementScan, On, elements, first_name, found, name, names, number, sample, sample_with,
+        ElementScan, On, align, elements, first_name, found, name, names, number, sample,
+        sample_with,
     },
     distinct, integer, option,
     strings::edit,
@@ -26,13 +27,12 @@ use crate::{
 
 /// Reads a hash. A JSON value comes whole, and is parsed here, so that other clients do not wait for that.
 fn look(
-    namespace: &str,
     key: &Bytes,
     lookup: Lookup,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     reply: impl FnOnce(Found) -> Reply + Send + 'static,
 ) -> Plan<Answer> {
-    steps.push(On(CollectionKind::Hash, namespace, key).lookup(lookup.clone()));
+    run.push(On(CollectionKind::Hash, run.namespace, key).lookup(lookup.clone()));
     Ok(Box::new(move |results| {
         let Some(StepResult::Entry(entry)) = results.0.front() else {
             return found(results).map(reply);
@@ -111,63 +111,51 @@ fn with_values(found: Found) -> Vec<(Reply, Reply)> {
 }
 
 /// Reads the field that is the last argument.
-fn one(
-    namespace: &str,
-    request: &Request,
-    steps: &mut Vec<Step>,
-    reply: fn(Option<Element>) -> Reply,
-) -> Plan<Answer> {
+fn one(request: &Request, run: &mut OpenRun, reply: fn(Option<Element>) -> Reply) -> Plan<Answer> {
     let find = Lookup::Find(request[2..].to_vec());
-    look(namespace, &request[1], find, steps, move |found| {
+    look(&request[1], find, run, move |found| {
         reply(elements(found).pop())
     })
 }
 
-fn all(
-    namespace: &str,
-    request: &Request,
-    steps: &mut Vec<Step>,
-    reply: fn(Found) -> Reply,
+/// Reads some fields, and replies with an item for each name.
+fn find_each(
+    key: &Bytes,
+    names: Vec<Bytes>,
+    run: &mut OpenRun,
+    reply: fn(Option<Element>) -> Reply,
 ) -> Plan<Answer> {
-    look(
-        namespace,
-        &request[1],
-        Lookup::Select(Span::ALL.into()),
-        steps,
-        reply,
-    )
+    let find = Lookup::Find(names.clone());
+    look(key, find, run, move |found| align(&names, found, reply))
 }
 
-pub(super) fn hget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    one(namespace, &request, steps, value)
+fn all(request: &Request, run: &mut OpenRun, reply: fn(Found) -> Reply) -> Plan<Answer> {
+    look(&request[1], Lookup::Select(Span::ALL.into()), run, reply)
 }
 
-pub(super) fn hexists(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    one(namespace, &request, steps, |field| {
+pub(super) fn hget(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    one(&request, run, value)
+}
+
+pub(super) fn hexists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    one(&request, run, |field| {
         Reply::Integer(field.is_some().into())
     })
 }
 
-pub(super) fn hstrlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    one(namespace, &request, steps, |field| match value(field) {
+pub(super) fn hstrlen(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    one(&request, run, |field| match value(field) {
         Reply::Bytes(value) => Reply::count(value.len()),
         _ => Reply::Integer(0),
     })
 }
 
-pub(super) fn hmget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let names = request[2..].to_vec();
-    look(
-        namespace,
-        &request[1],
-        Lookup::Find(names.clone()),
-        steps,
-        move |found| super::collections::align(&names, found, value),
-    )
+pub(super) fn hmget(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    find_each(&request[1], request[2..].to_vec(), run, value)
 }
 
 /// HTTL, HPERSIST and their other forms. No field expires, so each one that exists has -1.
-pub(super) fn httl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn httl(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     if option(&request[2]) != "fields" {
         return Err(Reply::error(
             "Mandatory argument FIELDS is missing or not at the right position",
@@ -180,53 +168,41 @@ pub(super) fn httl(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
         ));
     }
     let ttl = |field: Option<Element>| Reply::Integer(if field.is_some() { -1 } else { -2 });
-    look(
-        namespace,
-        &request[1],
-        Lookup::Find(names.clone()),
-        steps,
-        move |found| super::collections::align(&names, found, ttl),
-    )
+    find_each(&request[1], names, run, ttl)
 }
 
-pub(super) fn hgetall(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    all(namespace, &request, steps, |found| {
-        Reply::Map(with_values(found))
-    })
+pub(super) fn hgetall(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    all(&request, run, |found| Reply::Map(with_values(found)))
 }
 
-pub(super) fn hkeys(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    all(namespace, &request, steps, names)
+pub(super) fn hkeys(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    all(&request, run, names)
 }
 
-pub(super) fn hvals(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    all(namespace, &request, steps, |found| {
+pub(super) fn hvals(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    all(&request, run, |found| {
         Reply::Array(elements(found).into_iter().map(Some).map(value).collect())
     })
 }
 
-pub(super) fn hlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    look(namespace, &request[1], Lookup::Length, steps, number)
+pub(super) fn hlen(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    look(&request[1], Lookup::Length, run, number)
 }
 
-pub(super) fn hscan(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn hscan(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let scan = ElementScan::parse(&request, Some("novalues"))?;
-    look(
-        namespace,
-        &request[1],
-        scan.lookup.clone(),
-        steps,
-        |found| scan.reply(found),
-    )
+    look(&request[1], scan.lookup.clone(), run, |found| {
+        scan.reply(found)
+    })
 }
 
-pub(super) fn hrandfield(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn hrandfield(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (chosen, reply): (_, fn(Found) -> Reply) = match sample_with(&request, "withvalues")? {
         None => (sample(1)?, first_name),
         Some((chosen, false)) => (chosen, names),
         Some((chosen, true)) => (chosen, |found| Reply::Pairs(with_values(found))),
     };
-    look(namespace, &request[1], Lookup::Sample(chosen), steps, reply)
+    look(&request[1], Lookup::Sample(chosen), run, reply)
 }
 
 fn pairs(request: &Request, name: &str) -> Plan<ValueChange> {
@@ -243,35 +219,35 @@ fn pairs(request: &Request, name: &str) -> Plan<ValueChange> {
     })
 }
 
-pub(super) fn hset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn hset(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let change = pairs(&request, "hset")?;
-    edit(namespace, &request[1], change, steps)
+    edit(&request[1], change, run)
 }
 
-pub(super) fn hmset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let set = edit(namespace, &request[1], pairs(&request, "hmset")?, steps)?;
+pub(super) fn hmset(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let set = edit(&request[1], pairs(&request, "hmset")?, run)?;
     Ok(Box::new(|results| set(results).map(|_| Reply::OK)))
 }
 
-pub(super) fn hsetnx(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn hsetnx(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let change = ValueChange::SetFields {
         fields: vec![(request[2].clone(), request[3].clone())],
         only_new: true,
     };
-    edit(namespace, &request[1], change, steps)
+    edit(&request[1], change, run)
 }
 
-pub(super) fn hdel(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn hdel(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let change = ValueChange::RemoveFields(distinct(&request[2..]));
-    edit(namespace, &request[1], change, steps)
+    edit(&request[1], change, run)
 }
 
-pub(super) fn hincrby(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn hincrby(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let change = ValueChange::IncrementField {
         field: request[2].clone(),
         by: integer(&request[3])?,
     };
-    let add = edit(namespace, &request[1], change, steps)?;
+    let add = edit(&request[1], change, run)?;
     Ok(Box::new(|results| {
         if let Some(Rejection::NotAnInteger { .. }) = results.rejection() {
             return Err(Reply::error("hash value is not an integer"));

@@ -1,14 +1,11 @@
 //! OBJECT and MEMORY: how a key is stored.
 
-use common::{
-    protocol::Step,
-    types::{CollectionKind, Entry},
-};
+use common::types::{CollectionKind, Entry};
 
 use super::{
-    Answer, Plan, Reply, Request,
+    Answer, OpenRun, Plan, Reply, Request,
     collections::{at_least, unsigned},
-    get as read, help, integer,
+    help, integer,
     keys::{read_typed, type_of, typed},
     option,
 };
@@ -30,7 +27,7 @@ fn encoding(entry: &Entry, kind: &str) -> &'static str {
     }
 }
 
-pub(super) fn object(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn object(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let reply: fn(&Entry, &str) -> Reply = match (&*option(&request[1]), request.len()) {
         ("encoding", 3) => |entry, kind| Reply::text(encoding(entry, kind)),
         ("refcount", 3) => |_, _| Reply::Integer(1),
@@ -47,7 +44,7 @@ pub(super) fn object(namespace: &str, request: Request, steps: &mut Vec<Step>) -
             );
         }
     };
-    steps.extend(read_typed(namespace, &request[2]));
+    run.steps.extend(read_typed(run.namespace, &request[2]));
     Ok(Box::new(move |results| {
         let found = typed(results)?;
         Ok(found.map_or(Reply::Null, |(entry, value_type)| {
@@ -57,7 +54,7 @@ pub(super) fn object(namespace: &str, request: Request, steps: &mut Vec<Step>) -
 }
 
 /// Replies with the size that quotas count.
-pub(super) fn memory(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn memory(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let key = match (&*option(&request[1]), &request[2..]) {
         ("usage", [key]) => key,
         ("usage", [key, name, count]) if option(name) == "samples" => {
@@ -65,7 +62,7 @@ pub(super) fn memory(namespace: &str, request: Request, steps: &mut Vec<Step>) -
         }
         _ => return help("MEMORY", &request, &["USAGE key [SAMPLES count]"]),
     };
-    steps.push(read(namespace, key));
+    run.read(key);
     let name = key.len() as u64;
     Ok(Box::new(move |results| {
         Ok(results

@@ -10,8 +10,8 @@ use common::{
 };
 
 use super::{
-    Answer, MAX_OPTION_BYTES, Plan, Reply, Request, Results, distinct, get as read, get_all,
-    integer, option,
+    Answer, MAX_OPTION_BYTES, OpenRun, Plan, Reply, Request, Results, distinct, get as read,
+    get_all, integer, option,
 };
 use crate::{
     redis::expiry::{Calendar, Unit},
@@ -27,14 +27,14 @@ fn deleted(results: &mut Results) -> Result<Reply, Reply> {
     Ok(Reply::Integer(deleted.cast_signed()))
 }
 
-pub(super) fn del(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(delete(namespace, distinct(&request[1..])));
+pub(super) fn del(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.push(delete(run.namespace, distinct(&request[1..])));
     Ok(Box::new(deleted))
 }
 
 /// EXISTS and TOUCH. A key given twice counts twice.
-pub(super) fn exists(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let count = get_all(namespace, &request[1..], steps)?;
+pub(super) fn exists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let count = get_all(&request[1..], run)?;
     Ok(Box::new(move |results| {
         let mut existing = 0;
         for _ in 0..count {
@@ -73,8 +73,8 @@ pub(crate) fn typed(results: &mut Results) -> Plan<Option<(Entry, Option<ValueTy
     Ok(results.entry()?.map(|entry| (entry, value_type)))
 }
 
-pub(super) fn kind(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.extend(read_typed(namespace, &request[1]));
+pub(super) fn kind(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.steps.extend(read_typed(run.namespace, &request[1]));
     Ok(Box::new(|results| {
         let found = typed(results)?;
         Ok(Reply::Text(found.map_or("none", |(entry, value_type)| {
@@ -83,14 +83,9 @@ pub(super) fn kind(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
     }))
 }
 
-fn rename_to(
-    namespace: &str,
-    request: &Request,
-    condition: Option<Condition>,
-    steps: &mut Vec<Step>,
-) {
-    steps.push(Step::Rename(Rename {
-        namespace: namespace.to_owned(),
+fn rename_to(request: &Request, condition: Option<Condition>, run: &mut OpenRun) {
+    run.push(Step::Rename(Rename {
+        namespace: run.namespace.to_owned(),
         from: request[1].clone(),
         to: request[2].clone(),
         condition,
@@ -104,13 +99,13 @@ fn renamed(results: &mut Results) -> Result<(), Reply> {
     }
 }
 
-pub(super) fn rename(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    rename_to(namespace, &request, None, steps);
+pub(super) fn rename(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    rename_to(&request, None, run);
     Ok(Box::new(|results| renamed(results).map(|()| Reply::OK)))
 }
 
-pub(super) fn renamenx(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    rename_to(namespace, &request, Some(Condition::Absent), steps);
+pub(super) fn renamenx(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    rename_to(&request, Some(Condition::Absent), run);
     Ok(Box::new(|results| {
         if let Some(Rejection::ConditionFailed { .. }) = results.rejection() {
             return Ok(Reply::Integer(0));
@@ -133,16 +128,15 @@ fn touched(results: &mut Results) -> Result<Reply, Reply> {
     Ok(Reply::Integer(changed.into()))
 }
 
-pub(super) fn persist(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn persist(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (lifetime, when) = (Lifetime::Forever, TouchWhen::Expires);
-    steps.push(touch(namespace, &request[1], lifetime, when).into());
+    run.push(touch(run.namespace, &request[1], lifetime, when).into());
     Ok(Box::new(touched))
 }
 
 fn expire_in(
-    namespace: &str,
     request: Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     calendar: &Calendar,
     (unit, name): (Unit, &str),
 ) -> Plan<Answer> {
@@ -187,68 +181,30 @@ fn expire_in(
     let key = &request[1];
     // The past is earlier than any expiry.
     if expiry.has_passed() && matches!(when, None | Some(TouchWhen::Earlier)) {
-        steps.push(delete(namespace, vec![key.clone()]));
+        run.push(delete(run.namespace, vec![key.clone()]));
         return Ok(Box::new(deleted));
     }
     // A delete cannot depend on the expiry. A TTL of zero hides the key from the next step on.
     let (lifetime, when) = (Lifetime::Ttl(expiry.ttl), when.unwrap_or_default());
-    steps.push(expiry.step(touch(namespace, key, lifetime, when)));
+    run.push(expiry.step(touch(run.namespace, key, lifetime, when)));
     Ok(Box::new(touched))
 }
 
-pub(super) fn expire(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    expire_in(
-        namespace,
-        request,
-        steps,
-        calendar,
-        (Unit::Seconds, "expire"),
-    )
+pub(super) fn expire(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    expire_in(request, run, calendar, (Unit::Seconds, "expire"))
 }
 
-pub(super) fn pexpire(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    expire_in(
-        namespace,
-        request,
-        steps,
-        calendar,
-        (Unit::Milliseconds, "pexpire"),
-    )
+pub(super) fn pexpire(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    expire_in(request, run, calendar, (Unit::Milliseconds, "pexpire"))
 }
 
-pub(super) fn expireat(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    expire_in(
-        namespace,
-        request,
-        steps,
-        calendar,
-        (Unit::UnixSeconds, "expireat"),
-    )
+pub(super) fn expireat(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    expire_in(request, run, calendar, (Unit::UnixSeconds, "expireat"))
 }
 
-pub(super) fn pexpireat(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
+pub(super) fn pexpireat(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
     let unit = Unit::UnixMilliseconds;
-    expire_in(namespace, request, steps, calendar, (unit, "pexpireat"))
+    expire_in(request, run, calendar, (unit, "pexpireat"))
 }
 
 /// When a key expires.
@@ -260,15 +216,15 @@ struct End {
 
 /// Replies with a number made from the expiry, -1 without one, or -2 for a missing key.
 fn end(
-    namespace: &str,
     request: &Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     calendar: &Calendar,
     number: fn(End) -> u128,
 ) -> Plan<Answer> {
     let Calendar { date, stores_dates } = calendar.clone();
-    steps.push(read(namespace, &request[1]));
-    steps.extend(stores_dates.then(|| Step::GetDate(Get::new(namespace, request[1].clone()))));
+    run.read(&request[1]);
+    run.steps
+        .extend(stores_dates.then(|| Step::GetDate(Get::new(run.namespace, request[1].clone()))));
     Ok(Box::new(move |results| {
         let ttl = match results.entry()?.map(|entry| entry.ttl) {
             None => return Ok(Reply::Integer(-2)),
@@ -298,42 +254,22 @@ fn rounded(time: Duration) -> u128 {
     (time.as_millis() + 500) / 1000
 }
 
-pub(super) fn ttl(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    end(namespace, &request, steps, calendar, |it| rounded(it.ttl))
+pub(super) fn ttl(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    end(&request, run, calendar, |it| rounded(it.ttl))
 }
 
-pub(super) fn pttl(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    end(namespace, &request, steps, calendar, |it| {
-        it.ttl.as_millis()
-    })
+pub(super) fn pttl(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    end(&request, run, calendar, |it| it.ttl.as_millis())
 }
 
-pub(super) fn expiretime(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    end(namespace, &request, steps, calendar, |it| rounded(it.date))
+pub(super) fn expiretime(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    end(&request, run, calendar, |it| rounded(it.date))
 }
 
 pub(super) fn pexpiretime(
-    namespace: &str,
     request: Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     calendar: &Calendar,
 ) -> Plan<Answer> {
-    end(namespace, &request, steps, calendar, |it| {
-        it.date.as_millis()
-    })
+    end(&request, run, calendar, |it| it.date.as_millis())
 }

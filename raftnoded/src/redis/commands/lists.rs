@@ -1,15 +1,14 @@
 //! Lists.
 
 use common::{
-    protocol::{Answer as Found, End, Lookup, Mutation, Span, Step},
+    protocol::{Answer as Found, End, Lookup, Mutation, Span},
     types::{CollectionKind::List, Element},
 };
 
 use super::{
-    Answer, Plan, Reply, Request,
+    Answer, OpenRun, Plan, Reply, Request,
     collections::{
-        Awaited, On, Pop, at_least, end, first_name, name, names, number, pop_count, timeout,
-        unsigned,
+        Awaited, Pop, at_least, end, first_name, name, names, number, pop_count, timeout, unsigned,
     },
     integer, mismatch, option, syntax_error, wrong_number,
 };
@@ -22,23 +21,18 @@ const fn side(is_left: bool) -> End {
 
 /// LPUSH, RPUSH, LPUSHX and RPUSHX.
 pub(super) fn push<const LEFT: bool, const EXISTING: bool>(
-    namespace: &str,
     request: Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
 ) -> Plan<Answer> {
     let push = Mutation::Push {
         end: side(LEFT),
         values: request[2..].to_vec(),
         only_existing: EXISTING,
     };
-    On(List, namespace, &request[1]).change(push, steps, number)
+    run.change(List, &request[1], push, number)
 }
 
-pub(super) fn pop<const LEFT: bool>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn pop<const LEFT: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     if request.len() > 3 {
         return Err(wrong_number(if LEFT { "lpop" } else { "rpop" }));
     }
@@ -48,21 +42,15 @@ pub(super) fn pop<const LEFT: bool>(
         end: side(LEFT),
         count: count.unwrap_or(1),
     };
-    On(List, namespace, &request[1]).change(pop, steps, move |found| match (count, found) {
+    run.change(List, &request[1], pop, move |found| match (count, found) {
         (None, found) => first_name(found),
         (Some(_), Found::Missing) => Reply::NullArray,
         (Some(_), found) => names(found),
     })
 }
 
-pub(super) fn blocking_pop<const LEFT: bool>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
-    Pop::one(&request, side(LEFT))?.add((List, namespace), steps, |popped| {
-        popped.iter().map(name).collect()
-    })
+pub(super) fn blocking_pop<const LEFT: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    Pop::one(&request, side(LEFT))?.add(List, run, |popped| popped.iter().map(name).collect())
 }
 
 pub(super) fn await_pop(request: &Request) -> Plan<Option<Awaited>> {
@@ -73,13 +61,13 @@ fn nested(popped: &[Element]) -> Vec<Reply> {
     vec![Reply::Array(popped.iter().map(name).collect())]
 }
 
-pub(super) fn lmpop(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    Pop::parse(&request[1..], ENDS)?.add((List, namespace), steps, nested)
+pub(super) fn lmpop(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    Pop::parse(&request[1..], ENDS)?.add(List, run, nested)
 }
 
-pub(super) fn blmpop(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn blmpop(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     timeout(&request[1])?;
-    Pop::parse(&request[2..], ENDS)?.add((List, namespace), steps, nested)
+    Pop::parse(&request[2..], ENDS)?.add(List, run, nested)
 }
 
 pub(super) fn await_many(request: &Request) -> Plan<Option<Awaited>> {
@@ -87,50 +75,49 @@ pub(super) fn await_many(request: &Request) -> Plan<Option<Awaited>> {
 }
 
 /// LMOVE and RPOPLPUSH, and their blocking forms, which have a timeout as their last argument.
-pub(super) fn lmove(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn lmove(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (from, onto, rest) = match &request[3..] {
         [from, onto, rest @ ..] => (end(from, ENDS)?, end(onto, ENDS)?, rest),
         rest => (End::Back, End::Front, rest),
     };
     rest.first().map(|it| timeout(it)).transpose()?;
     let to = request[2].clone();
-    On(List, namespace, &request[1]).change(Mutation::Move { from, to, onto }, steps, first_name)
+    let transfer = Mutation::Move { from, to, onto };
+    run.change(List, &request[1], transfer, first_name)
 }
 
 pub(super) fn await_move(request: &Request) -> Plan<Option<Awaited>> {
     Awaited::new(List, &request[1..2], timeout(&request[request.len() - 1])?)
 }
 
-pub(super) fn llen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(List, namespace, &request[1]).look(Lookup::Length, steps, number)
+pub(super) fn llen(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.look(List, &request[1], Lookup::Length, number)
 }
 
-pub(super) fn lindex(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn lindex(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let rank = integer(&request[2])?;
-    On(List, namespace, &request[1]).look(
-        Lookup::Select(Span::Ranks(rank, rank).into()),
-        steps,
-        first_name,
-    )
+    let select = Lookup::Select(Span::Ranks(rank, rank).into());
+    run.look(List, &request[1], select, first_name)
 }
 
-pub(super) fn lrange(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn lrange(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let span = Span::Ranks(integer(&request[2])?, integer(&request[3])?);
-    On(List, namespace, &request[1]).look(Lookup::Select(span.into()), steps, names)
+    run.look(List, &request[1], Lookup::Select(span.into()), names)
 }
 
-pub(super) fn lset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn lset(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (rank, value) = (integer(&request[2])?, request[3].clone());
-    On(List, namespace, &request[1]).change(Mutation::Replace { rank, value }, steps, |_| Reply::OK)
+    let replace = Mutation::Replace { rank, value };
+    run.change(List, &request[1], replace, |_| Reply::OK)
 }
 
-pub(super) fn linsert(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn linsert(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let insert = Mutation::Insert {
         side: end(&request[2], ["before", "after"])?,
         pivot: request[3].clone(),
         value: request[4].clone(),
     };
-    On(List, namespace, &request[1]).change(insert, steps, number)
+    run.change(List, &request[1], insert, number)
 }
 
 /// In these commands, 0 stands for no limit.
@@ -138,22 +125,22 @@ fn or_all(count: u64) -> u64 {
     if count == 0 { u64::MAX } else { count }
 }
 
-pub(super) fn lrem(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn lrem(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let count = integer(&request[2])?;
     let remove = Mutation::RemoveValue {
         value: request[3].clone(),
         from: side(count >= 0),
         limit: or_all(count.unsigned_abs()),
     };
-    On(List, namespace, &request[1]).change(remove, steps, number)
+    run.change(List, &request[1], remove, number)
 }
 
-pub(super) fn ltrim(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn ltrim(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let keep = Mutation::Keep(integer(&request[2])?, integer(&request[3])?);
-    On(List, namespace, &request[1]).change(keep, steps, |_| Reply::OK)
+    run.change(List, &request[1], keep, |_| Reply::OK)
 }
 
-pub(super) fn lpos(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn lpos(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (mut rank, mut count, mut within) = (1, None, 0);
     for pair in request[3..].chunks(2) {
         let [name, value] = pair else {
@@ -181,9 +168,13 @@ pub(super) fn lpos(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
         limit: count.map_or(1, or_all),
         within: or_all(within),
     };
-    On(List, namespace, &request[1]).look(search, steps, move |found| match (found, count) {
-        (Found::Numbers(ranks), None) => ranks.first().copied().map_or(Reply::Null, unsigned),
-        (Found::Numbers(ranks), Some(_)) => Reply::Array(ranks.into_iter().map(unsigned).collect()),
-        _ => mismatch(),
+    run.look(List, &request[1], search, move |found| {
+        match (found, count) {
+            (Found::Numbers(ranks), None) => ranks.first().copied().map_or(Reply::Null, unsigned),
+            (Found::Numbers(ranks), Some(_)) => {
+                Reply::Array(ranks.into_iter().map(unsigned).collect())
+            }
+            _ => mismatch(),
+        }
     })
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use common::protocol::{Message, Step};
 
-use super::{Answer, Pattern, Plan, Request, collections::unsigned};
+use super::{Answer, OpenRun, Pattern, Plan, Request, collections::unsigned};
 use crate::hub::{Hub, kind_of};
 
 /// The most comparisons for counting the receivers of a message. Beyond that, a pattern counts if its start matches.
@@ -27,14 +27,9 @@ pub(super) fn receivers(hub: Option<&Hub>, namespace: &str, request: &Request) -
     hub.map_or(0, |hub| hub.channels().receivers(namespace, topic, matches))
 }
 
-pub(super) fn publish(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    receivers: u64,
-) -> Plan<Answer> {
-    steps.push(Step::Publish(Message {
-        namespace: namespace.to_owned(),
+pub(super) fn publish(request: Request, run: &mut OpenRun, receivers: u64) -> Plan<Answer> {
+    run.push(Step::Publish(Message {
+        namespace: run.namespace.to_owned(),
         channel: request[1].clone(),
         is_sharded: is_sharded(&request),
         content: request[2].clone(),

@@ -57,11 +57,28 @@ pub(crate) type Answer = Box<dyn FnOnce(&mut Results) -> Result<Reply, Reply> + 
 
 pub(crate) type Plan<T> = Result<T, Reply>;
 
-/// Adds the steps of a command in a namespace.
-pub(crate) type AddSteps = fn(&str, Request, &mut Vec<Step>) -> Plan<Answer>;
+/// The run that gets the steps of a command, and the namespace in which they work.
+pub(crate) struct OpenRun<'a> {
+    namespace: &'a str,
+    steps: &'a mut Vec<Step>,
+}
+
+impl OpenRun<'_> {
+    fn push(&mut self, step: Step) {
+        self.steps.push(step);
+    }
+
+    /// Adds a step that reads a key.
+    fn read(&mut self, key: &Bytes) {
+        self.push(get(self.namespace, key));
+    }
+}
+
+/// Adds the steps of a command.
+pub(crate) type AddSteps = fn(Request, &mut OpenRun) -> Plan<Answer>;
 
 /// The same for a command that sets or reads an expiry.
-pub(crate) type AddTimed = fn(&str, Request, &mut Vec<Step>, &Calendar) -> Plan<Answer>;
+pub(crate) type AddTimed = fn(Request, &mut OpenRun, &Calendar) -> Plan<Answer>;
 
 /// The effect of a command with steps. See [`Handler`].
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -319,13 +336,14 @@ fn get(namespace: &str, key: &Bytes) -> Step {
 }
 
 /// Adds a step for each key. Returns their number.
-fn get_all(namespace: &str, keys: &[Bytes], steps: &mut Vec<Step>) -> Plan<usize> {
+fn get_all(keys: &[Bytes], run: &mut OpenRun) -> Plan<usize> {
     if keys.len() > MAX_COMMAND_KEYS {
         return Err(Reply::error(format!(
             "a command reads at most {MAX_COMMAND_KEYS} keys; send several"
         )));
     }
-    steps.extend(keys.iter().map(|key| get(namespace, key)));
+    let steps = keys.iter().map(|key| get(run.namespace, key));
+    run.steps.extend(steps);
     Ok(keys.len())
 }
 

@@ -3,16 +3,16 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        AddRule, Aggregate, Answer as Found, Combination, Lookup, Mutation, SetOperator, Span, Step,
+        AddRule, Aggregate, Answer as Found, Combination, Lookup, Mutation, SetOperator, Span,
     },
     types::{CollectionKind::Set, Element},
 };
 
 use super::{
-    Answer, Plan, Reply, Request,
+    Answer, OpenRun, Plan, Reply, Request,
     collections::{
-        ElementScan, On, align, count_common, counted_keys, elements, first_name, name, names,
-        number, pop_count, sample,
+        ElementScan, align, count_common, counted_keys, elements, first_name, name, names, number,
+        pop_count, sample,
     },
     integer, syntax_error,
 };
@@ -43,96 +43,87 @@ fn members(found: Found) -> Reply {
     Reply::Set(members.iter().map(name).collect())
 }
 
-pub(super) fn sadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn sadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let members = request[2..].iter().cloned().map(Element::Plain);
     let add = Mutation::Add(members.collect(), AddRule::default());
-    On(Set, namespace, &request[1]).change(add, steps, number)
+    run.change(Set, &request[1], add, number)
 }
 
-pub(super) fn srem(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(Set, namespace, &request[1]).change(Mutation::Remove(request[2..].to_vec()), steps, number)
+pub(super) fn srem(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let remove = Mutation::Remove(request[2..].to_vec());
+    run.change(Set, &request[1], remove, number)
 }
 
-pub(super) fn scard(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(Set, namespace, &request[1]).look(Lookup::Length, steps, number)
+pub(super) fn scard(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.look(Set, &request[1], Lookup::Length, number)
 }
 
-pub(super) fn sismember(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn sismember(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let find = Lookup::Find(request[2..].to_vec());
-    On(Set, namespace, &request[1]).look(find, steps, |found| Reply::count(elements(found).len()))
+    run.look(Set, &request[1], find, |found| {
+        Reply::count(elements(found).len())
+    })
 }
 
-pub(super) fn smismember(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn smismember(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let names = request[2..].to_vec();
-    On(Set, namespace, &request[1]).look(Lookup::Find(names.clone()), steps, move |found| {
+    let find = Lookup::Find(names.clone());
+    run.look(Set, &request[1], find, move |found| {
         align(&names, found, |member| {
             Reply::Integer(member.is_some().into())
         })
     })
 }
 
-pub(super) fn smembers(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(Set, namespace, &request[1]).look(Lookup::Select(Span::ALL.into()), steps, members)
+pub(super) fn smembers(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.look(Set, &request[1], Lookup::Select(Span::ALL.into()), members)
 }
 
-pub(super) fn sscan(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn sscan(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let scan = ElementScan::parse(&request, None)?;
-    On(Set, namespace, &request[1]).look(scan.lookup.clone(), steps, |found| scan.reply(found))
+    run.look(Set, &request[1], scan.lookup.clone(), |found| {
+        scan.reply(found)
+    })
 }
 
-pub(super) fn spop(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn spop(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let count = pop_count(&request)?;
     let pop = Mutation::PopRandom(sample(count.unwrap_or(1).cast_signed())?);
-    On(Set, namespace, &request[1]).change(
-        pop,
-        steps,
-        if count.is_some() { members } else { first_name },
-    )
+    let reply = if count.is_some() { members } else { first_name };
+    run.change(Set, &request[1], pop, reply)
 }
 
-pub(super) fn srandmember(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn srandmember(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (count, reply): (_, fn(Found) -> Reply) = match &request[2..] {
         [] => (1, first_name),
         [count] => (integer(count)?, names),
         _ => return Err(syntax_error()),
     };
-    On(Set, namespace, &request[1]).look(Lookup::Sample(sample(count)?), steps, reply)
+    run.look(Set, &request[1], Lookup::Sample(sample(count)?), reply)
 }
 
-pub(super) fn smove(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn smove(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (to, name) = (request[2].clone(), request[3].clone());
-    On(Set, namespace, &request[1]).change(Mutation::MoveMember { name, to }, steps, number)
+    run.change(Set, &request[1], Mutation::MoveMember { name, to }, number)
 }
 
 /// SUNION, SINTER and SDIFF.
-pub(super) fn combine<const OPERATOR: usize>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn combine<const OPERATOR: usize>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let combine = Lookup::Combine(combination(OPERATOR, &request[1..]));
-    On(Set, namespace, &request[1]).look(combine, steps, members)
+    run.look(Set, &request[1], combine, members)
 }
 
-pub(super) fn store<const OPERATOR: usize>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn store<const OPERATOR: usize>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let store =
         Mutation::StoreCombination(request[2].clone(), combination(OPERATOR, &request[2..]));
-    On(Set, namespace, &request[1]).change(store, steps, number)
+    run.change(Set, &request[1], store, number)
 }
 
-pub(super) fn sintercard(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn sintercard(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let errors = [
         "numkeys should be greater than 0",
         "Number of keys can't be greater than number of args",
     ];
     let (keys, options) = counted_keys(&request[1..], errors)?;
-    On(Set, namespace, &keys[0]).look(count_common(keys, options)?, steps, number)
+    run.look(Set, &keys[0], count_common(keys, options)?, number)
 }

@@ -1,26 +1,26 @@
 //! HyperLogLogs.
 
-use common::{HyperLogLog, protocol::Step, types::ValueChange};
+use common::{HyperLogLog, types::ValueChange};
 
-use super::{Answer, Plan, Reply, Request, distinct, get_all, strings::edit};
+use super::{Answer, OpenRun, Plan, Reply, Request, distinct, get_all, strings::edit};
 use crate::redis::reply::WRONG_TYPE;
 
-pub(super) fn pfadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn pfadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     // The log gets the registers, which are smaller than the elements.
     let elements: HyperLogLog = request[2..].iter().collect();
     let change = ValueChange::Merge(elements.to_bytes().into());
-    edit(namespace, &request[1], change, steps)
+    edit(&request[1], change, run)
 }
 
-pub(super) fn pfmerge(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn pfmerge(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let change = ValueChange::MergeKeys(distinct(&request[2..]));
-    let merge = edit(namespace, &request[1], change, steps)?;
+    let merge = edit(&request[1], change, run)?;
     Ok(Box::new(|results| merge(results).map(|_| Reply::OK)))
 }
 
 /// Counts the elements of all keys together.
-pub(super) fn pfcount(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let count = get_all(namespace, &distinct(&request[1..]), steps)?;
+pub(super) fn pfcount(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let count = get_all(&distinct(&request[1..]), run)?;
     Ok(Box::new(move |results| {
         let mut all = HyperLogLog::new();
         for _ in 0..count {

@@ -6,16 +6,15 @@ use bytes::Bytes;
 use common::{
     protocol::{
         AddRule, Aggregate, Answer as Found, Combination, End, Lookup, Mutation, Selection, Span,
-        Step,
     },
     types::{CollectionKind::SortedSet, Element, Score},
 };
 
 use super::{
-    Answer, Plan, Reply, Request,
+    Answer, OpenRun, Plan, Reply, Request,
     collections::{
-        self, Awaited, ElementScan, On, Pop, align, count_common, counted_keys, elements,
-        first_name, name, names, number, pop_count, sample, sample_with, timeout, unsigned,
+        self, Awaited, ElementScan, Pop, align, count_common, counted_keys, elements, first_name,
+        name, names, number, pop_count, sample, sample_with, timeout, unsigned,
     },
     integer, mismatch, option,
     sets::{DIFF, combination},
@@ -154,50 +153,34 @@ fn selection(arguments: &[Bytes], given: u8, mut is_reversed: bool) -> Plan<(Sel
 
 /// ZRANGE and its older forms.
 pub(super) fn range<const BY: u8, const REVERSED: bool>(
-    namespace: &str,
     request: Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
 ) -> Plan<Answer> {
     let (selection, with_scores) = selection(&request[2..], BY, REVERSED)?;
-    On(SortedSet, namespace, &request[1]).look(
-        Lookup::Select(selection),
-        steps,
-        members(with_scores),
-    )
+    let select = Lookup::Select(selection);
+    run.look(SortedSet, &request[1], select, members(with_scores))
 }
 
-pub(super) fn zrangestore(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn zrangestore(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (selection, false) = selection(&request[3..], ANY, false)? else {
         return Err(syntax_error());
     };
     let store = Mutation::StoreSelection(request[2].clone(), selection);
-    On(SortedSet, namespace, &request[1]).change(store, steps, number)
+    run.change(SortedSet, &request[1], store, number)
 }
 
 /// ZCOUNT and ZLEXCOUNT.
-pub(super) fn count<const BY: u8>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn count<const BY: u8>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let count = Lookup::Count(span(BY, &request[2], &request[3])?);
-    On(SortedSet, namespace, &request[1]).look(count, steps, number)
+    run.look(SortedSet, &request[1], count, number)
 }
 
-pub(super) fn remove_range<const BY: u8>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn remove_range<const BY: u8>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let remove = Mutation::RemoveSpan(span(BY, &request[2], &request[3])?);
-    On(SortedSet, namespace, &request[1]).change(remove, steps, number)
+    run.change(SortedSet, &request[1], remove, number)
 }
 
-pub(super) fn zadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn zadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (mut rule, mut counts_changes, mut increments) = (AddRule::default(), false, false);
     let mut rest = &request[2..];
     while let Some((argument, later)) = rest.split_first() {
@@ -229,71 +212,53 @@ pub(super) fn zadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
             "GT, LT, and/or NX options at the same time are not compatible",
         ));
     }
-    let on = On(SortedSet, namespace, &request[1]);
     if increments {
         let [[by, member]] = pairs else {
             return Err(Reply::error(
                 "INCR option supports a single increment-element pair",
             ));
         };
-        return on.change(
-            Mutation::AddScore(member.clone(), score(by)?, rule),
-            steps,
-            first_score,
-        );
+        let add = Mutation::AddScore(member.clone(), score(by)?, rule);
+        return run.change(SortedSet, &request[1], add, first_score);
     }
     let members = pairs
         .iter()
         .map(|[given, member]| Ok(Element::Scored(member.clone(), score(given)?)));
-    on.change(
-        Mutation::Add(members.collect::<Plan<_>>()?, rule),
-        steps,
-        move |found| match found {
-            Found::Numbers(counts) if !counts_changes => {
-                unsigned(counts.first().copied().unwrap_or(0))
-            }
-            found => number(found),
-        },
-    )
+    let add = Mutation::Add(members.collect::<Plan<_>>()?, rule);
+    run.change(SortedSet, &request[1], add, move |found| match found {
+        Found::Numbers(counts) if !counts_changes => unsigned(counts.first().copied().unwrap_or(0)),
+        found => number(found),
+    })
 }
 
-pub(super) fn zincrby(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn zincrby(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let add = Mutation::AddScore(request[3].clone(), score(&request[2])?, AddRule::default());
-    On(SortedSet, namespace, &request[1]).change(add, steps, first_score)
+    run.change(SortedSet, &request[1], add, first_score)
 }
 
-pub(super) fn zrem(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(SortedSet, namespace, &request[1]).change(
-        Mutation::Remove(request[2..].to_vec()),
-        steps,
-        number,
-    )
+pub(super) fn zrem(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let remove = Mutation::Remove(request[2..].to_vec());
+    run.change(SortedSet, &request[1], remove, number)
 }
 
-pub(super) fn zcard(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(SortedSet, namespace, &request[1]).look(Lookup::Length, steps, number)
+pub(super) fn zcard(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.look(SortedSet, &request[1], Lookup::Length, number)
 }
 
-pub(super) fn zscore(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(SortedSet, namespace, &request[1]).look(
-        Lookup::Find(request[2..].to_vec()),
-        steps,
-        first_score,
-    )
+pub(super) fn zscore(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let find = Lookup::Find(request[2..].to_vec());
+    run.look(SortedSet, &request[1], find, first_score)
 }
 
-pub(super) fn zmscore(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn zmscore(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let names = request[2..].to_vec();
     let find = Lookup::Find(names.clone());
-    On(SortedSet, namespace, &request[1])
-        .look(find, steps, move |found| align(&names, found, score_of))
+    run.look(SortedSet, &request[1], find, move |found| {
+        align(&names, found, score_of)
+    })
 }
 
-pub(super) fn rank<const REVERSED: bool>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn rank<const REVERSED: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let with_score = match &request[3..] {
         [] => false,
         [flag] if option(flag) == "withscore" => true,
@@ -301,77 +266,65 @@ pub(super) fn rank<const REVERSED: bool>(
         _ => return Err(wrong_number(if REVERSED { "zrevrank" } else { "zrank" })),
     };
     let (name, from) = (request[2].clone(), side(REVERSED));
-    On(SortedSet, namespace, &request[1]).look(Lookup::Rank { name, from }, steps, move |found| {
-        match found {
-            Found::Numbered(rank, mut member) if with_score => {
-                Reply::Array(vec![unsigned(rank), score_of(member.pop())])
-            }
-            Found::Numbered(rank, _) => unsigned(rank),
-            Found::Missing if with_score => Reply::NullArray,
-            Found::Missing => Reply::Null,
-            _ => mismatch(),
+    let rank = Lookup::Rank { name, from };
+    run.look(SortedSet, &request[1], rank, move |found| match found {
+        Found::Numbered(rank, mut member) if with_score => {
+            Reply::Array(vec![unsigned(rank), score_of(member.pop())])
         }
+        Found::Numbered(rank, _) => unsigned(rank),
+        Found::Missing if with_score => Reply::NullArray,
+        Found::Missing => Reply::Null,
+        _ => mismatch(),
     })
 }
 
-pub(super) fn pop<const MAX: bool>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn pop<const MAX: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let count = pop_count(&request)?;
     let pop = Mutation::Pop {
         others: Vec::new(),
         end: side(MAX),
         count: count.unwrap_or(1),
     };
-    On(SortedSet, namespace, &request[1]).change(pop, steps, move |found| match count {
+    run.change(SortedSet, &request[1], pop, move |found| match count {
         Some(_) => pairs(found),
         None => Reply::Array(flat(&elements(found))),
     })
 }
 
-pub(super) fn blocking_pop<const MAX: bool>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
-    Pop::one(&request, side(MAX))?.add((SortedSet, namespace), steps, flat)
+pub(super) fn blocking_pop<const MAX: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    Pop::one(&request, side(MAX))?.add(SortedSet, run, flat)
 }
 
 pub(super) fn await_pop(request: &Request) -> Plan<Option<Awaited>> {
     Awaited::of_pop(SortedSet, request)
 }
 
-pub(super) fn zmpop(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    Pop::parse(&request[1..], ENDS)?.add((SortedSet, namespace), steps, nested)
+pub(super) fn zmpop(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    Pop::parse(&request[1..], ENDS)?.add(SortedSet, run, nested)
 }
 
-pub(super) fn bzmpop(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn bzmpop(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     timeout(&request[1])?;
-    Pop::parse(&request[2..], ENDS)?.add((SortedSet, namespace), steps, nested)
+    Pop::parse(&request[2..], ENDS)?.add(SortedSet, run, nested)
 }
 
 pub(super) fn await_many(request: &Request) -> Plan<Option<Awaited>> {
     Awaited::of_many(SortedSet, request, ENDS)
 }
 
-pub(super) fn zscan(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn zscan(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let scan = ElementScan::parse(&request, Some("noscores"))?;
-    On(SortedSet, namespace, &request[1])
-        .look(scan.lookup.clone(), steps, |found| scan.reply(found))
+    run.look(SortedSet, &request[1], scan.lookup.clone(), |found| {
+        scan.reply(found)
+    })
 }
 
-pub(super) fn zrandmember(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
-    let on = On(SortedSet, namespace, &request[1]);
-    match sample_with(&request, "withscores")? {
-        None => on.look(Lookup::Sample(sample(1)?), steps, first_name),
-        Some((chosen, with_scores)) => on.look(Lookup::Sample(chosen), steps, members(with_scores)),
-    }
+pub(super) fn zrandmember(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let (chosen, reply): (_, fn(Found) -> Reply) = match sample_with(&request, "withscores")? {
+        None => (sample(1)?, first_name),
+        Some((chosen, with_scores)) => (chosen, members(with_scores)),
+    };
+    run.look(SortedSet, &request[1], Lookup::Sample(chosen), reply)
 }
 
 /// Splits `numkeys key... option...`.
@@ -416,30 +369,23 @@ fn weighted(operator: usize, keys: &[Bytes], mut options: &[Bytes]) -> Plan<(Com
 }
 
 /// ZUNION, ZINTER and ZDIFF.
-pub(super) fn combine<const OPERATOR: usize>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn combine<const OPERATOR: usize>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (keys, options) = sources(&request[0], &request[1..])?;
     let (combined, with_scores) = weighted(OPERATOR, keys, options)?;
-    On(SortedSet, namespace, &keys[0]).look(Lookup::Combine(combined), steps, members(with_scores))
+    let combine = Lookup::Combine(combined);
+    run.look(SortedSet, &keys[0], combine, members(with_scores))
 }
 
-pub(super) fn store<const OPERATOR: usize>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn store<const OPERATOR: usize>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (keys, options) = sources(&request[0], &request[2..])?;
     let (combined, false) = weighted(OPERATOR, keys, options)? else {
         return Err(syntax_error());
     };
     let store = Mutation::StoreCombination(keys[0].clone(), combined);
-    On(SortedSet, namespace, &request[1]).change(store, steps, number)
+    run.change(SortedSet, &request[1], store, number)
 }
 
-pub(super) fn zintercard(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn zintercard(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (keys, options) = sources(&request[0], &request[1..])?;
-    On(SortedSet, namespace, &keys[0]).look(count_common(keys, options)?, steps, number)
+    run.look(SortedSet, &keys[0], count_common(keys, options)?, number)
 }

@@ -14,7 +14,8 @@ use common::{
 };
 
 use super::{
-    AddSteps, AddTimed, Answer, Calendar, Kind, Plan, Reply, Request, messages, mismatch, streams,
+    AddSteps, AddTimed, Answer, Calendar, Kind, OpenRun, Plan, Reply, Request, messages, mismatch,
+    streams,
 };
 use crate::{
     limits::Scale,
@@ -195,22 +196,16 @@ pub(super) enum Add {
 }
 
 impl Add {
-    pub(super) fn run(
-        self,
-        namespace: &str,
-        request: Request,
-        steps: &mut Vec<Step>,
-    ) -> Plan<Answer> {
+    pub(super) fn run(self, request: Request, run: &mut OpenRun) -> Plan<Answer> {
         match self {
-            Self::Steps(add) => add(namespace, request, steps),
-            Self::Timed(add, calendar) => add(namespace, request, steps, &calendar),
-            Self::Message(receivers) => messages::publish(namespace, request, steps, receivers),
+            Self::Steps(add) => add(request, run),
+            Self::Timed(add, calendar) => add(request, run, &calendar),
+            Self::Message(receivers) => messages::publish(request, run, receivers),
             Self::Script(version) => {
-                let (namespace, version) = (namespace.to_owned(), version as u8);
-                steps.push(Step::Script(Script {
-                    namespace,
+                run.push(Step::Script(Script {
+                    namespace: run.namespace.to_owned(),
                     request,
-                    version,
+                    version: version as u8,
                 }));
                 Ok(Box::new(|results| {
                     results.of::<Script>().map(Reply::Encoded)
@@ -268,7 +263,8 @@ impl Draft {
         };
         let before = steps.len();
         let answer = steps.add(namespace, limits, |steps| {
-            self.add.run(namespace, self.request, steps)
+            self.add
+                .run(self.request, &mut OpenRun { namespace, steps })
         })?;
         Ok(Call {
             steps: steps.len() - before,

@@ -10,7 +10,7 @@ use common::{
 };
 
 use super::{
-    Answer, Plan, Reply, Request, Results,
+    Answer, OpenRun, Plan, Reply, Request, Results,
     collections::{On, elements, found, unsigned},
     groups::{lacks_group, rows},
     help, integer, mismatch, option,
@@ -41,17 +41,18 @@ fn existing(results: &mut Results) -> Plan<Found> {
     }
 }
 
-pub(super) fn xinfo(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xinfo(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let namespace = run.namespace;
     let on = |key| On(Stream, namespace, key);
     match (&*option(&request[1]), &request[2..]) {
-        ("stream", [key]) => stream(on(key), steps),
-        ("stream", [key, options @ ..]) => full(on(key), options, steps),
+        ("stream", [key]) => stream(on(key), run.steps),
+        ("stream", [key, options @ ..]) => full(on(key), options, run.steps),
         ("groups", [key]) => {
-            steps.push(on(key).lookup(Lookup::Groups(GroupLookup::Groups)));
+            run.push(on(key).lookup(Lookup::Groups(GroupLookup::Groups)));
             Ok(Box::new(|results| existing(results).map(listed)))
         }
         ("consumers", [key, group]) => {
-            steps.push(on(key).lookup(Lookup::Groups(GroupLookup::Consumers(group.clone()))));
+            run.push(on(key).lookup(Lookup::Groups(GroupLookup::Consumers(group.clone()))));
             let (key, group) = (key.clone(), group.clone());
             Ok(Box::new(move |results| match results.fault() {
                 Some(Fault::NoGroup(_)) => Err(lacks_group(&key, &group)),

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     protocol::{
-        Answer as Found, End, Fault, Lookup, Mutation, NewId, Retained, Selection, Span, Step, Trim,
+        Answer as Found, End, Fault, Lookup, Mutation, NewId, Retained, Selection, Span, Trim,
     },
     types::{CollectionKind::Stream, Element, StreamId},
 };
 
 use super::{
-    Answer, Plan, Reply, Request,
+    Answer, OpenRun, Plan, Reply, Request,
     collections::{Awaited, On, elements, found, millis_to_wait, number},
     integer, mismatch, option, syntax_error, wrong_number,
 };
@@ -129,7 +129,7 @@ fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
     })
 }
 
-pub(super) fn xadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let Options {
         trim,
         only_existing,
@@ -156,13 +156,13 @@ pub(super) fn xadd(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
         only_existing,
         trim,
     };
-    On(Stream, namespace, &request[1]).change(append, steps, |found| match found {
+    run.change(Stream, &request[1], append, |found| match found {
         Found::Id(id) => id_reply(id),
         _ => Reply::Null,
     })
 }
 
-pub(super) fn xtrim(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xtrim(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let Options {
         trim: Some(trim),
         only_existing: false,
@@ -171,19 +171,19 @@ pub(super) fn xtrim(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
     else {
         return Err(syntax_error());
     };
-    On(Stream, namespace, &request[1]).change(Mutation::Trim(trim), steps, number)
+    run.change(Stream, &request[1], Mutation::Trim(trim), number)
 }
 
-pub(super) fn xdel(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xdel(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let ids = request[2..]
         .iter()
         .map(|it| id(it, 0))
         .collect::<Plan<_>>()?;
-    On(Stream, namespace, &request[1]).change(Mutation::RemoveItems(ids), steps, number)
+    run.change(Stream, &request[1], Mutation::RemoveItems(ids), number)
 }
 
-pub(super) fn xlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(Stream, namespace, &request[1]).look(Lookup::Length, steps, number)
+pub(super) fn xlen(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.look(Stream, &request[1], Lookup::Length, number)
 }
 
 /// Parses an end of a range.
@@ -203,11 +203,7 @@ pub(super) fn bound(argument: &[u8], end: End) -> Plan<StreamId> {
 }
 
 /// XRANGE and XREVRANGE.
-pub(super) fn range<const REVERSED: bool>(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn range<const REVERSED: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (low, high, from) = if REVERSED {
         (3, 2, End::Back)
     } else {
@@ -231,7 +227,7 @@ pub(super) fn range<const REVERSED: bool>(
         limit,
         ..span.into()
     });
-    On(Stream, namespace, &request[1]).look(select, steps, move |found| match found {
+    run.look(Stream, &request[1], select, move |found| match found {
         Found::Elements(_) if limit == 0 => Reply::NullArray,
         found => items(found),
     })
@@ -311,7 +307,7 @@ impl Read {
     }
 }
 
-pub(super) fn xread(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xread(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let read = Read::parse(&request)?;
     let limit = read.limit;
     let mut keys = Vec::new();
@@ -329,7 +325,7 @@ pub(super) fn xread(namespace: &str, request: Request, steps: &mut Vec<Step>) ->
                 }
             }
         };
-        steps.push(On(Stream, namespace, &request[key]).lookup(Lookup::Select(selection)));
+        run.push(On(Stream, run.namespace, &request[key]).lookup(Lookup::Select(selection)));
         keys.push(request[key].clone());
     }
     Ok(Box::new(|results| {
@@ -366,14 +362,14 @@ pub(super) fn await_read(request: &Request) -> Plan<Option<Awaited>> {
 }
 
 /// Replies with the last id of the stream that is the only argument. It is no command of Redis.
-pub(super) fn last_id(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    On(Stream, namespace, &request[0]).look(Lookup::Describe, steps, |found| match found {
+pub(super) fn last_id(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.look(Stream, &request[0], Lookup::Describe, |found| match found {
         Found::Stream(_, counters) => id_reply(counters.last),
         _ => id_reply(StreamId::default()),
     })
 }
 
-pub(super) fn xsetid(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn xsetid(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (last, mut added, mut last_removed) = (id(&request[2], 0)?, None, None);
     for pair in request[3..].chunks(2) {
         match pair {
@@ -392,13 +388,12 @@ pub(super) fn xsetid(namespace: &str, request: Request, steps: &mut Vec<Step>) -
             "The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
         ));
     }
-    steps.push(
-        On(Stream, namespace, &request[1]).mutation(Mutation::SetCounters {
-            last,
-            added,
-            last_removed,
-        }),
-    );
+    let set = Mutation::SetCounters {
+        last,
+        added,
+        last_removed,
+    };
+    run.push(On(Stream, run.namespace, &request[1]).mutation(set));
     Ok(Box::new(|results| match results.fault() {
         Some(Fault::IdTooLow) => Err(Reply::error(
             "The ID specified in XSETID is smaller than the target stream top item",

@@ -11,7 +11,7 @@ use common::{
 };
 
 use super::{
-    Answer, Limits, Plan, Reply, Request, arguments, get as read, get_all, integer, option,
+    Answer, Limits, OpenRun, Plan, Reply, Request, arguments, get_all, integer, option,
     steps::has_value, syntax_error, wrong_number,
 };
 use crate::redis::expiry::{Calendar, Expiry, Unit};
@@ -22,13 +22,13 @@ fn string(put: Put) -> TypedPut {
     TypedPut { put, value_type }
 }
 
-pub(super) fn get(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(read(namespace, &request[1]));
+pub(super) fn get(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.read(&request[1]);
     Ok(Box::new(|results| Ok(Reply::maybe(results.value()?))))
 }
 
-pub(super) fn mget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let count = get_all(namespace, &request[1..], steps)?;
+pub(super) fn mget(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let count = get_all(&request[1..], run)?;
     Ok(Box::new(move |results| {
         // A key of another type counts as missing.
         let value = |entry: Option<Entry>| entry.filter(has_value).map(|it| it.value);
@@ -37,17 +37,17 @@ pub(super) fn mget(namespace: &str, request: Request, steps: &mut Vec<Step>) -> 
     }))
 }
 
-pub(super) fn strlen(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(read(namespace, &request[1]));
+pub(super) fn strlen(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    run.read(&request[1]);
     Ok(Box::new(|results| {
         let value = results.value()?;
         Ok(Reply::count(value.map_or(0, |value| value.len())))
     }))
 }
 
-pub(super) fn getrange(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn getrange(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let (start, end) = (integer(&request[2])?, integer(&request[3])?);
-    steps.push(read(namespace, &request[1]));
+    run.read(&request[1]);
     Ok(Box::new(move |results| {
         let value = results.value()?.unwrap_or_default();
         let length = value.len();
@@ -69,13 +69,8 @@ pub(super) fn getrange(namespace: &str, request: Request, steps: &mut Vec<Step>)
     }))
 }
 
-pub(super) fn set(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    let mut put = Put::new(namespace, request[1].clone(), request[2].clone());
+pub(super) fn set(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    let mut put = Put::new(run.namespace, request[1].clone(), request[2].clone());
     let mut expiry = None;
     let mut options = request[3..].iter();
     while let Some(argument) = options.next() {
@@ -94,19 +89,16 @@ pub(super) fn set(
         }
     }
     if expiry.is_some_and(Expiry::has_passed) {
-        return set_expired(put, steps);
+        return set_expired(put, run);
     }
     let previous = put.previous;
     // A rejected write does not return the existing value.
     let reads = previous && put.condition == Some(Condition::Absent);
     if reads {
-        steps.push(read(namespace, &request[1]));
+        run.read(&request[1]);
     }
-    steps.push(
-        expiry
-            .unwrap_or_default()
-            .step(ExpiringWrite::Put(string(put))),
-    );
+    let write = ExpiringWrite::Put(string(put));
+    run.push(expiry.unwrap_or_default().step(write));
     Ok(Box::new(move |results| {
         let existing = match reads {
             true => results.value()?,
@@ -121,25 +113,19 @@ pub(super) fn set(
 }
 
 /// Stores a value with a date in the past: nobody can see it, but it replaces the existing one.
-fn set_expired(put: Put, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let Put {
-        namespace,
-        key,
-        condition,
-        previous,
-        ..
-    } = put;
+fn set_expired(put: Put, run: &mut OpenRun) -> Plan<Answer> {
+    let (key, condition, previous) = (put.key, put.condition, put.previous);
     if condition == Some(Condition::Absent) {
-        steps.push(read(&namespace, &key));
+        run.read(&key);
         return Ok(Box::new(move |results| match previous {
             true => results.value().map(Reply::maybe),
             false => Ok(results.entry()?.map_or(Reply::OK, |_| Reply::Null)),
         }));
     }
     if previous {
-        return take(&namespace, &key, steps);
+        return take(&key, run);
     }
-    steps.push(Step::Delete(Delete::new(namespace, vec![key])));
+    run.push(Step::Delete(Delete::new(run.namespace, vec![key])));
     Ok(Box::new(move |results| {
         let existed = results
             .existing::<Delete>()?
@@ -151,15 +137,9 @@ fn set_expired(put: Put, steps: &mut Vec<Step>) -> Plan<Answer> {
     }))
 }
 
-fn put(put: Put, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(string(put).into());
-    Ok(Box::new(|results| results.next().map(|_| Reply::OK)))
-}
-
 fn set_for(
-    namespace: &str,
     request: Request,
-    steps: &mut Vec<Step>,
+    run: &mut OpenRun,
     calendar: &Calendar,
     (unit, name): (Unit, &str),
 ) -> Plan<Answer> {
@@ -167,75 +147,54 @@ fn set_for(
     let lifetime = Lifetime::Ttl(calendar.positive(integer(&time)?, unit, name)?.ttl);
     let timed = Put {
         lifetime,
-        ..Put::new(namespace, key, value)
+        ..Put::new(run.namespace, key, value)
     };
-    put(timed, steps)
+    run.push(string(timed).into());
+    Ok(Box::new(|results| results.next().map(|_| Reply::OK)))
 }
 
-pub(super) fn setex(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    set_for(
-        namespace,
-        request,
-        steps,
-        calendar,
-        (Unit::Seconds, "setex"),
-    )
+pub(super) fn setex(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    set_for(request, run, calendar, (Unit::Seconds, "setex"))
 }
 
-pub(super) fn psetex(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
-    set_for(
-        namespace,
-        request,
-        steps,
-        calendar,
-        (Unit::Milliseconds, "psetex"),
-    )
+pub(super) fn psetex(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
+    set_for(request, run, calendar, (Unit::Milliseconds, "psetex"))
 }
 
-pub(super) fn setnx(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn setnx(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let [key, value] = arguments(request);
     let put = Put {
         condition: Some(Condition::Absent),
-        ..Put::new(namespace, key, value)
+        ..Put::new(run.namespace, key, value)
     };
-    steps.push(string(put).into());
+    run.push(string(put).into());
     Ok(Box::new(|results| {
         Ok(Reply::Integer(results.stored()?.is_some().into()))
     }))
 }
 
-pub(super) fn getset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn getset(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let [key, value] = arguments(request);
     let put = Put {
         previous: true,
-        ..Put::new(namespace, key, value)
+        ..Put::new(run.namespace, key, value)
     };
-    steps.push(string(put).into());
+    run.push(string(put).into());
     Ok(Box::new(|results| {
         let previous = results.stored()?.and_then(|reply| reply.previous);
         Ok(Reply::maybe(previous.map(|entry| entry.value)))
     }))
 }
 
-pub(super) fn getdel(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    take(namespace, &request[1], steps)
+pub(super) fn getdel(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    take(&request[1], run)
 }
 
 /// Deletes a key, and replies with its value.
-fn take(namespace: &str, key: &Bytes, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(Step::Delete(Delete {
+fn take(key: &Bytes, run: &mut OpenRun) -> Plan<Answer> {
+    run.push(Step::Delete(Delete {
         previous: true,
-        ..Delete::new(namespace, vec![key.clone()])
+        ..Delete::new(run.namespace, vec![key.clone()])
     }));
     Ok(Box::new(|results| {
         let deleted = results.existing::<Delete>()?;
@@ -244,12 +203,7 @@ fn take(namespace: &str, key: &Bytes, steps: &mut Vec<Step>) -> Plan<Answer> {
     }))
 }
 
-pub(super) fn getex(
-    namespace: &str,
-    request: Request,
-    steps: &mut Vec<Step>,
-    calendar: &Calendar,
-) -> Plan<Answer> {
+pub(super) fn getex(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
     let mut expiry = Expiry::default();
     let lifetime = match &request[2..] {
         [] => None,
@@ -258,18 +212,18 @@ pub(super) fn getex(
             let unit = Unit::parse(&option(unit)).ok_or_else(syntax_error)?;
             expiry = calendar.positive(integer(time)?, unit, "getex")?;
             if expiry.has_passed() {
-                return take(namespace, &request[1], steps);
+                return take(&request[1], run);
             }
             Some(Lifetime::Ttl(expiry.ttl))
         }
         _ => return Err(syntax_error()),
     };
     let key = &request[1];
-    steps.push(read(namespace, key));
+    run.read(key);
     let touches = lifetime.is_some();
-    steps.extend(lifetime.map(|lifetime| {
+    run.steps.extend(lifetime.map(|lifetime| {
         expiry.step(ExpiringWrite::TouchValue(Touch {
-            namespace: namespace.to_owned(),
+            namespace: run.namespace.to_owned(),
             key: key.clone(),
             lifetime,
             when: TouchWhen::Always,
@@ -296,10 +250,10 @@ fn pairs(namespace: &str, request: &Request, name: &str) -> Plan<Vec<TypedPut>> 
     }
 }
 
-pub(super) fn mset(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    let pairs = pairs(namespace, &request, "mset")?;
+pub(super) fn mset(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let pairs = pairs(run.namespace, &request, "mset")?;
     let count = pairs.len();
-    steps.extend(pairs.into_iter().map(Step::from));
+    run.steps.extend(pairs.into_iter().map(Step::from));
     Ok(Box::new(move |results| {
         for _ in 0..count {
             results.next()?;
@@ -330,9 +284,9 @@ pub(crate) fn msetnx(
     Ok((compare, pairs.into_iter().map(Step::from).collect()))
 }
 
-fn add(namespace: &str, key: &Bytes, by: i64, steps: &mut Vec<Step>) -> Plan<Answer> {
-    steps.push(Step::Increment(Increment {
-        namespace: namespace.to_owned(),
+fn add(key: &Bytes, by: i64, run: &mut OpenRun) -> Plan<Answer> {
+    run.push(Step::Increment(Increment {
+        namespace: run.namespace.to_owned(),
         key: key.clone(),
         by,
         lifetime: Lifetime::Keep,
@@ -342,30 +296,26 @@ fn add(namespace: &str, key: &Bytes, by: i64, steps: &mut Vec<Step>) -> Plan<Ans
     }))
 }
 
-pub(super) fn incr(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    add(namespace, &request[1], 1, steps)
+pub(super) fn incr(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    add(&request[1], 1, run)
 }
 
-pub(super) fn incrby(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    add(namespace, &request[1], integer(&request[2])?, steps)
+pub(super) fn incrby(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    add(&request[1], integer(&request[2])?, run)
 }
 
-pub(super) fn decr(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
-    add(namespace, &request[1], -1, steps)
+pub(super) fn decr(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    add(&request[1], -1, run)
 }
 
-pub(super) fn decrby(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn decrby(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let by = integer(&request[2])?.checked_neg();
     let by = by.ok_or_else(|| Reply::error("decrement would overflow"))?;
-    add(namespace, &request[1], by, steps)
+    add(&request[1], by, run)
 }
 
 /// INCRBYFLOAT, or HINCRBYFLOAT with a field.
-pub(super) fn add_float(
-    namespace: &str,
-    mut request: Request,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
+pub(super) fn add_float(mut request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let by = request.pop().unwrap_or_default();
     let number = super::collections::score(&by).ok_or(Fault::NotAFloat)?;
     let field = request.get(2).cloned();
@@ -373,10 +323,9 @@ pub(super) fn add_float(
     if is_hash && f64::from(number).is_infinite() {
         return Err(Reply::error("value is NaN or Infinity"));
     }
-    let (namespace, key) = (namespace.to_owned(), request[1].clone());
-    steps.push(Step::AddFloat(Box::new(AddFloat {
-        namespace,
-        key,
+    run.push(Step::AddFloat(Box::new(AddFloat {
+        namespace: run.namespace.to_owned(),
+        key: request[1].clone(),
         field,
         by,
     })));
@@ -394,14 +343,9 @@ pub(super) fn add_float(
 }
 
 /// Changes a part of a value, and replies with a number.
-pub(super) fn edit(
-    namespace: &str,
-    key: &Bytes,
-    change: ValueChange,
-    steps: &mut Vec<Step>,
-) -> Plan<Answer> {
-    steps.push(Step::Edit(Edit {
-        namespace: namespace.to_owned(),
+pub(super) fn edit(key: &Bytes, change: ValueChange, run: &mut OpenRun) -> Plan<Answer> {
+    run.push(Step::Edit(Edit {
+        namespace: run.namespace.to_owned(),
         key: key.clone(),
         change,
     }));
@@ -410,15 +354,15 @@ pub(super) fn edit(
     }))
 }
 
-pub(super) fn append(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn append(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let change = ValueChange::Append(request[2].clone());
-    edit(namespace, &request[1], change, steps)
+    edit(&request[1], change, run)
 }
 
-pub(super) fn setrange(namespace: &str, request: Request, steps: &mut Vec<Step>) -> Plan<Answer> {
+pub(super) fn setrange(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let offset = u64::try_from(integer(&request[2])?);
     let offset = offset.map_err(|_| Reply::error("offset is out of range"))?;
     let bytes = request[3].clone();
     let change = ValueChange::Overwrite { offset, bytes };
-    edit(namespace, &request[1], change, steps)
+    edit(&request[1], change, run)
 }
