@@ -4,10 +4,12 @@ use bytes::Bytes;
 use common::{
     BloomFilter, Error, Rejection,
     protocol::Step,
-    types::{AddItems, AddItemsReply, Condition, Get, MAX_ITEMS},
+    types::{AddItems, Condition, Get, MAX_ITEMS},
 };
 
-use super::{Answer, OpenRun, Plan, Reply, Request, Results, integer, option, syntax_error};
+use super::{
+    Answer, OpenRun, Plan, Reply, Request, collections::unsigned, integer, option, syntax_error,
+};
 use crate::redis::reply::WRONG_TYPE;
 
 fn add(
@@ -24,10 +26,6 @@ fn add(
         filter: Box::new(filter),
         condition,
     })
-}
-
-fn added(results: &mut Results) -> Result<AddItemsReply, Reply> {
-    results.of::<AddItems>()
 }
 
 fn flag(flag: bool) -> Reply {
@@ -67,7 +65,7 @@ pub(super) fn reserve(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         if let Some(Rejection::ConditionFailed { .. }) = results.rejection() {
             return Err(Reply::error("item exists"));
         }
-        added(results).map(|_| Reply::OK)
+        results.of::<AddItems>().map(|_| Reply::OK)
     }))
 }
 
@@ -80,7 +78,7 @@ fn add_all(request: &Request, run: &mut OpenRun, reply: fn(Vec<Reply>) -> Reply)
     Ok(Box::new(move |results| {
         let mut replies = Vec::new();
         for _ in 0..count {
-            replies.extend(added(results)?.added.into_iter().map(flag));
+            replies.extend(results.of::<AddItems>()?.added.into_iter().map(flag));
         }
         Ok(reply(replies))
     }))
@@ -146,27 +144,21 @@ pub(super) fn info(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         let entry = results.entry()?.ok_or_else(|| Reply::error("not found"))?;
         let filter = entry.bloom;
         let filter = filter.ok_or_else(|| Reply::Error(WRONG_TYPE.to_owned()))?;
-        let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
         let expansion = match filter.expansion {
             0 => Reply::Null,
-            factor => number(factor.into()),
+            factor => unsigned(factor.into()),
         };
         let mut fields = vec![
-            (Reply::Text("Capacity"), number(filter.capacity())),
-            (Reply::Text("Size"), number(filter.size())),
-            (
-                Reply::Text("Number of filters"),
-                Reply::count(filter.layers.len()),
-            ),
-            (
-                Reply::Text("Number of items inserted"),
-                number(filter.items()),
-            ),
-            (Reply::Text("Expansion rate"), expansion),
+            ("Capacity", unsigned(filter.capacity())),
+            ("Size", unsigned(filter.size())),
+            ("Number of filters", Reply::count(filter.layers.len())),
+            ("Number of items inserted", unsigned(filter.items())),
+            ("Expansion rate", expansion),
         ];
+        let named = |(name, value)| (Reply::Text(name), value);
         Ok(match wanted {
             Some(position) => Reply::Array(vec![fields.swap_remove(position).1]),
-            None => Reply::Map(fields),
+            None => Reply::Map(fields.into_iter().map(named).collect()),
         })
     }))
 }

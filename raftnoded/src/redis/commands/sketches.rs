@@ -2,7 +2,9 @@
 
 use common::{HyperLogLog, types::ValueChange};
 
-use super::{Answer, OpenRun, Plan, Reply, Request, distinct, get_all, strings::edit};
+use super::{
+    Answer, OpenRun, Plan, Reply, Request, collections::unsigned, distinct, get_all, strings::edit,
+};
 use crate::redis::reply::WRONG_TYPE;
 
 pub(super) fn pfadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
@@ -37,8 +39,6 @@ pub(super) fn pfcount(request: Request, run: &mut OpenRun) -> Plan<Answer> {
             };
             all.merge(&one);
         }
-        Ok(Reply::Integer(
-            i64::try_from(all.count()).unwrap_or(i64::MAX),
-        ))
+        Ok(unsigned(all.count()))
     }))
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Answer as Found, Consumer, Fault, Group, GroupLookup, GroupRow, Lookup, Pending, Selection,
-        Span, Step,
+        Answer as Found, Consumer, Fault, Group, GroupLookup, GroupRow, Lookup, Selection, Span,
+        Step,
     },
     types::{CollectionKind::Stream, Element, StreamId},
 };
@@ -135,10 +135,8 @@ fn stream(on: On<'_>, steps: &mut Vec<Step>) -> Plan<Answer> {
     steps.extend(lookups.map(|lookup| on.lookup(lookup)));
     Ok(Box::new(|results| {
         let described = existing(results)?;
-        let (first, last) = (
-            elements(found(results)?).pop(),
-            elements(found(results)?).pop(),
-        );
+        let first = elements(found(results)?).pop();
+        let last = elements(found(results)?).pop();
         let mut fields = stream_fields(described, first.as_ref())?;
         fields.extend([
             ("groups", Reply::count(rows(found(results)?).count())),
@@ -192,17 +190,9 @@ fn details(found: Found, limit: u64) -> Reply {
         match (row, groups.last_mut()) {
             (GroupRow::Group(group), _) => groups.push((group, Vec::new(), Vec::new())),
             (GroupRow::Consumer(it), Some((_, consumers, _))) => consumers.push((it, Vec::new())),
-            (
-                GroupRow::Pending(Pending {
-                    id,
-                    consumer,
-                    idle,
-                    deliveries,
-                    ..
-                }),
-                Some((_, consumers, pending)),
-            ) => {
-                let mut parts = vec![id_reply(id), date(idle), unsigned(deliveries)];
+            (GroupRow::Pending(it), Some((_, consumers, pending))) => {
+                let mut parts = vec![id_reply(it.id), date(it.idle), unsigned(it.deliveries)];
+                let consumer = it.consumer;
                 if let Ok(at) = consumers.binary_search_by_key(&&consumer, |(it, _)| &it.name) {
                     consumers[at].1.push(Reply::Array(parts.clone()));
                 }
