@@ -195,10 +195,8 @@ pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
         .map(|(member, reply)| seen(member, reply, commit, leader.status.as_ref()))
         .collect();
     let voters = members.iter().filter(|seen| seen.member.voter);
-    let (voters, voters_up) = (
-        voters.clone().count(),
-        voters.filter(|seen| seen.is_up()).count(),
-    );
+    let voters_up = voters.clone().filter(|seen| seen.is_up()).count();
+    let voters = voters.count();
     // Nodes that are in no membership: they form a cluster, wait for one, or were removed.
     for (_, status) in reports {
         let mut other = seen(own_entry(&status), Ok(status), commit, None);

@@ -64,10 +64,8 @@ pub(crate) async fn run(
         .field("records", Value::Count(comparison.records))
         .field("bytes", Value::Size(comparison.bytes));
     output.print_as(&record, || {
-        let (members, records) = (
-            counted(members, "member"),
-            counted(comparison.records, "record"),
-        );
+        let members = counted(members, "member");
+        let records = counted(comparison.records, "record");
         let bytes = size(comparison.bytes);
         format!("no difference: {members}, {records}, {bytes}\n")
     })

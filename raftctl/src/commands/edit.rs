@@ -146,10 +146,8 @@ fn difference(key: &[u8], theirs: Option<&Entry>, ours: &[u8]) -> String {
         None => format!("{key} was deleted"),
     };
     let theirs = theirs.map_or_else(Bytes::new, |entry| entry.value.clone());
-    let (theirs, ours) = (
-        String::from_utf8_lossy(&theirs),
-        String::from_utf8_lossy(ours),
-    );
+    let theirs = String::from_utf8_lossy(&theirs);
+    let ours = String::from_utf8_lossy(ours);
     let mut config = TextDiff::configure();
     let diff = config.timeout(DIFF_TIME).diff_lines(&theirs, &ours);
     let mut unified = diff.unified_diff();

@@ -38,11 +38,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Some(group) => (Rows::Consumers(group), "no consumers"),
     };
     let (consistency, client) = (args.read.consistency()?, invocation.connect().await?);
-    let (mut read, mut table, mut is_empty) = (
-        ReadElements::new(namespace, key.clone()),
-        Table::default(),
-        true,
-    );
+    let mut read = ReadElements::new(namespace, key.clone());
+    let mut table = Table::default();
+    let mut is_empty = true;
     loop {
         let page = client
             .groups((read.clone(), rows.clone()), None, consistency)

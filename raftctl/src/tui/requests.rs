@@ -227,10 +227,8 @@ impl Requests {
         self.pollers.retain(|route, _| routes.contains(route));
         for route in routes {
             if !self.pollers.contains_key(route) {
-                let (observer, polling) = (
-                    Observer::new(&self.client, route.clone()),
-                    self.polling.subscribe(),
-                );
+                let observer = Observer::new(&self.client, route.clone());
+                let polling = self.polling.subscribe();
                 let task = self.task(|_, replies| poll(observer, route.clone(), polling, replies));
                 self.pollers.insert(route.clone(), task);
             }

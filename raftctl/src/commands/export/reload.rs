@@ -57,12 +57,10 @@ impl ReloadArgs {
         let longest = limit.unwrap_or(Duration::MAX);
         let mut status = timeout(SLOW.min(longest), child.finish(signals)).await;
         if status.is_err() && longest > SLOW {
-            let (slow, rule) = (
-                exact(SLOW),
-                limit.map_or("--exec-timeout sets a time limit".to_owned(), |it| {
-                    format!("its time limit is {}", exact(it))
-                }),
-            );
+            let slow = exact(SLOW);
+            let rule = limit.map_or("--exec-timeout sets a time limit".to_owned(), |it| {
+                format!("its time limit is {}", exact(it))
+            });
             output::warning(&format!(
                 "the command of --exec still runs after {slow}; {rule}"
             ));

@@ -252,10 +252,8 @@ impl<'a> Check<'a> {
         let Some(space) = &mut self.space else {
             return Ok(());
         };
-        (space.keys, space.bytes) = (
-            space.keys + keys,
-            (space.bytes + added).saturating_sub(freed),
-        );
+        space.keys += keys;
+        space.bytes = (space.bytes + added).saturating_sub(freed);
         let limit = space.settings.max_value_bytes;
         self.quota(Quota::Value, largest as u64, limit)
     }

@@ -306,10 +306,8 @@ impl Undo<'_> {
 
     /// Returns the clause for the question.
     fn effect(&self, preview: &UndoPreview) -> String {
-        let (keys, undone) = (
-            counted(changed(&preview.effects), "key"),
-            preview.effects.undone,
-        );
+        let keys = counted(changed(&preview.effects), "key");
+        let undone = preview.effects.undone;
         let what = match (self.to, self.revision) {
             (Some(_), _) => format!("discards all changes after revision {undone} to {keys}"),
             (None, Some(_)) => format!("reverts what revision {undone} did to {keys}"),

@@ -127,11 +127,9 @@ impl Step {
 
 fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent {
     selection.check_counted()?;
-    let (steps, client, title) = (
-        steps(selection),
-        selection.client.clone(),
-        selection.title(),
-    );
+    let steps = steps(selection);
+    let client = selection.client.clone();
+    let title = selection.title();
     let is_one_key = selection.targets.len() == 1 && selection.folders().next().is_none();
     let (namespace, target) = (&selection.namespace, selection.cover());
     let action =

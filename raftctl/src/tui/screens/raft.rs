@@ -186,10 +186,8 @@ fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
             0 => "-".to_owned(),
             millis => format!("{} ms", grouped(u64::try_from(millis).unwrap_or(u64::MAX))),
         };
-        let (from, to) = (
-            pad(&name(election.from), cells),
-            pad(&name(Some(election.to)), cells),
-        );
+        let from = pad(&name(election.from), cells);
+        let to = pad(&name(Some(election.to)), cells);
         let leads = at == 0 && monitor.failing.is_none();
         let style = if leads { theme::LEADER } else { theme::PLAIN };
         lines.push(Line::from(vec![

@@ -38,10 +38,8 @@ const USUAL: [Mount<'static>; 2] = [
 
 /// Returns the lowest limit of this process in bytes. `root` is the root of the file system.
 pub(super) fn memory_limit(root: &Path) -> Option<u64> {
-    let (groups, mounts) = (
-        read(root.join("proc/self/cgroup")),
-        read(root.join("proc/self/mountinfo")),
-    );
+    let groups = read(root.join("proc/self/cgroup"));
+    let mounts = read(root.join("proc/self/mountinfo"));
     let mounts = Vec::from_iter(mounts.lines().filter_map(parse_mount).chain(USUAL));
     let mut limits = Vec::new();
     for (version, group) in groups.lines().filter_map(parse_group) {

@@ -338,10 +338,8 @@ impl DataDirectory {
             addresses: None,
             membership: None,
         });
-        let (name, store) = (
-            given_name.unwrap_or(&found.name).to_owned(),
-            given_store.unwrap_or(found.store),
-        );
+        let name = given_name.unwrap_or(&found.name).to_owned();
+        let store = given_store.unwrap_or(found.store);
         let path = self.path.display();
         if found.membership.is_none() {
             let identity = Identity {

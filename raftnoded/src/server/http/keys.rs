@@ -350,10 +350,8 @@ pub(super) async fn list(
     read: Read<ListOptions>,
 ) -> Result<Response, Problem> {
     let options = &read.options;
-    let (page, mut moment) = (
-        options.page.as_ref(),
-        read.moment(options.revision, options.at)?,
-    );
+    let page = options.page.as_ref();
+    let mut moment = read.moment(options.revision, options.at)?;
     if options.count {
         if options.start.is_some() || options.end.is_some() || page.is_some() {
             return Err(Problem::invalid(

@@ -93,10 +93,8 @@ impl<'a> Connection<'a> {
         stopping: CancellationToken,
     ) -> Self {
         let is_closed = server.gateway.service.keys().is_some();
-        let (caller, session) = (
-            Caller::new(&socket, Protocol::Redis),
-            server.session(visit.id as i64, &socket),
-        );
+        let caller = Caller::new(&socket, Protocol::Redis);
+        let session = server.session(visit.id as i64, &socket);
         let mut link = Link::new(socket, Usage::new(account.clone()));
         link.reads_ahead = !is_closed;
         Self {

@@ -145,10 +145,8 @@ fn ended(reason: impl Into<String>) -> io::Error {
 
 impl Connection<'_> {
     pub(super) async fn subscribe(&mut self, kind: TopicKind, names: Vec<Bytes>) -> Outcome<Reply> {
-        let (service, namespace) = (
-            &self.server.gateway.service,
-            self.session.settings.namespace.clone(),
-        );
+        let service = &self.server.gateway.service;
+        let namespace = self.session.settings.namespace.clone();
         let (mut checked, mut bytes) = (Vec::new(), self.session.subscriptions.bytes);
         for name in &names {
             let too_many = || {
@@ -187,10 +185,8 @@ impl Connection<'_> {
         let mut replies = Vec::new();
         for (name, (has_topic, sources)) in names.into_iter().zip(checked) {
             // The name of a request would keep its whole buffer.
-            let (own, name) = (
-                &mut self.session.subscriptions,
-                Bytes::copy_from_slice(&name),
-            );
+            let own = &mut self.session.subscriptions;
+            let name = Bytes::copy_from_slice(&name);
             // Nobody publishes in a namespace without a name.
             let namespace = if has_topic {
                 namespace.clone()
@@ -222,14 +218,10 @@ impl Connection<'_> {
         kind: TopicKind,
         name: &Bytes,
     ) -> Outcome<(bool, Vec<Source>)> {
-        let (service, namespace) = (
-            &self.server.gateway.service,
-            &self.session.settings.namespace,
-        );
-        let (prefix, mut sources) = (
-            prefix_of(kind, name),
-            sources::of(&self.session, kind, name),
-        );
+        let service = &self.server.gateway.service;
+        let namespace = &self.session.settings.namespace;
+        let prefix = prefix_of(kind, name);
+        let mut sources = sources::of(&self.session, kind, name);
         // A notification may name any key.
         if let [(topic, _)] = &sources[..]
             && let Some(namespace) = namespace_of(&topic.namespace)

@@ -77,10 +77,8 @@ pub(super) struct Server {
 
 impl Server {
     pub(super) fn new(gateway: Arc<Gateway>) -> Self {
-        let (client, service) = (
-            gateway.client(Identity::Cluster),
-            Arc::downgrade(&gateway.service),
-        );
+        let client = gateway.client(Identity::Cluster);
+        let service = Arc::downgrade(&gateway.service);
         let backends = Backends::new(&client, service.clone());
         let sentinel = Arc::<Sentinel>::default();
         let announce = move |it| Sentinel::announce_failovers(it, service.clone(), client.clone());

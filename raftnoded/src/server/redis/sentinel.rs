@@ -276,10 +276,8 @@ pub(super) fn are_events<'a>(mut channels: impl Iterator<Item = &'a Bytes> + Clo
 impl Connection<'_> {
     /// Runs SENTINEL after a look at the other members. The client may ask because its master has just died.
     pub(super) async fn ask_sentinel(&mut self, request: Request) -> Outcome<Reply> {
-        let (service, client) = (
-            &self.server.gateway.service,
-            &self.server.backends.cluster.client,
-        );
+        let service = &self.server.gateway.service;
+        let client = &self.server.backends.cluster.client;
         // A member without a cluster knows no master.
         let _ = service.survey(client, |_| true).await;
         Ok(answer(&mut self.session, request)?)

@@ -90,10 +90,8 @@ struct Unit {
 
 impl Connection<'_> {
     pub(super) async fn watch(&mut self, mut keys: Vec<Bytes>) -> Outcome<Reply> {
-        let (namespace, watched) = (
-            self.session.settings.namespace.clone(),
-            &self.session.watched,
-        );
+        let namespace = self.session.settings.namespace.clone();
+        let watched = &self.session.watched;
         keys.retain(|key| !watched.keys.contains_key(&(namespace.clone(), key.clone())));
         let sizes = keys
             .iter()

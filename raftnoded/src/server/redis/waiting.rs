@@ -179,10 +179,8 @@ impl Connection<'_> {
         draft: Draft,
         deadline: Option<Instant>,
     ) -> Outcome<Reply> {
-        let (service, namespace) = (
-            &self.server.gateway.service,
-            self.session.settings.namespace.clone(),
-        );
+        let service = &self.server.gateway.service;
+        let namespace = self.session.settings.namespace.clone();
         let mut reply = self.pop(draft.clone()).await?;
         if !is_nothing(&reply) {
             return Ok(reply);
@@ -246,10 +244,8 @@ impl Connection<'_> {
         mut draft: Draft,
         deadline: Option<Instant>,
     ) -> Outcome<Reply> {
-        let (service, namespace) = (
-            &self.server.gateway.service,
-            self.session.settings.namespace.clone(),
-        );
+        let service = &self.server.gateway.service;
+        let namespace = self.session.settings.namespace.clone();
         for (id, key) in awaited.latest {
             match self
                 .run_alone(Draft::last_id(draft.argument(key).clone()))
@@ -292,10 +288,8 @@ impl Connection<'_> {
         let deadline = timeout.and_then(|it| Instant::now().checked_add(it));
         let service = &server.gateway.service;
         let counting = async {
-            let (revision, mut pause) = (
-                service.current_hub().await?.published(),
-                Duration::from_millis(1),
-            );
+            let revision = service.current_hub().await?.published();
+            let mut pause = Duration::from_millis(1);
             loop {
                 let client = &server.backends.cluster.client;
                 let others = service.survey(client, |_| true).await?;

@@ -138,10 +138,8 @@ fn values(difference: &Difference) -> Vec<String> {
     fn kept(entry: Option<&DiffEntry>) -> Option<&[u8]> {
         entry.filter(|it| !it.lacks_value).map(|it| &it.value[..])
     }
-    let (now, restored) = (
-        kept(difference.after.as_ref()),
-        kept(difference.before.as_ref()),
-    );
+    let now = kept(difference.after.as_ref());
+    let restored = kept(difference.before.as_ref());
     // Indented JSON has the changed field on its own line. But a whole value would show only its bracket.
     let form = now.and(restored).map_or(Form::Text, |_| Form::Json);
     let lines = compare(now, restored, form);

@@ -203,10 +203,8 @@ impl Detail {
             Panel::new("Value").draw(buffer, area);
             return;
         };
-        let (name, width) = (
-            escape(item.name()),
-            usize::from(area.width.saturating_sub(4)),
-        );
+        let name = escape(item.name());
+        let width = usize::from(area.width.saturating_sub(4));
         let title = text::distinct(&name, &[], width.saturating_sub(24).max(width / 2));
         let mut top = Vec::new();
         if title != name && self.pane.focused {

@@ -263,10 +263,8 @@ fn name_namespaces(
 ) -> Result<BTreeMap<String, Option<u64>>, EngineError> {
     let (mut all, mut ids) = (BTreeMap::new(), Vec::new());
     let (start, end) = keys::namespaces();
-    let (start, end) = (
-        start.as_ref().map(|it| &it[..]),
-        end.as_ref().map(|it| &it[..]),
-    );
+    let start = start.as_ref().map(|it| &it[..]);
+    let end = end.as_ref().map(|it| &it[..]);
     for found in state.scan(start, end, false) {
         let (place, stored) = found?;
         if let key @ Key::Namespace(name) = Key::decode(&place)? {

@@ -137,10 +137,8 @@ fn pack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
 
 /// Returns the values, then the position after them.
 fn unpack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
-    let (text, data) = (
-        arguments.raw_get::<LuaString>(1)?.as_bytes(),
-        arguments.raw_get::<LuaString>(2)?.as_bytes(),
-    );
+    let text = arguments.raw_get::<LuaString>(1)?.as_bytes();
+    let data = arguments.raw_get::<LuaString>(2)?.as_bytes();
     let start = arguments
         .raw_get::<Option<usize>>(3)?
         .unwrap_or(1)

@@ -86,10 +86,8 @@ impl Host<'_, '_, '_> {
         let (Reply::Array(all) | Reply::Set(all)) = all else {
             return Err(Reply::Error(WRONG_TYPE.to_owned()).into());
         };
-        let (mut all, mut left) = (
-            all.into_iter().filter_map(bytes_of).collect::<Vec<_>>(),
-            self.allowance(),
-        );
+        let mut all = all.into_iter().filter_map(bytes_of).collect::<Vec<_>>();
+        let mut left = self.allowance();
         let mut keeps_order = options.by.as_ref().is_some_and(|it| !it.contains(&b'*'));
         // A set has no order to keep.
         if keeps_order && kind == "set" {

@@ -55,10 +55,8 @@ pub(super) fn own_line(session: &Session) -> String {
     let mut own = ConnectedClient::default();
     (own.id, own.address) = (origin.id as u64, address(origin.client));
     (own.protocol, own.user) = ("redis".to_owned(), session.user.clone());
-    (own.name, own.namespace) = (
-        Some(settings.name.clone()),
-        Some(settings.namespace.clone()),
-    );
+    own.name = Some(settings.name.clone());
+    own.namespace = Some(settings.namespace.clone());
     own.age_ms = origin.opened.elapsed().as_millis() as u64;
     let member = address(origin.member).unwrap_or_default();
     let version = format!(" resp={}", settings.version as i64);
