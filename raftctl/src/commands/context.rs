@@ -3,7 +3,7 @@
 use super::{Invocation, idempotent::IfExists};
 use crate::{
     connection::{contexts::Contexts, credentials::warn_if_overridden},
-    output::{self, Failure, Record, Tone, text::escape},
+    output::{self, Failure, Output, Record, Tone, text::escape},
 };
 
 /// The subcommands of `raftctl context`.
@@ -32,14 +32,6 @@ pub(crate) enum Command {
 }
 
 pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
-    let result = execute(command, invocation);
-    match command {
-        Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
-        _ => result,
-    }
-}
-
-fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let contexts = Contexts::load()?;
     match command {
@@ -69,14 +61,15 @@ fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
                 format!("{} is now the default cluster", escape(name)),
             )
         }
-        Command::Rm { name, .. } => {
-            Contexts::remove(name)?;
-            if contexts.current() == Some(name.as_str()) {
-                output
-                    .note("no context is current now, so commands use the member on this machine");
-            }
-            let record = Record::new().field("name", name);
-            output.done_as(&record, format!("forgot {}", escape(name)))
-        }
+        Command::Rm { name, missing } => missing.apply(remove(name, &contexts, output), output),
     }
+}
+
+fn remove(name: &str, contexts: &Contexts, output: &Output) -> Result<(), Failure> {
+    Contexts::remove(name)?;
+    if contexts.current() == Some(name) {
+        output.note("no context is current now, so commands use the member on this machine");
+    }
+    let record = Record::new().field("name", name);
+    output.done_as(&record, format!("forgot {}", escape(name)))
 }

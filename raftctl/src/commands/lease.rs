@@ -85,14 +85,6 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
-    let result = execute(command, invocation).await;
-    match command {
-        Command::Revoke { missing, .. } => missing.apply(result, &invocation.output),
-        _ => result,
-    }
-}
-
-async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
     match command {
@@ -110,15 +102,18 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 false => Ok(()),
             }
         }
-        Command::Revoke { id, .. } => {
-            let reply = client.write(RevokeLease { id: *id }).await?;
-            let record = Record::new()
-                .json("id", Value::Id(*id))
-                .field("keys", Value::Count(reply.deleted))
-                .field("revision", Value::Id(reply.revision));
-            let (keys, revision) = (counted(reply.deleted, "key"), reply.revision);
-            let text = format!("revoked lease {id} with {keys}  revision {revision}");
-            output.done_as(&record, text)
+        Command::Revoke { id, missing } => {
+            let revoke = async {
+                let reply = client.write(RevokeLease { id: *id }).await?;
+                let record = Record::new()
+                    .json("id", Value::Id(*id))
+                    .field("keys", Value::Count(reply.deleted))
+                    .field("revision", Value::Id(reply.revision));
+                let (keys, revision) = (counted(reply.deleted, "key"), reply.revision);
+                let text = format!("revoked lease {id} with {keys}  revision {revision}");
+                output.done_as(&record, text)
+            };
+            missing.apply(revoke.await, output)
         }
         Command::Ls { read } => {
             let mut table = Table::default();

@@ -64,60 +64,50 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
-    let result = execute(command, invocation).await;
-    match command {
-        Command::Add {
-            name,
-            grants,
-            existing,
-            ..
-        } => {
-            let compare = async || compare(name, grants, invocation).await;
-            existing.apply(result, &invocation.output, compare).await
-        }
-        Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
-        _ => result,
-    }
-}
-
-async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Command::Add {
             name,
             grants,
             expires,
-            ..
+            existing,
         } => {
-            let ca = token::authority(invocation).await?;
-            let set = SetGrants {
-                to: Grantee::User(name.clone()),
-                grants: grants.clone(),
-                mode: GrantMode::Create,
-            };
-            invocation
-                .connect()
-                .await?
-                .write(ChangeAccess::SetGrants(set))
-                .await?;
-            let token = token::create(ca, Some(name), "", *expires, invocation).await;
-            let token = token.map_err(|failure| {
-                let done = format!("user {name} was created without a token");
-                failure.after(
-                    &done,
-                    &format!("create one with `raftctl token new {name}`"),
-                )
-            })?;
-            let text = format!("user {name} was created; this token cannot be shown again");
-            invocation.output.note(&text);
-            token::print(&token, &invocation.output)
+            let added = add(name, grants, *expires, invocation).await;
+            let compare = async || compare(name, grants, invocation).await;
+            existing.apply(added, &invocation.output, compare).await
         }
         Command::Set { name, grants } => set(Grantee::User(name.clone()), grants, invocation).await,
         Command::Ls => list(true, invocation).await,
-        Command::Rm { name, .. } => {
+        Command::Rm { name, missing } => {
             let user = Grantee::User(name.clone());
-            remove(user, " and revokes its tokens", invocation).await
+            let removed = remove(user, " and revokes its tokens", invocation).await;
+            missing.apply(removed, &invocation.output)
         }
     }
+}
+
+async fn add(
+    name: &str,
+    grants: &[Grant],
+    expires: Option<Duration>,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let ca = token::authority(invocation).await?;
+    let set = SetGrants {
+        to: Grantee::User(name.to_owned()),
+        grants: grants.to_vec(),
+        mode: GrantMode::Create,
+    };
+    let client = invocation.connect().await?;
+    client.write(ChangeAccess::SetGrants(set)).await?;
+    let token = token::create(ca, Some(name), "", expires, invocation).await;
+    let token = token.map_err(|failure| {
+        let done = format!("user {name} was created without a token");
+        let hint = format!("create one with `raftctl token new {name}`");
+        failure.after(&done, &hint)
+    })?;
+    let text = format!("user {name} was created; this token cannot be shown again");
+    invocation.output.note(&text);
+    token::print(&token, &invocation.output)
 }
 
 /// Warns if a user has other grants than these.
@@ -155,16 +145,11 @@ pub(super) async fn set(
         },
     };
     client.write(ChangeAccess::SetGrants(set)).await?;
-    let list = client
-        .read(ListAccess, Default::default())
-        .await
-        .map_err(|error| {
-            let done = format!("{to} has the new grants");
-            Failure::from(error).after(
-                &done,
-                "list them with `raftctl user ls` or `raftctl role ls`",
-            )
-        })?;
+    let list = client.read(ListAccess, Default::default()).await;
+    let list = list.map_err(|error| {
+        let hint = "list them with `raftctl user ls` or `raftctl role ls`";
+        Failure::from(error).after(&format!("{to} has the new grants"), hint)
+    })?;
     let found = list.grantees.iter().find(|one| one.grantee == to);
     let grants = words(found.map_or(&[], |found| &found.grants));
     let record = Record::new()

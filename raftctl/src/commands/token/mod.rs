@@ -60,14 +60,6 @@ pub(crate) enum Command {
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
-    let result = execute(command, invocation).await;
-    match command {
-        Command::Rm { missing, .. } => missing.apply(result, &invocation.output),
-        _ => result,
-    }
-}
-
-async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
     match command {
@@ -114,10 +106,13 @@ async fn execute(command: &Command, invocation: &Invocation) -> Result<(), Failu
                 }
             }))
         }
-        Command::Rm { id, .. } => {
-            client.write(ChangeAccess::RemoveToken(*id)).await?;
-            let record = Record::new().field("id", id.to_string());
-            output.done_as(&record, format!("revoked token {id}"))
+        Command::Rm { id, missing } => {
+            let revoke = async {
+                client.write(ChangeAccess::RemoveToken(*id)).await?;
+                let record = Record::new().field("id", id.to_string());
+                output.done_as(&record, format!("revoked token {id}"))
+            };
+            missing.apply(revoke.await, output)
         }
     }
 }
@@ -178,7 +173,7 @@ pub(super) async fn authority(invocation: &Invocation) -> Result<KeyHash, Failur
 /// Creates a token, and tells the cluster its hash. Without a user, a node joins with the token.
 pub(super) async fn create(
     ca: KeyHash,
-    user: Option<&String>,
+    user: Option<&str>,
     label: &str,
     ttl: Option<Duration>,
     invocation: &Invocation,
@@ -190,7 +185,7 @@ pub(super) async fn create(
     let token = Token::generate(kind, ca);
     let create = ChangeAccess::CreateToken(CreateToken {
         hash: token.hash(),
-        user: user.cloned(),
+        user: user.map(str::to_owned),
         label: label.to_owned(),
         ttl,
     });
