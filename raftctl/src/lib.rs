@@ -61,12 +61,8 @@ pub fn main() -> ExitCode {
 }
 
 fn run(cli: &Cli) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::io("cannot start", &error))?;
     let invocation = cli.invocation()?;
-    let result = runtime.block_on(async {
+    let result = system::block_on(async {
         tokio::select! {
             result = cli.run(&invocation) => result,
             () = system::signals::interrupted() => {
@@ -75,8 +71,7 @@ fn run(cli: &Cli) -> Result<(), Failure> {
             }
         }
     });
-    // A prompt or a read of stdin may still block a thread.
-    runtime.shutdown_background();
+    let result = result.map_err(|error| Failure::io("cannot start", &error))?;
     let flushed = invocation.output.flush();
     match result {
         Ok(()) | Err(Failure::Silent(_)) => flushed.and(result),

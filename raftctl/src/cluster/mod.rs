@@ -496,9 +496,13 @@ impl Survey {
 
     /// Returns the outages and problems.
     pub(crate) fn reasons(&self) -> Vec<String> {
+        self.problems().map(|problem| problem.what).collect()
+    }
+
+    /// Returns the findings that make the cluster unhealthy.
+    pub(crate) fn problems(&self) -> impl Iterator<Item = Finding> {
         let findings = self.findings().into_iter();
-        let problems = findings.filter(|finding| finding.weight > Weight::Notice);
-        problems.map(|finding| finding.what).collect()
+        findings.filter(|finding| finding.weight > Weight::Notice)
     }
 }
 

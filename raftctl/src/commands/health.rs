@@ -102,8 +102,6 @@ fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
 
 /// Returns the findings that are not notices, as programs for f312b31 read them.
 fn problems(cluster: &Survey) -> Vec<Record> {
-    let findings = cluster.findings().into_iter();
-    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
     let record = |problem: Finding| {
         Record::new()
             .json("severity", <&str>::from(problem.weight))
@@ -111,7 +109,7 @@ fn problems(cluster: &Survey) -> Vec<Record> {
             .json("message", problem.what)
             .nullable("hint", problem.help)
     };
-    problems.map(record).collect()
+    cluster.problems().map(record).collect()
 }
 
 /// Returns the health of the cluster: its name, its color, and the exit code.
@@ -147,9 +145,7 @@ fn health_text(cluster: &Survey, color: bool) -> String {
         Weight::Outage => "writes fail".to_owned(),
     };
     let mut text = format!("{}: {summary}\n", verdict_text(cluster, color));
-    let findings = cluster.findings().into_iter();
-    let problems = findings.filter(|finding| finding.weight > Weight::Notice);
-    text.extend(problems.map(|problem| finding_text(&problem, color)));
+    text.extend(cluster.problems().map(|it| finding_text(&it, color)));
     text
 }
 

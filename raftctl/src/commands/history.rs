@@ -318,9 +318,9 @@ fn if_deleted(failure: Failure, namespace: &str, wait: bool) -> Failure {
     match failure {
         Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { .. })) if wait => {
             let command = wait_command(namespace);
-            Failure::new(failure.exit(), failure.code(), failure.to_string()).with_hint(format!(
-                "if you have deleted it, {command} removes it from the members' files"
-            ))
+            let hint =
+                format!("if you have deleted it, {command} removes it from the members' files");
+            failure.retold(failure.to_string()).with_hint(hint)
         }
         other => other,
     }
@@ -350,8 +350,8 @@ async fn scrub(
             (None, _) => return error.into(),
         };
         let (failure, command) = (Failure::from(error), wait_command(namespace));
-        Failure::new(failure.exit(), failure.code(), failure.to_string())
-            .with_hint(format!("{done}to wait for the files again, run {command}"))
+        let hint = format!("{done}to wait for the files again, run {command}");
+        failure.retold(failure.to_string()).with_hint(hint)
     })
 }
 

@@ -207,7 +207,7 @@ pub(super) async fn remove(
 }
 
 /// Returns grants as they are typed.
-pub(super) fn words(grants: &[Grant]) -> String {
+pub(crate) fn words(grants: &[Grant]) -> String {
     let grants: Vec<String> = grants.iter().map(Grant::to_string).collect();
     grants.join(" ")
 }

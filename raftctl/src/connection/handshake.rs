@@ -6,6 +6,8 @@ use common::transport::{Credentials, Peer};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::net::TcpStream;
 
+use crate::system::block_on;
+
 /// The time limit for connecting and the handshake.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -31,10 +33,7 @@ pub(super) fn identify_any(
     endpoints: &[String],
     credentials: &Credentials,
 ) -> io::Result<Option<Peer>> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
-    let first = runtime.block_on(async {
+    block_on(async {
         let attempts = endpoints.iter().map(|it| identify(it, credentials));
         let mut attempts: FuturesUnordered<_> = attempts.collect();
         while let Some(attempt) = attempts.next().await {
@@ -43,8 +42,5 @@ pub(super) fn identify_any(
             }
         }
         Err(io::ErrorKind::NotConnected.into())
-    });
-    // The search for a host name may still block a thread.
-    runtime.shutdown_background();
-    first
+    })?
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 
+pub(crate) use common::transport::describe_io_error as reason;
 use common::{
     Error, ErrorCode, Rejection,
     json::{Current, HistoryFailure},
@@ -131,6 +132,11 @@ impl Failure {
         Self::new(Exit::NOT_FOUND, "key_not_found", message)
     }
 
+    /// Returns a failure with the same exit code and name, but with nothing else of this one.
+    pub(crate) fn retold(&self, message: String) -> Self {
+        Self::new(self.exit(), self.code(), message)
+    }
+
     /// Replaces the hint, if the command knows a better one than the error.
     pub(crate) fn with_other_hint(self, hint: &str) -> Self {
         let message = self.to_string();
@@ -172,11 +178,7 @@ impl Failure {
             Some(first) => format!("{first}; then {hint}"),
             None => hint.to_owned(),
         };
-        let failure = Self::new(
-            self.exit(),
-            self.code(),
-            format!("{done}, but then: {cause}"),
-        );
+        let failure = self.retold(format!("{done}, but then: {cause}"));
         match &self {
             Self::Api(error) => failure.with_details(details(error)),
             _ => failure,
@@ -291,15 +293,6 @@ fn details(error: &Error) -> Record {
             record.json("key", key).json("current", current)
         }
         error => record.flatten(&HistoryFailure::of(error)),
-    }
-}
-
-/// Returns the reason of an I/O error, without the number that the operating system gives it.
-pub(crate) fn reason(error: &io::Error) -> String {
-    let text = error.to_string();
-    match text.rfind(" (os error ") {
-        Some(end) => text[..end].to_owned(),
-        None => text,
     }
 }
 

@@ -10,3 +10,13 @@ mod place;
 pub(crate) mod prompt;
 mod replacement;
 pub(crate) mod signals;
+
+/// Runs a future on a runtime of its own. It blocks, so a task must not call it.
+pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> std::io::Result<T> {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().build()?;
+    let result = runtime.block_on(work);
+    // A prompt, a read of stdin or the search for a host name may still block a thread.
+    runtime.shutdown_background();
+    Ok(result)
+}

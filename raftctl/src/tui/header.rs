@@ -15,7 +15,7 @@ use super::{
     Shared,
     monitor::{Survey, Weight, label},
     screens::Screen,
-    text::{cut, escape, rounded, span},
+    text::{counted, cut, escape, rounded, span},
     theme, trouble,
     widgets::put,
 };
@@ -197,17 +197,12 @@ fn leader(shared: &Shared, survey: &Survey) -> (String, String, Style) {
 
 /// Returns how many problems there are. An election is shown separately.
 fn problems(shared: &Shared, survey: &Survey) -> Option<HeaderPart> {
-    let findings = survey.findings();
-    let problems = findings.iter().filter(|it| it.weight > Weight::Notice);
-    let count = problems.count();
+    let count = survey.problems().count();
     let style = match survey.worst() {
         Weight::Outage => theme::BAD,
         _ => theme::WARNING,
     };
-    let text = match count {
-        1 => "! 1 problem".to_owned(),
-        _ => format!("! {count} problems"),
-    };
+    let text = format!("! {}", counted(count as u64, "problem"));
     let shown = count > 0 && shared.monitor.electing.is_none();
     shown.then(|| fact(2, style, &*text, &*text))
 }

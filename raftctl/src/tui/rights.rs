@@ -11,6 +11,8 @@ use common::{
     types::{Grant, Scope, Sender},
 };
 
+use crate::commands::user::words;
+
 /// The time between two questions, if the first one got no reply or is outdated.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -196,10 +198,4 @@ fn keys(grant: &Grant) -> Option<&Scope> {
         Grant::Read(scope) | Grant::Write(scope) => Some(scope),
         _ => None,
     }
-}
-
-/// Returns grants as they are typed.
-pub(crate) fn words(grants: &[Grant]) -> String {
-    let grants: Vec<String> = grants.iter().map(Grant::to_string).collect();
-    grants.join(" ")
 }

@@ -8,12 +8,10 @@ use common::{
     types::{Consistency, List},
 };
 
+use crate::connection::folder::is_separator;
+
 /// The number of keys in a request, and of completions after which the search stops.
 const PAGE: u32 = 100;
-
-pub(super) fn is_separator(byte: &u8) -> bool {
-    matches!(byte, b'/' | b':')
-}
 
 /// Returns the keys and folders that continue `typed`, in order.
 ///

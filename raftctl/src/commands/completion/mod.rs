@@ -27,6 +27,7 @@ use clap_complete::{
 use super::Invocation;
 use crate::{
     cli::help::TOPICS,
+    connection::folder::is_separator,
     output::{Failure, shell, text::escape},
 };
 use line::Line;
@@ -188,7 +189,7 @@ impl Request {
             && only.contains(':')
             && only.as_bytes()[current.len()..]
                 .last()
-                .is_some_and(keys::is_separator)
+                .is_some_and(is_separator)
         {
             return self.names(kind, only);
         }

@@ -15,7 +15,7 @@ use super::{Invocation, keys};
 use crate::{
     connection::{contexts::Contexts, credentials::AccessArgs},
     output::{Format, Output},
-    system::prompt::Prompt,
+    system::{block_on, prompt::Prompt},
 };
 
 /// People wait for completions, so they must be fast.
@@ -62,15 +62,9 @@ impl Kind {
             return Some(contexts.list().map(|(name, ..)| name.to_owned()).collect());
         }
         let invocation = invocation(typed)?;
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .enable_all()
-            .build()
-            .ok()?;
         let request = self.ask(&invocation, typed, current);
-        let names = runtime.block_on(async { tokio::time::timeout(TIMEOUT, request).await });
-        // The search for a host name may still block a thread.
-        runtime.shutdown_background();
-        names.ok()?
+        let names = block_on(async { tokio::time::timeout(TIMEOUT, request).await });
+        names.ok()?.ok()?
     }
 
     async fn ask(

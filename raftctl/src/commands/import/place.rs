@@ -41,11 +41,9 @@ impl Unit {
             _ => self.range((line(items.first()), line(items.last()))),
         };
         let failure = Failure::from(error);
-        Failure::new(
-            failure.exit(),
-            failure.code(),
-            format!("{place}: {failure}"),
-        )
-        .with_hint(failure.hint().unwrap_or_default())
+        let hint = failure.hint().unwrap_or_default();
+        failure
+            .retold(format!("{place}: {failure}"))
+            .with_hint(hint)
     }
 }

@@ -215,9 +215,7 @@ fn join(parent: Option<&str>, name: &str, line: u64) -> Result<String, Failure> 
     if length > MAX_KEY_BYTES {
         let failure = Failure::from(Error::too_large("key", length, MAX_KEY_BYTES, "fixed"));
         let message = format!("line {line}: {failure}");
-        return Err(
-            Failure::new(failure.exit(), failure.code(), message).with_hint("shorten the names")
-        );
+        return Err(failure.retold(message).with_hint("shorten the names"));
     }
     Ok(parent.map_or_else(|| name.to_owned(), |parent| [parent, name].join("/")))
 }

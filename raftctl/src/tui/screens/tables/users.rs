@@ -5,13 +5,15 @@ use std::collections::BTreeMap;
 use common::types::{AccessList, ChangeAccess, Grant, Grantee, ListAccess};
 
 use super::{Field, INTERVAL, Item, Kind, Listing, Need};
-use crate::tui::{
-    Dashboard,
-    bindings::{Run, keys},
-    dialogs::row::{Confirmation, confirm, details},
-    rights::words,
-    text::counted,
-    widgets::table::Column,
+use crate::{
+    commands::user::words,
+    tui::{
+        Dashboard,
+        bindings::{Run, keys},
+        dialogs::row::{Confirmation, confirm, details},
+        text::counted,
+        widgets::table::Column,
+    },
 };
 
 pub(crate) static VIEW: Kind = Kind {
