@@ -342,12 +342,8 @@ impl Cli {
             }
             _ => globals.access.resolve()?,
         };
-        let mut invocation = Invocation::new(
-            access,
-            globals.timeout,
-            Prompt::new(globals.yes, globals.no_input),
-            self.output(),
-        );
+        let prompt = Prompt::new(globals.yes, globals.no_input);
+        let mut invocation = Invocation::new(access, globals.timeout, prompt, self.output());
         invocation.program += &globals.access.typed();
         Ok(invocation)
     }

@@ -385,12 +385,9 @@ impl Survey {
         match named.collect::<Vec<_>>()[..] {
             [one] => Ok(one),
             [] => id.and_then(|id| self.member(id)).ok_or_else(|| {
-                Failure::new(
-                    Exit::NOT_FOUND,
-                    "member_not_found",
-                    format!("there is no member {wanted:?}"),
-                )
-                .with_hint(format!("the members are {}", list(&all)))
+                let message = format!("there is no member {wanted:?}");
+                Failure::new(Exit::NOT_FOUND, "member_not_found", message)
+                    .with_hint(format!("the members are {}", list(&all)))
             }),
             ref several => Err(Failure::usage(
                 format!("several members are named {wanted:?}"),

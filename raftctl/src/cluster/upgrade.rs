@@ -52,12 +52,9 @@ impl Upgrade {
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
-        self.is_in_progress().then(|| Finding {
-            weight: Weight::Notice,
-            member: None,
-            what: format!("an upgrade is in progress, at {}", self.words()),
-            help: self.advice(),
-        })
+        let what = format!("an upgrade is in progress, at {}", self.words());
+        let finding = Finding::new(Weight::Notice, what, self.advice().unwrap_or_default());
+        self.is_in_progress().then_some(finding)
     }
 
     pub(crate) fn record(&self) -> Record {

@@ -258,14 +258,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
 /// Creates the keys if they are to be read.
 async fn prepare(plan: &Plan, clients: &[Client], output: &Output) -> Result<(), Failure> {
-    let LoadArgs {
-        namespace,
-        keys,
-        value_size,
-        ..
-    } = &plan.load;
+    let load = &plan.load;
     let fills = match plan.fill {
-        Fill::Auto => plan.reads_percent > 0 && !has_keys(&plan.load, &clients[0]).await?,
+        Fill::Auto => plan.reads_percent > 0 && !has_keys(load, &clients[0]).await?,
         Fill::Always => true,
         Fill::Never => false,
     };
@@ -273,13 +268,13 @@ async fn prepare(plan: &Plan, clients: &[Client], output: &Output) -> Result<(),
         return Ok(());
     }
     let bar = output.progress(
-        Some(*keys),
+        Some(load.keys),
         "loading keys {wide_bar} {human_pos}/{human_len}",
     );
-    let value = random_bytes(*value_size);
-    let puts = stream::iter(0..*keys).map(|index| {
+    let value = random_bytes(load.value_size);
+    let puts = stream::iter(0..load.keys).map(|index| {
         let client = &clients[index as usize % clients.len()];
-        client.write(Put::new(namespace, key(index), value.clone()))
+        client.write(Put::new(&load.namespace, key(index), value.clone()))
     });
     let mut puts = puts.buffer_unordered(LOADING);
     while puts.try_next().await?.is_some() {

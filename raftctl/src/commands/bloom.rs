@@ -86,6 +86,12 @@ pub(crate) struct ItemsArgs {
     raw: bool,
 }
 
+impl ItemsArgs {
+    fn all(&self) -> Vec<Bytes> {
+        [&self.items[..], &self.texts].concat()
+    }
+}
+
 /// Parses `1%` or `0.01`.
 fn parse_rate(text: &str) -> Result<f64, String> {
     let (number, unit) = match text.strip_suffix('%') {
@@ -166,13 +172,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             created?;
             output.done(&describe(at, &filter))
         }
-        Command::Add(ItemsArgs {
-            at,
-            items,
-            texts,
-            raw,
-        }) => {
-            let mut parts = input::items(&[&items[..], texts].concat(), *raw)?;
+        Command::Add(args) => {
+            let (at, mut parts) = (&args.at, input::items(&args.all(), args.raw)?);
             let space = space(at).await?;
             let (mut added, mut given) = (0, 0);
             while let Some(part) = parts.recv().await {
@@ -195,13 +196,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let text = format!("added {} of {}", added, counted(given, "item"));
             output.done_as(&record, text)
         }
-        Command::Check(ItemsArgs {
-            at,
-            items,
-            texts,
-            raw,
-        }) => {
-            let mut parts = input::items(&[&items[..], texts].concat(), *raw)?;
+        Command::Check(args) => {
+            let (at, mut parts) = (&args.at, input::items(&args.all(), args.raw)?);
             let space = space(at).await?;
             let (mut table, mut exit) = (Table::default(), Exit::OK);
             while let Some(part) = parts.recv().await {

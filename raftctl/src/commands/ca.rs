@@ -38,10 +38,7 @@ pub(super) async fn certificate(invocation: &Invocation) -> Result<String, Failu
             return Ok(pem);
         }
     }
-    let failure = Failure::new(
-        Exit::UNREACHABLE,
-        "unreachable",
-        "no member sent the CA certificate",
-    );
+    let message = "no member sent the CA certificate";
+    let failure = Failure::new(Exit::UNREACHABLE, "unreachable", message);
     Err(failure.with_hint("check the members with `raftctl status`"))
 }

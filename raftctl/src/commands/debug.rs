@@ -8,7 +8,7 @@ use std::{
 
 use common::{
     json,
-    types::{Activity, ActivityRequest, Diagnostics, MemberStatus},
+    types::{Activity, ActivityRequest, MemberStatus},
 };
 use flate2::{Compression, write::GzEncoder};
 
@@ -116,13 +116,8 @@ fn archive(
         archive.append_data(&mut header, path, text.as_bytes())
     };
     for (name, reply) in first {
-        if let Ok((
-            _,
-            Activity {
-                diagnostics: Some(found),
-                ..
-            },
-        )) = reply
+        if let Ok((_, activity)) = reply
+            && let Some(found) = activity.diagnostics
         {
             add(&name, "metrics-1.txt", &found.metrics)?;
         }
@@ -135,26 +130,16 @@ fn archive(
                 continue;
             }
         };
-        let Diagnostics {
-            settings,
-            metrics,
-            log,
-        } = activity.diagnostics.take().unwrap_or_default();
+        let diagnostics = activity.diagnostics.take().unwrap_or_default();
         // The metrics have them in a readable form.
         activity.operations.clear();
-        add(
-            &name,
-            "status.json",
-            &serde_json::to_string_pretty(&json::Member::from(&status))?,
-        )?;
-        add(
-            &name,
-            "activity.json",
-            &serde_json::to_string_pretty(&activity)?,
-        )?;
-        add(&name, "metrics-2.txt", &metrics)?;
-        add(&name, "settings.toml", &settings)?;
-        add(&name, "log.txt", &log.join("\n"))?;
+        let status = serde_json::to_string_pretty(&json::Member::from(&status))?;
+        add(&name, "status.json", &status)?;
+        let activity = serde_json::to_string_pretty(&activity)?;
+        add(&name, "activity.json", &activity)?;
+        add(&name, "metrics-2.txt", &diagnostics.metrics)?;
+        add(&name, "settings.toml", &diagnostics.settings)?;
+        add(&name, "log.txt", &diagnostics.log.join("\n"))?;
     }
     archive.into_inner()?.finish()
 }

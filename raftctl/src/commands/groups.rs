@@ -52,11 +52,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             .collection()
             .is_none_or(|it| it.kind != CollectionKind::Stream)
         {
-            return Err(Failure::new(
-                Exit::ERROR,
-                "wrong_type",
-                format!("key {} is not a stream", quote(key)),
-            ));
+            let message = format!("key {} is not a stream", quote(key));
+            return Err(Failure::new(Exit::ERROR, "wrong_type", message));
         }
         if let Some(group) = args
             .group

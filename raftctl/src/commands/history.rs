@@ -11,7 +11,7 @@ use common::{
     types::{EventKind, Get, Moment, PastChange, Revision},
 };
 
-use super::Invocation;
+use super::{Invocation, undo::Scope};
 use crate::{
     cli::args::{ReadArgs, bytes, parse_page, parse_state},
     connection::{
@@ -112,32 +112,28 @@ enum Command {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    match (&args.command, &args.namespace) {
-        (
-            Some(Command::Purge {
-                namespace,
-                key,
-                all,
-                wait,
-            }),
-            _,
-        ) => {
-            let space = invocation.connect().await?.namespace(namespace);
-            let revision = if key.is_some() || *all {
-                let revision = purge(&space, namespace, key.as_ref(), invocation)
-                    .await
-                    .map_err(|it| if_deleted(it, namespace, *wait))?;
-                if *wait {
-                    scrub(&space, namespace, Some(revision), invocation).await?;
-                }
-                revision
-            } else {
-                scrub(&space, namespace, None, invocation).await?
-            };
-            report(namespace, key.as_ref(), revision, *wait, invocation)
+    let Some(Command::Purge {
+        namespace,
+        key,
+        all,
+        wait,
+    }) = &args.command
+    else {
+        let namespace = args.namespace.as_deref().unwrap_or_default();
+        return list(args, namespace, invocation).await;
+    };
+    let space = invocation.connect().await?.namespace(namespace);
+    let revision = if key.is_some() || *all {
+        let purged = purge(&space, namespace, key.as_ref(), invocation).await;
+        let revision = purged.map_err(|failure| if_deleted(failure, namespace, *wait))?;
+        if *wait {
+            scrub(&space, namespace, Some(revision), invocation).await?;
         }
-        (None, namespace) => list(args, namespace.as_deref().unwrap_or_default(), invocation).await,
-    }
+        revision
+    } else {
+        scrub(&space, namespace, None, invocation).await?
+    };
+    report(namespace, key.as_ref(), revision, *wait, invocation)
 }
 
 async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(), Failure> {
@@ -146,11 +142,8 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     let client = invocation.connect().await?;
     let space = client.namespace(namespace);
     let after = revision_since(args, namespace, &client).await?;
-    let mut request = match &args.key {
-        Some(key) => space.key_history(key.clone()),
-        None => space.history(args.prefix.clone().unwrap_or_default()),
-    };
-    request = request.consistency(consistency);
+    let scope = Scope::new(namespace, args.key.as_ref(), args.prefix.as_ref());
+    let mut request = space.history_of(scope.target).consistency(consistency);
     if let Some(revision) = args.revision {
         request = request.revision(revision);
     }
@@ -201,32 +194,24 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         if let (0, None, Some(key)) = (printed, &page.next, &args.key) {
             folder::note(namespace, key, Takes::PastPrefix, &client, output).await;
         }
+        let (since, oldest) = (since(page.since_ms), page.oldest);
+        let is_empty = printed == 0 && is_table;
         match page.next {
-            Some(next) if limit.is_none_or(|limit| printed < limit) => request = request.page(next),
-            Some(next) => {
-                output.next_page(&base64(&next));
-                return Ok(());
+            Some(next) if limit.is_none_or(|limit| printed < limit) => {
+                request = request.page(next);
+                continue;
             }
-            None if after.is_some_and(|after| after < page.oldest) => {
-                let (since, oldest) = (since(page.since_ms), page.oldest);
-                output.remark(&format!(
-                    "the history has only the changes since {since} (revision {oldest})"
-                ));
-                return Ok(());
-            }
-            None if printed == 0 && is_table && after.is_some() => {
-                output.note("no such changes since then");
-                return Ok(());
-            }
-            None if printed == 0 && is_table => {
-                let (since, oldest) = (since(page.since_ms), page.oldest);
-                output.note(&format!(
-                    "no such changes since {since} (revision {oldest}), where the history begins"
-                ));
-                return Ok(());
-            }
-            None => return Ok(()),
+            Some(next) => output.next_page(&base64(&next)),
+            None if after.is_some_and(|after| after < oldest) => output.remark(&format!(
+                "the history has only the changes since {since} (revision {oldest})"
+            )),
+            None if is_empty && after.is_some() => output.note("no such changes since then"),
+            None if is_empty => output.note(&format!(
+                "no such changes since {since} (revision {oldest}), where the history begins"
+            )),
+            None => {}
         }
+        return Ok(());
     }
 }
 

@@ -52,45 +52,26 @@ impl IfNotExists {
 
 /// The requested settings that something does not have, because it existed before.
 #[derive(Debug, Default)]
-pub(super) struct Differences(Vec<Difference>);
-
-#[derive(Debug)]
-struct Difference {
-    name: &'static str,
-    found: String,
-    wanted: String,
+pub(super) struct Differences {
+    descriptions: Vec<String>,
+    /// The options that request these settings, each after a space.
+    pub(super) options: String,
 }
 
 impl Differences {
-    pub(super) fn compare(
-        &mut self,
-        name: &'static str,
-        found: impl Display,
-        wanted: impl Display,
-    ) {
+    pub(super) fn compare(&mut self, name: &str, found: impl Display, wanted: impl Display) {
         let (found, wanted) = (found.to_string(), wanted.to_string());
         if found != wanted {
-            self.0.push(Difference {
-                name,
-                found,
-                wanted,
-            });
+            let description = format!("{name} {found} instead of {wanted}");
+            self.descriptions.push(description);
+            self.options += &option(name, wanted);
         }
-    }
-
-    /// Returns the options that request these settings, each after a space.
-    pub(super) fn options(&self) -> String {
-        let options = self.0.iter().map(|it| option(it.name, &it.wanted));
-        options.collect()
     }
 
     /// Names the differences, if there are any.
     pub(super) fn warn(&self, subject: &str, advice: &str, output: &Output) {
-        let describe =
-            |it: &Difference| format!("{} {} instead of {}", it.name, it.found, it.wanted);
-        let all: Vec<String> = self.0.iter().map(describe).collect();
-        if !all.is_empty() {
-            let all = all.join(", ");
+        if !self.descriptions.is_empty() {
+            let all = self.descriptions.join(", ");
             output.shortfall(&format!(
                 "{subject} exists with other settings: {all}; {advice}"
             ));

@@ -47,10 +47,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             if token.is_none() && failure.exit() == Exit::NOT_PERMITTED && input::is_offered() =>
         {
             let line = input::first_line().await?.ok_or(failure)?;
-            token = Some(parse_token(
-                String::from_utf8_lossy(&line).trim(),
-                "standard input",
-            )?);
+            let line = String::from_utf8_lossy(&line);
+            token = Some(parse_token(line.trim(), "standard input")?);
             enter(token.clone()).await?
         }
         entered => entered?,

@@ -492,12 +492,7 @@ impl Changes<'_> {
     /// Prints a changed member and the new quorum.
     fn report(&self, action: &Action<'_>, member: &Member, counts: Counts) -> Result<(), Failure> {
         let id = member.id;
-        let Counts {
-            voters,
-            quorum,
-            tolerates,
-            ..
-        } = counts;
+        let (voters, quorum, tolerates) = (counts.voters, counts.quorum, counts.tolerates);
         let record = Record::new()
             .field("name", &member.name)
             .field("id", Value::Id(id))

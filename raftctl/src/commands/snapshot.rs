@@ -203,12 +203,9 @@ async fn copy(
     bar.finish_and_clear();
     backup.close().await;
     let (_, summary) = verifier.await?.map_err(|error| {
-        Failure::new(
-            Exit::ERROR,
-            error.code(),
-            format!("the backup is damaged: {error}"),
-        )
-        .with_hint("run the command again, or read from another member with --from")
+        let message = format!("the backup is damaged: {error}");
+        Failure::new(Exit::ERROR, error.code(), message)
+            .with_hint("run the command again, or read from another member with --from")
     })?;
     Ok((about, summary))
 }

@@ -143,13 +143,8 @@ async fn warn_of_losses(
         }
     }
     for (namespace, keys) in named {
-        loss::warn(
-            namespace,
-            Deleted::Keys(&Vec::from_iter(keys)),
-            client,
-            invocation,
-        )
-        .await?;
+        let keys = Vec::from_iter(keys);
+        loss::warn(namespace, Deleted::Keys(&keys), client, invocation).await?;
     }
     for (namespace, prefix) in prefixes {
         loss::warn(namespace, Deleted::Prefix(prefix), client, invocation).await?;

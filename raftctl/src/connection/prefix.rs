@@ -71,12 +71,8 @@ impl Prefix {
     }
 
     async fn read_in_view(&self, output: &Output) -> Result<State, Failure> {
-        large::unlocked(
-            &self.client.namespace(&self.namespace),
-            &self.prefix,
-            output,
-        )
-        .await?;
+        let space = self.client.namespace(&self.namespace);
+        large::unlocked(&space, &self.prefix, output).await?;
         let opened = self.client.read(OpenView, Default::default()).await?;
         let (view, revision) = (opened.view, opened.revision);
         let read = self.read_pages(Some(view), None, output).await;

@@ -131,10 +131,6 @@ fn invocation(typed: &ArgMatches) -> Option<Invocation> {
     let output = Output::new(Format::Table, ColorChoice::Never, true, false);
     // A member that is down must leave time for the others.
     let timeout = Some(TIMEOUT / 2);
-    Some(Invocation::new(
-        access,
-        timeout,
-        Prompt::new(false, true),
-        output,
-    ))
+    let prompt = Prompt::new(false, true);
+    Some(Invocation::new(access, timeout, prompt, output))
 }

@@ -114,18 +114,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         output,
         progress: &|keys| bar.set_position(keys),
     };
-    let lines::Exported {
-        keys,
-        revision,
-        expired,
-    } = export.write(&mut file).await?;
+    let exported = export.write(&mut file).await?;
     bar.finish_and_clear();
-    if expired > 0 {
-        let keys = counted(expired, "key");
+    if exported.expired > 0 {
+        let keys = counted(exported.expired, "key");
         output::warning(&format!("the export omits {keys} whose TTL has passed"));
     }
     let path = args.path().filter(|_| is_file);
-    if let Some(path) = path.filter(|path| keys == 0 && has_keys(path)) {
+    if let Some(path) = path.filter(|path| exported.keys == 0 && has_keys(path)) {
         // A scheduled export must not fail when its namespace becomes empty.
         let prompt = Some(invocation.prompt).filter(|prompt| prompt.is_interactive());
         announce_emptying(path, prompt).await?;
@@ -134,7 +130,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if let Some(advice) = path.and_then(advice) {
         output.caution(&format!("the export has written JSON lines; {advice}"));
     }
-    confirm(args, keys, revision, is_file, output)
+    confirm(args, exported.keys, exported.revision, is_file, output)
 }
 
 /// Whether a file has anything other than JSON lines without keys.

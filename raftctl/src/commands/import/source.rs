@@ -69,12 +69,9 @@ impl Again {
                     .seek(SeekFrom::Start(start))
                     .and_then(|_| version(&file));
                 if found.map_err(|error| Failure::io("cannot read it again", &error))? != checked {
-                    return Err(Failure::new(
-                        Exit::ERROR,
-                        "invalid_input",
-                        "the file changed during the check",
-                    )
-                    .with_hint("import it when its writer has finished"));
+                    let message = "the file changed during the check";
+                    let failure = Failure::new(Exit::ERROR, "invalid_input", message);
+                    return Err(failure.with_hint("import it when its writer has finished"));
                 }
                 (checked.0.saturating_sub(start), Box::new(file))
             }

@@ -66,7 +66,7 @@ pub(super) async fn warn(
     if let Some(wanted) = args.evict {
         differences.compare("evict", switch(space.evicted.is_some()), switch(wanted));
     }
-    let (program, options) = (&invocation.program, differences.options());
+    let (program, options) = (&invocation.program, &differences.options);
     let advice = format!("to change them: {program} ns set {}{options}", word(name));
     differences.warn(&format!("namespace {name:?}"), &advice, &invocation.output);
     Ok(())

@@ -39,11 +39,8 @@ impl Certificate {
             return Err(Failure::usage(message, "give --certificate a new folder"));
         }
         let failed = |error: rcgen::Error| {
-            Failure::new(
-                Exit::ERROR,
-                "internal",
-                format!("cannot create a key: {error}"),
-            )
+            let message = format!("cannot create a key: {error}");
+            Failure::new(Exit::ERROR, "internal", message)
         };
         let key = KeyPair::generate().map_err(failed)?;
         let mut parameters = CertificateParams::default();

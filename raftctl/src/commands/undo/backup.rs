@@ -47,10 +47,8 @@ pub(crate) async fn advise(
         .read(ListSchedules, Default::default())
         .await;
     let schedules = schedules.unwrap_or_default();
-    let (found, file) = match (
-        last_before(moment, &schedules, invocation).await,
-        schedules.first(),
-    ) {
+    let last = last_before(moment, &schedules, invocation).await;
+    let (found, file) = match (last, schedules.first()) {
         (Some((url, file)), _) => {
             let (date, revision) = (date_in_seconds(file.date), file.revision);
             (

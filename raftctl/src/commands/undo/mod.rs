@@ -263,23 +263,16 @@ impl Undo<'_> {
         let sample = match self.to {
             _ if is_json || changed(effects) == 0 => report::Sample::new(),
             Some(_) => {
-                output
-                    .spin(
-                        "comparing",
-                        report::sample_of_moment(client, scope, effects),
-                    )
-                    .await
+                let sample = report::sample_of_moment(client, scope, effects);
+                output.spin("comparing", sample).await
             }
             None => {
                 report::sample_of_revision(client, namespace, effects, self.revision.is_none())
                     .await
             }
         };
-        let diff = scope.command(
-            &invocation.program,
-            "diff",
-            &format!("--from {}", effects.undone),
-        );
+        let from = format!("--from {}", effects.undone);
+        let diff = scope.command(&invocation.program, "diff", &from);
         let text = |style| match self.to {
             Some(_) if changed(effects) == 0 => unchanged(effects),
             Some(_) => report::plan_of_moment(preview, &sample, &diff, style),
@@ -408,14 +401,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         report::warn_of_skips(&reply);
     }
     if changed(&reply) > 0 {
-        offer::revert(
-            undo.scope.clone(),
-            prefix.clone(),
-            reply.revision,
-            &client,
-            invocation,
-        )
-        .await;
+        let (scope, prefix) = (undo.scope.clone(), prefix.clone());
+        offer::revert(scope, prefix, reply.revision, &client, invocation).await;
     } else {
         undo.scope.note_folder(&client, output).await;
     }

@@ -76,10 +76,8 @@ pub(super) async fn sample_of_revision(
     }
     let now = (last.event.kind == EventKind::Put).then_some(&last.event.value[..]);
     let before = first.event.previous.as_ref().map(|it| &it.value[..]);
-    Sample::from([(
-        key.clone(),
-        shortened(diff::lines(now, before), PREVIEW_LINES),
-    )])
+    let lines = shortened(diff::lines(now, before), PREVIEW_LINES);
+    Sample::from([(key.clone(), lines)])
 }
 
 /// Returns how an undo to a moment changes its first keys. The preview also works without it.
@@ -109,10 +107,8 @@ pub(super) async fn sample_of_moment(
         .take_while(|it| ready(shown.last().is_some_and(|last| it.key <= **last)))
         .filter(|it| ready(shown.contains(&&it.key)))
         .map(|it| {
-            (
-                it.key,
-                shortened(diff::entries(it.after.as_ref(), it.before.as_ref()), limit),
-            )
+            let lines = diff::entries(it.after.as_ref(), it.before.as_ref());
+            (it.key, shortened(lines, limit))
         })
         .collect()
         .await
