@@ -36,20 +36,14 @@ pub(crate) fn of_member(
     let is_new = before.is_some_and(|before| before.id != 0 && before.id != after.id);
     let before = before.filter(|before| before.id == after.id);
     let restarted = before.is_some_and(|before| after.uptime < before.uptime);
-    let mut events = Vec::new();
-    match (away, restarted) {
-        _ if is_new => events.push((theme::PLAIN, format!("{name} started as a new node"))),
-        (Some(_), _) if before.is_none() => events.push((theme::GOOD, format!("{name} is up"))),
-        (Some(away), true) => events.push((
-            theme::GOOD,
-            format!("{name} restarted, back after {}", rounded(away)),
-        )),
-        (Some(away), false) => {
-            events.push((theme::GOOD, format!("{name} back after {}", rounded(away))))
-        }
-        (None, true) => events.push((theme::WARNING, format!("{name} restarted"))),
-        (None, false) => {}
-    }
+    let mut events = Vec::from_iter(match (away.map(rounded), restarted) {
+        _ if is_new => Some((theme::PLAIN, format!("{name} started as a new node"))),
+        (Some(_), _) if before.is_none() => Some((theme::GOOD, format!("{name} is up"))),
+        (Some(away), true) => Some((theme::GOOD, format!("{name} restarted, back after {away}"))),
+        (Some(away), false) => Some((theme::GOOD, format!("{name} back after {away}"))),
+        (None, true) => Some((theme::WARNING, format!("{name} restarted"))),
+        (None, false) => None,
+    });
     // The first status is no change: every screen shows its alarms.
     let Some(before) = before else {
         return events;

@@ -111,8 +111,9 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
         facts.push(fact(8, theme::warn_if(up < members), text, ""));
     }
     let old = |style| if silent { theme::DIM } else { style };
-    let (long, short, style) = leader(shared, survey);
-    facts.push(fact(0, old(style), long, short));
+    let mut leader = leader(shared, survey);
+    leader.style = old(leader.style);
+    facts.push(leader);
     let mut index = |name: &str, index: u64| {
         let text = format!("{name} {index}");
         facts.push(fact(0, old(theme::PLAIN), &*text, &*text));
@@ -155,7 +156,7 @@ fn restriction(shared: &Shared) -> Option<Vec<HeaderPart>> {
 }
 
 /// Returns the leader, or how long there has been none.
-fn leader(shared: &Shared, survey: &Survey) -> (String, String, Style) {
+fn leader(shared: &Shared, survey: &Survey) -> HeaderPart {
     let monitor = &shared.monitor;
     if let Some(since) = monitor.electing {
         let statuses = survey.members.iter().filter_map(|seen| seen.status());
@@ -165,33 +166,21 @@ fn leader(shared: &Shared, survey: &Survey) -> (String, String, Style) {
             .unwrap_or(survey.term);
         let time = span(monitor.since(since));
         let long = format!("leader — electing, term {term}, {time}");
-        return (
-            long,
-            format!("electing {time}  term {term}"),
-            theme::WARNING,
-        );
+        let short = format!("electing {time}  term {term}");
+        return fact(0, theme::WARNING, long, short);
     }
     match &survey.leader {
         // It still calls itself the leader, but writes fail.
-        Some(_) if !survey.has_quorum() => (
-            "leader — none, no quorum".to_owned(),
-            "no quorum".to_owned(),
-            theme::BAD,
-        ),
+        Some(_) if !survey.has_quorum() => {
+            fact(0, theme::BAD, "leader — none, no quorum", "no quorum")
+        }
         Some(leader) => {
             let name = label(leader);
             let long = format!("leader ★ {}", monitor.shorten(name, 24));
-            (
-                long,
-                format!("★ {}", monitor.shorten(name, 12)),
-                theme::LEADER,
-            )
+            let short = format!("★ {}", monitor.shorten(name, 12));
+            fact(0, theme::LEADER, long, short)
         }
-        None => (
-            "leader — none".to_owned(),
-            "no leader".to_owned(),
-            theme::BAD,
-        ),
+        None => fact(0, theme::BAD, "leader — none", "no leader"),
     }
 }
 
@@ -261,15 +250,8 @@ pub(super) fn tabs(buffer: &mut Buffer, row: Rect, current: Screen) -> Vec<(Rect
         (rest.x, rest.width) = (rest.x + taken, rest.width - taken);
     }
     if rest.width > 8 {
-        put(
-            buffer,
-            rest,
-            0,
-            Span::styled(
-                format!("{:>1$}", "? help", usize::from(rest.width) - 1),
-                theme::DIM,
-            ),
-        );
+        let help = format!("{:>1$}", "? help", usize::from(rest.width) - 1);
+        put(buffer, rest, 0, Span::styled(help, theme::DIM));
     }
     tabs
 }

@@ -540,10 +540,8 @@ impl Monitor {
             let (since, most) = known.unwrap_or((self.now, 0));
             self.catching_up.insert(id, (since, most.max(behind)));
             if known.is_none() {
-                self.add_event(
-                    theme::WARNING,
-                    events::catching_up(name, seen.catch_up, behind),
-                );
+                let text = events::catching_up(name, seen.catch_up, behind);
+                self.add_event(theme::WARNING, text);
             }
         } else if let Some((since, most)) = known {
             self.catching_up.remove(&id);

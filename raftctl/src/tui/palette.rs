@@ -86,25 +86,16 @@ impl Palette {
         let lines = usize::from(inner.height);
         let hidden = (self.selected + 1).saturating_sub(lines);
         let shown = suggestions.iter().skip(hidden).take(lines);
-        let names: Vec<&str> = shown.map(|(name, _)| &**name).collect();
+        let names: Vec<&str> = shown.clone().map(|(name, _)| &**name).collect();
         let cells = widest(names.iter().copied())
             .max(20)
             .min(usize::from(inner.width) * 3 / 5);
-        for (line, (at, (name, about))) in suggestions
-            .iter()
-            .enumerate()
-            .skip(hidden)
-            .take(lines)
-            .enumerate()
-        {
+        for (line, (name, about)) in shown.enumerate() {
+            let at = hidden + line;
             let name = Span::styled(pad(&distinct(name, &names, cells), cells), theme::BOLD);
             let about = Span::styled(format!("  {about}"), theme::DIM);
-            put(
-                buffer,
-                inner,
-                line,
-                Line::from(vec![Span::raw(" "), name, about]),
-            );
+            let text = Line::from(vec![Span::raw(" "), name, about]);
+            put(buffer, inner, line, text);
             if let Some(row) = inner.rows().nth(line).filter(|_| at == self.selected) {
                 buffer.set_style(row, theme::SELECTED);
             }

@@ -13,7 +13,7 @@ use super::{
     screens::View,
     text::{self, counted, escape, grouped, parse_prefix},
     theme,
-    widgets::{inset, put},
+    widgets::{below, inset, put},
 };
 
 /// The time between two questions, unless a change runs.
@@ -70,11 +70,7 @@ impl Progress {
             line += &format!(", prefix \"{}\"", text::key(&change.prefix, 24));
         }
         put(buffer, inset(area, 1), 0, Span::styled(line, theme::BOLD));
-        Rect {
-            y: area.y + 1,
-            height: area.height - 1,
-            ..area
-        }
+        below(area, 1)
     }
 }
 

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
-    protocol::{Browse, BrowsePage, Cache},
+    protocol::{Browse, BrowsePage},
     types::{
-        ActivityRequest, Consistency, Count, Cursor, Event, Get, HistoryInfo, Moment, ReadQuery,
-        Revision, ValueType, WatchTarget, WhoAmI,
+        ActivityRequest, Consistency, Count, Cursor, Event, Get, Moment, ReadQuery, Revision,
+        ValueType, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -200,21 +200,15 @@ impl Requests {
         Q::Reply: 'static,
     {
         let client = self.client.clone();
-        self.run(
-            async move { read_query(&client, query).await },
-            |it, reply| {
-                apply(it, reply.map_err(|error| reason(&error)));
-            },
-        );
+        let read = async move { read_query(&client, query).await.map_err(|it| reason(&it)) };
+        self.run(read, apply);
     }
 
     /// Asks for the user of the token, and its grants.
     pub(crate) fn who_am_i(&self) {
         let client = self.client.clone();
-        self.run(
-            async move { read_query(&client, WhoAmI).await },
-            Dashboard::on_sender,
-        );
+        let read = async move { read_query(&client, WhoAmI).await };
+        self.run(read, Dashboard::on_sender);
     }
 
     /// Polls these members, and no others.
@@ -255,12 +249,10 @@ impl Requests {
         apply: impl FnOnce(&mut Dashboard, Result<u64, String>) + Send + 'static,
     ) {
         let client = self.client.clone();
-        self.run(
-            async move { client.read(count, Consistency::STALE).await },
-            |it, reply| {
-                apply(it, reply.map(|it| it.count).map_err(|error| reason(&error)));
-            },
-        );
+        let read = async move { client.read(count, Consistency::STALE).await };
+        self.run(read, |it, reply| {
+            apply(it, reply.map(|it| it.count).map_err(|error| reason(&error)));
+        });
     }
 
     /// Reads a value to edit it. `text` is edited in its place, if there is one.
@@ -306,26 +298,6 @@ impl Requests {
             resync: false,
         });
         self.task(|id, replies| follow(watch, id, replies))
-    }
-
-    /// Lists the caches.
-    pub(crate) fn caches(
-        &self,
-        apply: impl FnOnce(&mut Dashboard, Result<Vec<Cache>, Error>) + Send + 'static,
-    ) {
-        let list = |client: Client, consistency| async move { client.caches(consistency).await };
-        self.run(read_anywhere(self.client.clone(), list), apply);
-    }
-
-    /// Describes the histories of all namespaces.
-    pub(crate) fn histories(
-        &self,
-        apply: impl FnOnce(&mut Dashboard, Result<Vec<HistoryInfo>, Error>) + Send + 'static,
-    ) {
-        let describe = |client: Client, consistency| async move {
-            client.describe_histories(None, consistency).await
-        };
-        self.run(read_anywhere(self.client.clone(), describe), apply);
     }
 
     /// Reads a page of a history, without values. Returns the id of the request.

@@ -12,7 +12,7 @@ use super::{
     canary::Symptom,
     monitor::Monitor,
     text, theme,
-    widgets::{inset, put},
+    widgets::{below, inset, put},
 };
 use crate::cluster::{Finding, Weight};
 
@@ -31,11 +31,8 @@ pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
     let monitor = &shared.monitor;
     if let Some(reason) = shared.rights.rejection() {
         let what = format!("the token is not accepted ({reason})");
-        return vec![Finding::new(
-            Weight::Problem,
-            what,
-            "`raftctl login` saves another one",
-        )];
+        let help = "`raftctl login` saves another one";
+        return vec![Finding::new(Weight::Problem, what, help)];
     }
     if shared.rights.lacks(&Grant::Monitor) {
         let help = "tell an operator: `raftctl health` shows the cause";
@@ -75,11 +72,8 @@ pub(crate) fn silence(monitor: &Monitor) -> Option<Finding> {
              machine; `raftctl -e HOST:PORT tui` connects to another address"
         }
     };
-    Some(Finding::new(
-        Weight::Outage,
-        format!("{NO_MEMBER} ({reason})"),
-        help,
-    ))
+    let what = format!("{NO_MEMBER} ({reason})");
+    Some(Finding::new(Weight::Outage, what, help))
 }
 
 /// Returns the style of a finding.
@@ -142,9 +136,5 @@ pub(super) fn draw_banner(buffer: &mut Buffer, area: Rect, shared: &Shared) -> R
     }
     put(buffer, inner, 0, line);
     buffer.set_style(row, theme::BANNER);
-    Rect {
-        y: area.y + 1,
-        height: area.height - 1,
-        ..area
-    }
+    below(area, 1)
 }

@@ -87,8 +87,4 @@ impl Dashboard {
             false => "mouse off: the terminal selects text",
         });
     }
-
-    pub(crate) fn redraw(&mut self) {
-        self.shared.actions.push(TerminalAction::Redraw);
-    }
 }

@@ -4,7 +4,7 @@ use crossterm::event::{Event, KeyCode, KeyEvent, MouseButton, MouseEvent, MouseE
 use ratatui::layout::Position;
 
 use super::{Dashboard, Overlay};
-use crate::tui::{bindings, palette};
+use crate::tui::{TerminalAction, bindings, palette};
 
 /// The rows that the mouse wheel scrolls.
 const WHEEL: isize = 3;
@@ -15,7 +15,7 @@ impl Dashboard {
         match event {
             Event::Key(key) => self.key(&key),
             Event::Mouse(mouse) => self.on_mouse(mouse),
-            Event::Resize(..) => self.redraw(),
+            Event::Resize(..) => self.shared.actions.push(TerminalAction::Redraw),
             Event::Paste(text) => match &mut self.overlay {
                 Some(Overlay::Question(question)) => question.dialog.paste(&text),
                 Some(Overlay::Palette(palette)) => palette.input.insert(&text),

@@ -91,17 +91,15 @@ pub(crate) struct Dashboard {
 
 impl Dashboard {
     pub(crate) fn new(settings: Settings, requests: Requests) -> Self {
+        let credentials = requests.client.credentials();
         Self {
             shared: Shared {
-                monitor: Monitor::new(
-                    settings.endpoints.clone(),
-                    requests.client.credentials().is_some(),
-                ),
+                monitor: Monitor::new(settings.endpoints.clone(), credentials.is_some()),
                 settings,
                 frozen: None,
                 canary: Canary::default(),
                 progress: Progress::default(),
-                rights: Rights::new(requests.client.credentials()),
+                rights: Rights::new(credentials),
                 requests,
                 actions: Vec::new(),
                 message: None,

@@ -182,15 +182,12 @@ impl Dashboard {
 
     /// Watches the selected namespace, or the prefix of the browser.
     pub(crate) fn watch_selected(&mut self) {
-        let prefix = match self.screen {
-            Screen::Browser => self.browser.table.filter.clone(),
-            _ => String::new(),
-        };
-        let namespace = match self.screen {
-            Screen::Browser => self.browser.namespace.clone(),
-            _ => self.namespaces.selected(&self.shared).map(|row| row.name),
-        };
-        if let Some(namespace) = namespace {
+        if self.screen != Screen::Browser {
+            if let Some(row) = self.namespaces.selected(&self.shared) {
+                self.watch_keys(row.name, "");
+            }
+        } else if let Some(namespace) = self.browser.namespace.clone() {
+            let prefix = self.browser.table.filter.clone();
             self.watch_keys(namespace, &prefix);
         }
     }

@@ -35,11 +35,8 @@ enum Step {
 /// Deletes the marked rows, or the selected one.
 pub(crate) fn key(it: &mut Dashboard) {
     if let Some(selection) = Selection::of(it, Purpose::Delete) {
-        let dialog = Dialog::new(
-            format!("Delete {}", selection.title()),
-            "Delete",
-            Vec::new(),
-        );
+        let title = format!("Delete {}", selection.title());
+        let dialog = Dialog::new(title, "Delete", Vec::new());
         selection.ask(it, dialog, effect, send);
     }
 }

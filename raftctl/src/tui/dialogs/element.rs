@@ -41,13 +41,8 @@ pub(crate) fn delete(it: &mut Dashboard) {
     };
     if it.check_write(&subject.namespace, &subject.key) {
         let title = format!("Delete an element of {}", text::key(&subject.key, 32));
-        open(
-            it,
-            Dialog::new(title, "Delete", Vec::new()),
-            subject,
-            effect,
-            send,
-        );
+        let dialog = Dialog::new(title, "Delete", Vec::new());
+        open(it, dialog, subject, effect, send);
     }
 }
 
@@ -93,14 +88,12 @@ async fn remove(client: Client, subject: Subject) -> Result<i64, Error> {
     let operation = match listed.element {
         Element::Field(name, _) => {
             let change = ValueChange::RemoveFields(vec![name]);
-            return Ok(client
-                .write(Edit {
-                    namespace,
-                    key,
-                    change,
-                })
-                .await?
-                .result);
+            let edit = Edit {
+                namespace,
+                key,
+                change,
+            };
+            return Ok(client.write(edit).await?.result);
         }
         Element::Item(id, _) => Mutation::RemoveItems(vec![id]),
         Element::Plain(value) if kind == CollectionKind::List => Mutation::RemoveValue {

@@ -28,11 +28,8 @@ pub(crate) fn keys(it: &mut Dashboard) {
     if let Some(selection) = Selection::of(it, Purpose::Read) {
         let mut file = field("file", "");
         file.input.insert(&unused_name(&selection.namespace));
-        let dialog = Dialog::new(
-            format!("Export {}", selection.title()),
-            "Export",
-            vec![file],
-        );
+        let title = format!("Export {}", selection.title());
+        let dialog = Dialog::new(title, "Export", vec![file]);
         selection.ask(it, dialog, effect, send);
     }
 }

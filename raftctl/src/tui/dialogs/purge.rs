@@ -16,11 +16,8 @@ pub(crate) fn key(it: &mut Dashboard) {
     let Some((key, _)) = it.selected_change() else {
         return it.shared.show_error("no key is selected");
     };
-    let dialog = Dialog::new(
-        format!("Purge {}", text::key(&key, 40)),
-        "Erase",
-        Vec::new(),
-    );
+    let title = format!("Purge {}", text::key(&key, 40));
+    let dialog = Dialog::new(title, "Erase", Vec::new());
     let subject = (it.history.namespace.clone(), Some(key));
     open(it, dialog, subject, effect, send);
 }

@@ -2,7 +2,7 @@
 
 use common::{Client, Error};
 
-use super::{Dashboard, Dialog, name_field, open};
+use super::{Dashboard, Dialog, inform, name_field, open};
 use crate::tui::text::{pad, widest};
 
 /// The texts of a confirmation.
@@ -44,7 +44,6 @@ pub(crate) fn details(it: &mut Dashboard) {
     let width = widest(columns.iter().map(|column| column.title));
     let fields = columns.iter().zip(&item.fields);
     let lines = fields.map(|(column, it)| format!("{}  {}\n", pad(column.title, width), it.text));
-    let (dialog, text) = (Dialog::informing(item.name.clone()), lines.collect());
-    let effect = |_: &Dashboard, _: &Dialog, text: &String| (text.clone(), String::new());
-    open(it, dialog, text, effect, |_, _, _| Ok(None));
+    let (title, text) = (item.name.clone(), lines.collect());
+    inform(it, &title, (text, String::new()));
 }

@@ -159,27 +159,23 @@ impl Selection {
 
     async fn count(&self, space: &Namespace) -> Result<Census, Error> {
         let entries = self.entries().await?;
-        if self.purpose == Purpose::Delete {
-            match self.preview_delete(space).await {
-                Ok(loss) => {
-                    return Ok(Census {
-                        entries,
-                        keys: loss.keys,
-                        loss: Some(loss),
-                    });
-                }
-                Err(Error::UpgradeRequired { .. }) => {}
-                Err(error) => return Err(error),
+        let loss = match self.purpose {
+            Purpose::Delete => match self.preview_delete(space).await {
+                Err(Error::UpgradeRequired { .. }) => None,
+                loss => Some(loss?),
+            },
+            Purpose::Read | Purpose::Write => None,
+        };
+        let mut keys = loss.as_ref().map_or(entries.len() as u64, |loss| loss.keys);
+        if loss.is_none() {
+            for prefix in self.folders() {
+                keys += space.count(prefix.clone()).await?;
             }
-        }
-        let mut keys = entries.len() as u64;
-        for prefix in self.folders() {
-            keys += space.count(prefix.clone()).await?;
         }
         Ok(Census {
             entries,
             keys,
-            loss: None,
+            loss,
         })
     }
 

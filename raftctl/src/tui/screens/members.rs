@@ -97,13 +97,8 @@ impl View for Members {
         };
         let [list, details] = layout.areas(area);
         let list = panel(&self.table).draw(buffer, list);
-        table(
-            &mut self.table,
-            buffer,
-            list,
-            monitor,
-            !self.details.focused,
-        );
+        let focused = !self.details.focused;
+        table(&mut self.table, buffer, list, monitor, focused);
         let selected = self.table.selected(&rows).map(|row| row.item);
         let (Some(survey), Some(selected)) = (&monitor.survey, selected) else {
             Panel::new("Member").draw(buffer, details);

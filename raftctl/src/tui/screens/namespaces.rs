@@ -21,6 +21,7 @@ use crate::{
         Shared,
         bindings::{Binding, Run, keys},
         dialogs,
+        requests::read_anywhere,
         rights::Rights,
         text::{self, grouped, rounded, size},
         theme,
@@ -150,10 +151,17 @@ impl View for Namespaces {
         if let Some(listed) = self.listed.as_ref().filter(|_| is_due) {
             self.histories_requested = Some(monitor.now);
             let newest = listed.iter().map(|it| it.create_revision).max();
-            shared.requests.histories(move |it, all| {
+            let client = &shared.requests.client;
+            let histories = read_anywhere(client.clone(), |client, consistency| async move {
+                client.describe_histories(None, consistency).await
+            });
+            shared.requests.run(histories, move |it, all| {
                 it.namespaces.on_histories(all.ok(), newest.unwrap_or(0));
             });
-            shared.requests.caches(|it, all| {
+            let caches = read_anywhere(client.clone(), |client, consistency| async move {
+                client.caches(consistency).await
+            });
+            shared.requests.run(caches, |it, all| {
                 if let Ok(all) = all {
                     it.namespaces.caches = all;
                 }
@@ -167,26 +175,22 @@ impl View for Namespaces {
         let rate = |value: f64| (value * 1e3) as u64;
         let listed = self.listed.iter().flatten().enumerate();
         self.table.arrange(listed.map(|(item, it)| {
+            let order = match self.table.column {
+                1 => it.keys,
+                2 => it.bytes,
+                3 => quota(it).map_or(0, |(percent, _)| percent),
+                4 => rate(traffic(it).0),
+                5 => rate(traffic(it).1),
+                6 => it.settings.default_ttl.map_or(u64::MAX, |it| it.as_secs()),
+                7 => self.reach(shared, it).unwrap_or(0),
+                8 => evicted(&self.caches, &it.name).unwrap_or(0),
+                _ => 0,
+            };
             Row {
                 item,
                 id: Bytes::copy_from_slice(it.name.as_bytes()),
                 name: it.name.clone(),
-                order: match self.table.column {
-                    1 => (it.keys, String::new()),
-                    2 => (it.bytes, String::new()),
-                    3 => (quota(it).map_or(0, |(percent, _)| percent), String::new()),
-                    4 => (rate(traffic(it).0), String::new()),
-                    5 => (rate(traffic(it).1), String::new()),
-                    6 => (
-                        it.settings
-                            .default_ttl
-                            .map_or(u64::MAX, |ttl| ttl.as_secs()),
-                        String::new(),
-                    ),
-                    7 => (self.reach(shared, it).unwrap_or(0), String::new()),
-                    8 => (evicted(&self.caches, &it.name).unwrap_or(0), String::new()),
-                    _ => (0, it.name.clone()),
-                },
+                order: (order, String::new()),
                 ..Row::default()
             }
         }))
@@ -222,12 +226,8 @@ impl View for Namespaces {
         let histories: Vec<Cell> = listed.iter().map(|it| self.history(shared, it)).collect();
         let cells = |row: &Row| {
             let it = listed[row.item];
-            cells(
-                shared,
-                it,
-                histories[row.item].clone(),
-                evicted(&self.caches, &it.name),
-            )
+            let evicted = evicted(&self.caches, &it.name);
+            cells(shared, it, histories[row.item].clone(), evicted)
         };
         let columns = &COLUMNS[..COLUMNS.len() - usize::from(self.caches.is_empty())];
         self.table.draw(buffer, inner, columns, &rows, true, cells);

@@ -4,7 +4,6 @@ use common::types::{NamespaceInfo, NodeId, OperationKind};
 use ratatui::{
     buffer::Buffer,
     layout::{Constraint, Layout, Rect},
-    style::Style,
     text::{Line, Span},
 };
 
@@ -158,14 +157,6 @@ fn draw_charts(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
     }
 }
 
-fn style(monitor: &Monitor) -> Style {
-    if monitor.silent.is_some() {
-        theme::DIM
-    } else {
-        theme::CHART
-    }
-}
-
 /// Draws values over time in a panel, with the newest and the highest one. A second without requests has no latency.
 pub(super) fn draw_history<V: Into<Option<f64>>>(
     buffer: &mut Buffer,
@@ -190,7 +181,8 @@ pub(super) fn draw_history<V: Into<Option<f64>>>(
         format!("peak {}{unit}", text::rate(peak)),
     );
     let inner = inset(panel.draw(buffer, area), 1);
-    chart::area(buffer, inner, &values, style(monitor));
+    let style = monitor.silent.as_ref().map_or(theme::CHART, |_| theme::DIM);
+    chart::area(buffer, inner, &values, style);
 }
 
 /// Draws the leaders over time.

@@ -138,14 +138,8 @@ impl View for Raft {
                 (size(entry.size), theme::DIM),
             ]
         };
-        self.table.draw(
-            buffer,
-            inner,
-            COLUMNS,
-            &rows,
-            !self.elections.focused,
-            cells,
-        );
+        let (table, focused) = (&mut self.table, !self.elections.focused);
+        table.draw(buffer, inner, COLUMNS, &rows, focused, cells);
     }
 }
 

@@ -93,12 +93,8 @@ pub(super) fn draw_capacity(buffer: &mut Buffer, area: Rect, monitor: &Monitor) 
         put(buffer, area, 0, Span::styled(title, theme::DIM));
     }
     for (row, seen) in (1..).zip(members()) {
-        put(
-            buffer,
-            names,
-            row,
-            monitor.shorten(label(&seen.member), name.into()),
-        );
+        let name = monitor.shorten(label(&seen.member), name.into());
+        put(buffer, names, row, name);
         for (area, share) in [(memory, Share::memory(seen)), (disk, Share::disk(seen))] {
             match share.filter(|_| monitor.silent.is_none()) {
                 Some(share) => put(buffer, area, row, share.line(area.width.into())),
@@ -122,14 +118,8 @@ pub(super) fn busiest(listed: &[NamespaceInfo], monitor: &Monitor) -> Vec<(Strin
     let mut all: BTreeMap<&str, Load> = BTreeMap::new();
     for (name, (writes, reads)) in monitor.all_traffic() {
         if writes + reads > 0.0 {
-            all.insert(
-                name,
-                Load {
-                    writes,
-                    reads,
-                    size: None,
-                },
-            );
+            let load = all.entry(name).or_default();
+            (load.writes, load.reads) = (writes, reads);
         }
     }
     // A namespace that only a grant names has no id.
@@ -181,11 +171,7 @@ pub(super) fn draw_busiest(
             Some((bytes, keys)) => [grouped(keys), size(bytes)],
             None => ["-", "-"].map(str::to_owned),
         };
-        put(
-            buffer,
-            inner,
-            row,
-            line(name, &others, [&writes, &reads, &keys, &bytes]),
-        );
+        let line = line(name, &others, [&writes, &reads, &keys, &bytes]);
+        put(buffer, inner, row, line);
     }
 }

@@ -75,44 +75,27 @@ pub(crate) fn timeline(buffer: &mut Buffer, area: Rect, parts: &[Part], now: u64
     // The newest parts are drawn first. They keep at least one cell.
     let (mut end, mut free) = (area.width, area.width.saturating_sub(4));
     if area.width > 3 {
-        put(
-            buffer,
-            area,
-            1,
-            format!("{:>1$}", "now", usize::from(area.width)),
-        );
+        let width = usize::from(area.width);
+        put(buffer, area, 1, format!("{:>width$}", "now"));
     }
     for (index, part) in parts.iter().enumerate().rev() {
         let start = cell(part.since).min(end.saturating_sub(1));
         let width = end - start;
         let gap = u16::from(index > 0 && width > 1);
         let place = |x: u16, width: u16| Rect::new(area.x + x, area.y, width, area.height);
-        let bar = part.fill.repeat(usize::from(width - gap));
-        put(
-            buffer,
-            place(start + gap, width - gap),
-            0,
-            Span::styled(bar, part.style),
-        );
+        let bar = place(start + gap, width - gap);
+        let fill = part.fill.repeat(bar.width.into());
+        put(buffer, bar, 0, Span::styled(fill, part.style));
         let label = format!("{} ", part.label);
-        if text::width(&label) + 2 <= usize::from(width - gap) && !part.label.is_empty() {
-            put(
-                buffer,
-                place(start + gap, width - gap),
-                0,
-                Span::styled(label, part.style),
-            );
+        if text::width(&label) + 2 <= usize::from(bar.width) && !part.label.is_empty() {
+            put(buffer, bar, 0, Span::styled(label, part.style));
         }
         let ago = std::time::Duration::from_millis(now.saturating_sub(part.since));
         let ago = format!("-{}", text::rounded(ago));
         let taken = start + gap + u16::try_from(ago.len()).unwrap_or(0);
         if taken < free {
-            put(
-                buffer,
-                place(start + gap, taken - start),
-                1,
-                Span::styled(ago, theme::DIM),
-            );
+            let mark = place(start + gap, taken - start);
+            put(buffer, mark, 1, Span::styled(ago, theme::DIM));
             free = start;
         }
         end = start;

@@ -50,10 +50,7 @@ pub(crate) fn shorten(lines: Vec<diff::Line>, rest: &str) -> Vec<diff::Line> {
 }
 
 pub(crate) fn note(text: impl Into<String>) -> diff::Line {
-    diff::Line {
-        kind: Kind::Note,
-        text: text.into(),
-    }
+    diff::Line::new(Kind::Note, text)
 }
 
 /// Returns a diff in rows of this width. Signs mark them, so they need no colour.

@@ -72,6 +72,13 @@ pub(crate) fn inset(area: Rect, columns: u16) -> Rect {
     area.inner(Margin::new(columns.min(area.width / 2), 0))
 }
 
+/// Returns the area without its first rows.
+pub(crate) fn below(mut area: Rect, rows: u16) -> Rect {
+    let rows = rows.min(area.height);
+    (area.y, area.height) = (area.y + rows, area.height - rows);
+    area
+}
+
 /// Returns an area of this size in the middle of another one, and empties it.
 pub(crate) fn centered(buffer: &mut Buffer, area: Rect, width: usize, height: usize) -> Rect {
     let fit = |size: usize, most: u16| u16::try_from(size).unwrap_or(most).min(most);

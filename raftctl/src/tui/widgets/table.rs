@@ -14,7 +14,7 @@ use ratatui::{
 };
 use regex::bytes::Regex;
 
-use super::{highlight, put};
+use super::{below, highlight, put};
 use crate::tui::{
     text::{distinct, widest, width},
     theme,
@@ -277,12 +277,7 @@ impl Table {
         cells: impl Fn(&Row) -> Vec<Cell>,
     ) {
         self.columns = columns;
-        let titles = 1.min(area.height);
-        self.area = Rect {
-            y: area.y + titles,
-            height: area.height - titles,
-            ..area
-        };
+        self.area = below(area, 1);
         let height = usize::from(self.area.height);
         let at = self.position(rows);
         if self.selected.is_none() && !self.follows {

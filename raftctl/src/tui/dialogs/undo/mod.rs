@@ -177,11 +177,8 @@ fn send(it: &mut Dashboard, plan: Plan, own: Option<Action>) -> u64 {
             (Err(_), _) => {}
             (Ok(_), Some(action)) => it.undoable.undone(&action),
             (Ok(reply), None) => {
-                let action = Action::new(
-                    wording::name(changes, reply),
-                    &subject.namespace,
-                    subject.target,
-                );
+                let name = wording::name(changes, reply);
+                let action = Action::new(name, &subject.namespace, subject.target);
                 it.undoable.push(action.at(reply.revision));
             }
         }

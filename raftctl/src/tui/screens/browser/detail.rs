@@ -132,12 +132,8 @@ impl Detail {
                     folds: true,
                 };
                 shared.requests.page(query, move |it, page| {
-                    it.browser.on_content(
-                        id,
-                        &name,
-                        page.map(Content::Folder),
-                        it.shared.monitor.now,
-                    );
+                    let (content, now) = (page.map(Content::Folder), it.shared.monitor.now);
+                    it.browser.on_content(id, &name, content, now);
                 });
             }
         }
@@ -194,15 +190,11 @@ impl Detail {
         elements: &Elements,
         pattern: Option<&Regex>,
     ) {
-        let Some(Key {
-            item,
-            ttl,
-            is_locked,
-        }) = key
-        else {
+        let Some(key) = key else {
             Panel::new("Value").draw(buffer, area);
             return;
         };
+        let item = key.item;
         let name = escape(item.name());
         let width = usize::from(area.width.saturating_sub(4));
         let title = text::distinct(&name, &[], width.saturating_sub(24).max(width / 2));
@@ -216,7 +208,7 @@ impl Detail {
         }
         let panel = self.panel(title);
         if let Some(entry) = item.entry() {
-            top.extend(facts(entry, ttl, width));
+            top.extend(facts(entry, key.ttl, width));
             let elements = entry
                 .collection()
                 .map(|it| elements.preview(&entry.key, it, width));
@@ -225,12 +217,11 @@ impl Detail {
                 return self.pane.draw(buffer, area, panel, &top);
             }
         }
-        let is_shown = |it: &Loaded| it.row.0 == item.name() && (it.result.is_ok() || !is_locked);
+        let is_shown =
+            |it: &Loaded| it.row.0 == item.name() && (it.result.is_ok() || !key.is_locked);
         if !self.loaded.as_ref().is_some_and(is_shown) {
-            top.push(Line::styled(
-                if is_locked { WAITING } else { "…" },
-                theme::DIM,
-            ));
+            let text = if key.is_locked { WAITING } else { "…" };
+            top.push(Line::styled(text, theme::DIM));
             return self.pane.draw(buffer, area, panel, &top);
         }
         self.draw_content(buffer, area, panel, top, pattern);
@@ -268,10 +259,8 @@ impl Detail {
         }
         loaded.lines.take_if(|lines| lines.0 != width);
         let (_, lines) = loaded.lines.get_or_insert_with(|| {
-            (
-                width,
-                lines(&loaded.result, &escape(&loaded.row.0), form, width),
-            )
+            let name = escape(&loaded.row.0);
+            (width, lines(&loaded.result, &name, form, width))
         });
         // A value has thousands of lines, which no frame should copy.
         let added = top.len();

@@ -122,14 +122,8 @@ impl Browser {
         // The cells borrow all of the browser.
         let mut table = std::mem::take(&mut self.table);
         let cells = |row: &Row| self.cells(row, since, now);
-        table.draw(
-            buffer,
-            inner,
-            COLUMNS,
-            &rows,
-            !self.detail.pane.focused,
-            cells,
-        );
+        let focused = !self.detail.pane.focused;
+        table.draw(buffer, inner, COLUMNS, &rows, focused, cells);
         // The columns of the keys and of the values.
         for (column, pattern) in [0, 2].into_iter().zip(&self.patterns) {
             if let Some(pattern) = pattern {
