@@ -110,51 +110,35 @@ impl Problem {
     /// The member has too many connections.
     pub(super) fn too_many_connections(bounds: &Bounds) -> Self {
         let limit = bounds.max_connections;
-        Self::overloaded(format!(
-            "it already has {limit} connections, see --max-connections"
-        ))
-    }
-
-    /// The member is too busy.
-    fn overloaded(reason: impl Into<String>) -> Self {
-        Error::Overloaded {
-            reason: reason.into(),
+        Self::from(Error::Overloaded {
+            reason: format!("it already has {limit} connections, see --max-connections"),
             retry_after: RETRY_AFTER,
-        }
-        .into()
+        })
     }
 }
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        let code = error.code();
-        let (code, detail) = match code {
+        let advice = match &error {
+            _ if error.code() == ErrorCode::NoHistory => {
+                "; PATCH /v1/ns/NAMESPACE?history=24h records later changes"
+            }
+            Error::Locked { .. } | Error::InProgress { .. } => {
+                "; GET /v1/progress/NAMESPACE follows it"
+            }
+            Error::PreviewOutdated { .. } => "; dry_run gives a new preview",
+            Error::RevisionUnavailable {
+                is_future: false, ..
+            } => "; only a backup has older states",
+            _ => "",
+        };
+        let (code, detail) = match error.code() {
             // The server creates all other tags itself.
             ErrorCode::InvalidTag => (
                 "idempotency_key_reused",
                 "another request used this Idempotency-Key; use a new one".to_owned(),
             ),
-            ErrorCode::NoHistory => (
-                code.as_str(),
-                format!("{error}; PATCH /v1/ns/NAMESPACE?history=24h records later changes"),
-            ),
-            code => match &error {
-                Error::Locked { .. } | Error::InProgress { .. } => (
-                    code.as_str(),
-                    format!("{error}; GET /v1/progress/NAMESPACE follows it"),
-                ),
-                Error::PreviewOutdated { .. } => (
-                    code.as_str(),
-                    format!("{error}; dry_run gives a new preview"),
-                ),
-                Error::RevisionUnavailable {
-                    is_future: false, ..
-                } => (
-                    code.as_str(),
-                    format!("{error}; only a backup has older states"),
-                ),
-                _ => (code.as_str(), error.to_string()),
-            },
+            code => (code.as_str(), format!("{error}{advice}")),
         };
         Self {
             status: status_of(error.code()),

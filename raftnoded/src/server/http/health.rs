@@ -153,8 +153,6 @@ pub(super) async fn namespace_metrics(
     let NamespaceOptions { prefix } = query::parse(uri.query())?;
     let read = || gateway.service.show_namespace_metrics(sender, &prefix);
     let (metrics, reserved) = fetch(&account, 1, read).await?;
-    Ok(attach(
-        reserved,
-        ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response(),
-    ))
+    let response = ([(header::CONTENT_TYPE, CONTENT_TYPE)], metrics).into_response();
+    Ok(attach(reserved, response))
 }

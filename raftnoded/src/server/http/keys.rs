@@ -408,10 +408,8 @@ async fn count(
         count: reply.count,
         revision: reply.revision.into(),
     };
-    Ok(with_age(
-        Json(PageOrCount::Count(count)).into_response(),
-        reply.staleness,
-    ))
+    let response = Json(PageOrCount::Count(count)).into_response();
+    Ok(with_age(response, reply.staleness))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -20,7 +20,7 @@ use crate::service::{Dismissal, Unfit};
 pub(super) const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Returns the error that ends a connection without a reply.
-pub(super) fn aborted(reason: &'static str) -> io::Error {
+pub(super) fn aborted(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::ConnectionAborted, reason)
 }
 

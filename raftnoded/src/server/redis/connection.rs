@@ -19,7 +19,7 @@ use super::{
     commands::{self, Planned, Unbatched},
     link::Link,
     pipeline::{MAX_BYTES, MAX_STEPS, store_if},
-    session::Session,
+    session::{Origin, Session},
 };
 use crate::{
     process::{connections::PendingLogin, patience::Patience},
@@ -94,7 +94,8 @@ impl<'a> Connection<'a> {
     ) -> Self {
         let is_closed = server.gateway.service.keys().is_some();
         let caller = Caller::new(&socket, Protocol::Redis);
-        let session = server.session(visit.id as i64, &socket);
+        let origin = Origin::new(visit.id as i64, &socket);
+        let session = Session::new(&server.gateway, &server.sentinel, origin);
         let mut link = Link::new(socket, Usage::new(account.clone()));
         link.reads_ahead = !is_closed;
         Self {

@@ -127,12 +127,8 @@ impl Connection<'_> {
             // StackExchange.Redis goes on writing to a former master for as long as that confirms its role.
             self.await_leader().await?;
         }
-        let text = commands::info(
-            &self.session,
-            &sections,
-            &namespaces,
-            self.server.lines.blocked(),
-        )?;
+        let blocked = self.server.lines.blocked();
+        let text = commands::info(&self.session, &sections, &namespaces, blocked)?;
         Ok(Reply::text(text))
     }
 
@@ -155,12 +151,8 @@ impl Connection<'_> {
         let (service, cursors) = (&self.server.gateway.service, &self.server.cursors);
         let (is_shared, began) = (service.has(Feature::Bookmarks), Instant::now());
         loop {
-            let page = cursors.page_of(
-                service.hub().ok(),
-                &self.session.settings.namespace,
-                cursor,
-                is_shared,
-            )?;
+            let namespace = &self.session.settings.namespace;
+            let page = cursors.page_of(service.hub().ok(), namespace, cursor, is_shared)?;
             if page.is_some() || cursor == 0 || began.elapsed() > BOOKMARK_DELAY {
                 return Ok(page);
             }

@@ -12,7 +12,7 @@ use common::{
 
 use super::{
     Outcome,
-    attend::dismissed,
+    attend::{aborted, dismissed},
     commands::Census,
     connection::Connection,
     sentinel,
@@ -56,12 +56,11 @@ impl Subscriptions {
 
     /// Returns the reply for a change of a topic.
     fn confirm(&self, kind: TopicKind, command: &str, name: Option<Bytes>) -> Reply {
+        let unsharded = self.count(TopicKind::Channel) + self.count(TopicKind::Pattern);
         let (prefix, count) = match kind {
+            TopicKind::Channel => ("", unsharded),
+            TopicKind::Pattern => ("p", unsharded),
             TopicKind::Shard => ("s", self.count(kind)),
-            _ => (
-                if kind == TopicKind::Pattern { "p" } else { "" },
-                self.count(TopicKind::Channel) + self.count(TopicKind::Pattern),
-            ),
         };
         Reply::Push(vec![
             Reply::text([prefix, command].concat()),
@@ -107,10 +106,8 @@ impl Session {
             subscriber.filled().await;
             return Ok(());
         }
-        let filled = self
-            .gateway
-            .service
-            .wait(self.origin.stay(), subscriber.filled());
+        let service = &self.gateway.service;
+        let filled = service.wait(self.origin.stay(), subscriber.filled());
         // Boxed, because each connection needs memory for the largest future.
         Box::pin(filled).await.map_err(dismissed)
     }
@@ -137,10 +134,6 @@ fn prefix_of(kind: TopicKind, name: &Bytes) -> Bytes {
         TopicKind::Pattern => Pattern::new(name.clone()).prefix(),
         TopicKind::Channel | TopicKind::Shard => name.clone(),
     }
-}
-
-fn ended(reason: impl Into<String>) -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionAborted, reason.into())
 }
 
 impl Connection<'_> {
@@ -255,25 +248,18 @@ impl Connection<'_> {
             let _ = self.server.gateway.service.current_hub().await;
             self.deliver().await?;
         }
+        let own = &mut self.session.subscriptions;
         if names.is_empty() {
-            names = self.session.subscriptions.names(kind);
+            names = own.names(kind);
         }
         let mut replies = Vec::new();
         for name in names {
-            self.session.subscriptions.remove(kind, &name);
-            replies.push(
-                self.session
-                    .subscriptions
-                    .confirm(kind, "unsubscribe", Some(name)),
-            );
+            own.remove(kind, &name);
+            replies.push(own.confirm(kind, "unsubscribe", Some(name)));
             self.link.usage.pace().await;
         }
         if replies.is_empty() {
-            replies.push(
-                self.session
-                    .subscriptions
-                    .confirm(kind, "unsubscribe", None),
-            );
+            replies.push(own.confirm(kind, "unsubscribe", None));
         }
         Ok(Reply::Several(replies))
     }
@@ -285,7 +271,7 @@ impl Connection<'_> {
             return Ok(());
         };
         // One more finds out whether the subscriber is lost.
-        let missed = |Lost| ended("a subscriber has missed messages");
+        let missed = |Lost| aborted("a subscriber has missed messages");
         for _ in 0..=waiting {
             let Some(subscriber) = &self.session.subscriptions.subscriber else {
                 break;
@@ -331,7 +317,7 @@ impl Connection<'_> {
         let patterns = patterns.map(|(pattern, _)| (pattern, channel.clone()));
         for (pattern, channel) in patterns.chain(sources.candidates(TopicKind::Pattern, message)) {
             let matches = Pattern::new(pattern.clone()).matches(&channel);
-            if matches.map_err(|_| ended("the pattern of a subscriber is too slow"))? {
+            if matches.map_err(|_| aborted("the pattern of a subscriber is too slow"))? {
                 heads.push(vec![
                     Reply::text("pmessage"),
                     Reply::Bytes(pattern.clone()),
@@ -350,12 +336,9 @@ impl Connection<'_> {
             }
             let (namespace, prefix) =
                 namespace_of(namespace).map_or((&**namespace, &channel[..]), |it| (it, b""));
-            let checked = self
-                .server
-                .gateway
-                .service
-                .check_reading(self.sender, namespace, prefix);
-            checked.await.map_err(|error| ended(error.to_string()))?;
+            let service = &self.server.gateway.service;
+            let checked = service.check_reading(self.sender, namespace, prefix);
+            checked.await.map_err(|error| aborted(&error.to_string()))?;
             self.link.push(items, content, version).await?;
         }
         Ok(())
@@ -379,13 +362,8 @@ impl Connection<'_> {
                 .await?;
             self.link.usage.pace().await;
         }
-        let _reserved = self
-            .expect(if list.names.is_some() {
-                bytes
-            } else {
-                MAX_COMMAND_BYTES / 2
-            })
-            .await?;
+        let expected = list.names.as_ref().map_or(MAX_COMMAND_BYTES / 2, |_| bytes);
+        let _reserved = self.expect(expected).await?;
         let counts = service
             .count_subscribers(&self.server.backends.cluster.client, &list)
             .await?;

@@ -54,7 +54,6 @@ use backend::{Backend, Backends};
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};
 use sentinel::Sentinel;
-use session::{Origin, Session};
 use waiting::Lines;
 
 /// How long a read may take, for example while there is no leader. A write waits for as long as its client does.
@@ -112,9 +111,5 @@ impl Server {
         let mut connection = Connection::new(self, socket, pending_login, visit, account, stopping);
         connection.serve().await?;
         connection.link.close().await
-    }
-
-    fn session(&self, id: i64, socket: &Socket) -> Session {
-        Session::new(&self.gateway, &self.sentinel, Origin::new(id, socket))
     }
 }

@@ -76,12 +76,8 @@ pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source
     if let Some((start, database, rest)) = split(&prefix) {
         let namespace = session.databases.parse(database).ok();
         let of = |it: String| {
-            source(
-                space_of(&it),
-                kind,
-                [start, rest].concat().into(),
-                Bytes::copy_from_slice(database),
-            )
+            let database = Bytes::copy_from_slice(database);
+            source(space_of(&it), kind, [start, rest].concat().into(), database)
         };
         return namespace.map(of).into_iter().collect();
     }
@@ -98,12 +94,9 @@ pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source
     namespaces.dedup();
     let of = |namespace: String| {
         let number = session.databases.number_of(&namespace);
-        source(
-            space_of(&namespace),
-            kind,
-            Bytes::new(),
-            number.map_or(namespace, |it| it.to_string()).into(),
-        )
+        let space = space_of(&namespace);
+        let database = number.map_or(namespace, |number| number.to_string());
+        source(space, kind, Bytes::new(), database.into())
     };
     namespaces.into_iter().map(of).collect()
 }
@@ -162,13 +155,8 @@ impl Sources {
         message: &Message,
     ) -> impl Iterator<Item = (&Bytes, Bytes)> {
         let topic = || {
-            source(
-                message.namespace.clone(),
-                kind,
-                message.channel.clone(),
-                Bytes::new(),
-            )
-            .0
+            let (space, channel) = (message.namespace.clone(), message.channel.clone());
+            source(space, kind, channel, Bytes::new()).0
         };
         let names = (!self.by_topic.is_empty())
             .then(|| self.by_topic.get(&topic()))

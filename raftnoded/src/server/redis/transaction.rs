@@ -146,18 +146,14 @@ impl Connection<'_> {
             self.link.room().await?;
             let (bytes, limited_by) = (steps.size(0..steps.len()), self.link.usage.limited_by());
             let results = backend.pipeline.run(steps.into_vec(), bytes, limited_by);
-            found.extend(
-                self.attend(results)
-                    .await??
-                    .into_iter()
-                    .map(|result| match result {
-                        StepResult::Entry(Some(entry)) => Some(Found {
-                            revision: entry.revision,
-                            size: entry.size,
-                        }),
-                        _ => None,
-                    }),
-            );
+            let results = self.attend(results).await??;
+            found.extend(results.into_iter().map(|result| match result {
+                StepResult::Entry(Some(entry)) => Some(Found {
+                    revision: entry.revision,
+                    size: entry.size,
+                }),
+                _ => None,
+            }));
         }
         Ok(found)
     }

@@ -293,13 +293,9 @@ impl Connection<'_> {
             loop {
                 let client = &server.backends.cluster.client;
                 let others = service.survey(client, |_| true).await?;
-                count = count.max(
-                    others
-                        .iter()
-                        .filter_map(|other| other.report.as_ref())
-                        .filter(|report| report.status.applied >= revision)
-                        .count() as i64,
-                );
+                let reports = others.iter().filter_map(|other| other.report.as_ref());
+                let current = reports.filter(|report| report.status.applied >= revision);
+                count = count.max(current.count() as i64);
                 if count >= wanted {
                     return Ok::<_, Error>(());
                 }

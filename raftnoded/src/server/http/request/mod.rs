@@ -80,12 +80,6 @@ pub(in crate::server) fn token(headers: &HeaderMap) -> Option<Result<Token, Inva
     Some(read().ok_or(InvalidToken))
 }
 
-fn unauthenticated(message: &str) -> Error {
-    Error::Unauthenticated {
-        message: message.to_owned(),
-    }
-}
-
 /// A client with the rights of the sender.
 pub(super) struct Sender(pub(super) Client);
 
@@ -103,7 +97,10 @@ impl FromRequestParts<Arc<Gateway>> for Sender {
 /// Returns who sent a request, as the connection found out.
 fn identity(parts: &Parts) -> Result<Identity, Problem> {
     let sender = parts.extensions.get::<Identity>().copied();
-    sender.ok_or_else(|| Problem::from(unauthenticated("the request has no token")))
+    sender.ok_or_else(|| {
+        let message = "the request has no token".to_owned();
+        Error::Unauthenticated { message }.into()
+    })
 }
 
 fn account(parts: &Parts) -> Result<Account, Problem> {
@@ -327,19 +324,7 @@ pub(super) struct Read<T> {
 }
 
 impl<T> Read<T> {
-    /// Runs a query, and reserves `growth` times the size of its reply.
-    pub(super) async fn run<Q>(
-        &self,
-        query: Q,
-        growth: usize,
-    ) -> Result<(Q::Reply, Reserved), Problem>
-    where
-        Q: ReadQuery<Reply: Serialize> + Clone,
-    {
-        self.run_at(query, None, growth).await
-    }
-
-    /// Like [`run`](Self::run), but on a past state if there is a `moment`.
+    /// Runs a query, on a past state if there is a `moment`, and reserves `growth` times the size of its reply.
     pub(super) async fn run_at<Q>(
         &self,
         query: Q,
@@ -350,21 +335,15 @@ impl<T> Read<T> {
         Q: ReadQuery<Reply: Serialize> + Clone,
     {
         let (client, consistency) = (&self.client, self.consistency);
-        match moment {
-            None => {
-                self.fetch(growth, || client.read(query.clone(), consistency))
-                    .await
-            }
-            Some(moment) => {
-                self.fetch(growth, || {
-                    client.read_at(query.clone(), moment, consistency)
-                })
-                .await
-            }
-        }
+        let Some(moment) = moment else {
+            let read = || client.read(query.clone(), consistency);
+            return self.fetch(growth, read).await;
+        };
+        let read = || client.read_at(query.clone(), moment, consistency);
+        self.fetch(growth, read).await
     }
 
-    /// Like [`run`](Self::run), but for any read. It may run several times.
+    /// Like [`run_at`](Self::run_at), but for any read. It may run several times.
     pub(super) fn fetch<R, F>(
         &self,
         growth: usize,
@@ -386,8 +365,8 @@ impl<T> Read<T> {
     where
         Q: ReadQuery<Reply: Serialize> + Clone,
     {
-        self.encode(self.run(query, JSON_GROWTH).await?, encode)
-            .await
+        let found = self.run_at(query, None, JSON_GROWTH).await?;
+        self.encode(found, encode).await
     }
 
     /// Responds with the JSON that `encode` makes of a reply that was read with [`JSON_GROWTH`].
@@ -442,17 +421,13 @@ impl<T: DeserializeOwned> FromRequestParts<Arc<Gateway>> for Write<T> {
         parts: &mut Parts,
         gateway: &Arc<Gateway>,
     ) -> Result<Self, Problem> {
-        let ConditionalWrite {
-            options,
-            steps,
-            conditions,
-        } = ConditionalWrite::from_request_parts(parts, gateway).await?;
-        match conditions.is_empty() {
-            true => Ok(Self { options, steps }),
-            false => Err(Problem::invalid(
-                "this request takes no If-Match or If-None-Match",
-            )),
+        let write = ConditionalWrite::from_request_parts(parts, gateway).await?;
+        if !write.conditions.is_empty() {
+            let detail = "this request takes no If-Match or If-None-Match";
+            return Err(Problem::invalid(detail));
         }
+        let (options, steps) = (write.options, write.steps);
+        Ok(Self { options, steps })
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt;
 
 use percent_encoding::percent_decode;
 use serde::{
-    Deserialize, Deserializer,
+    Deserializer,
     de::{
         self, DeserializeOwned, IntoDeserializer, Visitor,
         value::{MapDeserializer, StringDeserializer},
@@ -12,18 +12,16 @@ use serde::{
     forward_to_deserialize_any,
 };
 
+use super::NoOptions;
 use crate::server::http::error::Problem;
 
 /// Parses a query.
 pub(in crate::server::http) fn parse<T: DeserializeOwned>(
     query: Option<&str>,
 ) -> Result<T, Problem> {
-    let (Nothing {}, options) = parse_shared(query, &[])?;
+    let (NoOptions {}, options) = parse_shared(query, &[])?;
     Ok(options)
 }
-
-#[derive(Deserialize)]
-struct Nothing {}
 
 /// Parses a query that two types share. The names in `first` belong to the first type.
 pub(super) fn parse_shared<A, B>(query: Option<&str>, first: &[&str]) -> Result<(A, B), Problem>
@@ -34,10 +32,8 @@ where
     let options = query.unwrap_or_default().split('&');
     let options = options.filter(|option| !option.is_empty()).map(|option| {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
-        (
-            String::from_utf8_lossy(&decode(name)).into_owned(),
-            Value(decode(value)),
-        )
+        let name = String::from_utf8_lossy(&decode(name)).into_owned();
+        (name, Value(decode(value)))
     });
     let (first, second): (Vec<_>, Vec<_>) =
         options.partition(|(name, _)| first.contains(&name.as_str()));
@@ -59,18 +55,14 @@ fn deserialize<T: DeserializeOwned>(options: Vec<(String, Value)>) -> Result<T, 
         let path = error.path().to_string();
         let reason = error.into_inner().to_string();
         let unknown = reason.strip_prefix("unknown field ");
-        Problem::invalid(
-            match (
-                path.as_str(),
-                unknown.and_then(|rest| rest.split('`').nth(1)),
-            ) {
-                (_, Some(name)) => {
-                    format!("unknown option {name}; GET /v1/openapi.json lists the options")
-                }
-                ("." | "?", None) => reason,
-                (name, None) => format!("{name}: {reason}"),
-            },
-        )
+        let unknown = unknown.and_then(|rest| rest.split('`').nth(1));
+        Problem::invalid(match (path.as_str(), unknown) {
+            (_, Some(name)) => {
+                format!("unknown option {name}; GET /v1/openapi.json lists the options")
+            }
+            ("." | "?", None) => reason,
+            (name, None) => format!("{name}: {reason}"),
+        })
     })
 }
 
@@ -158,6 +150,7 @@ impl<'de> Deserializer<'de> for Value {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use serde::Deserialize;
 
     #[derive(Debug, PartialEq, Deserialize)]
     #[serde(deny_unknown_fields)]

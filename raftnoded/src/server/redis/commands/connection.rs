@@ -19,7 +19,7 @@ pub(super) fn ping(session: &mut Session, mut request: Request) -> Plan<Reply> {
 }
 
 /// Open clusters have no passwords. As in Redis, the user `default` accepts any.
-pub(super) fn auth(_: &mut Session, request: Request) -> Plan<Reply> {
+pub(super) fn auth(request: Request) -> Plan<Reply> {
     match &request[1..] {
         [name, _] => check_user(name).map(|()| Reply::OK),
         [_] => Err(no_password()),

@@ -150,9 +150,9 @@ fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
 
 fn reply(session: &mut Session, command: OnSession, mut request: Request) -> Plan<Reply> {
     match command {
-        OnSession::Auth => connection::auth(session, request),
+        OnSession::Auth => connection::auth(request),
         OnSession::Client => connection::client(session, request),
-        OnSession::Command => server::command(session, request),
+        OnSession::Command => server::command(request),
         OnSession::Config => server::config(session, request),
         OnSession::Discard => session.discard(),
         OnSession::Echo => Ok(Reply::maybe(request.pop())),
@@ -161,7 +161,7 @@ fn reply(session: &mut Session, command: OnSession, mut request: Request) -> Pla
         OnSession::Ping => connection::ping(session, request),
         OnSession::Quit => session.quit(),
         OnSession::Reset => session.reset(),
-        OnSession::Role => server::role(session, request),
+        OnSession::Role => server::role(session),
         OnSession::Select => connection::select(session, request),
         OnSession::Sentinel => sentinel::answer(session, request),
         OnSession::Time => Ok(time(&session.gateway.service.calendar())),

@@ -21,7 +21,7 @@ pub(super) const REDIS_VERSION: &str = "7.2.0";
 /// The only setting that clients can change.
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 
-pub(super) fn command(_: &mut Session, request: Request) -> Plan<Reply> {
+pub(super) fn command(request: Request) -> Plan<Reply> {
     let options: Vec<_> = request[1..].iter().map(|it| option(it)).collect();
     let options: Vec<_> = options.iter().map(String::as_str).collect();
     let mut pattern = match options[..] {
@@ -104,13 +104,9 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
         return Err(unsupported("CONFIG", &subcommand));
     }
     let max_value_bytes = session.bounds.max_value_bytes.to_string();
-    let max_memory = session
-        .gateway
-        .service
-        .details()
-        .max_memory_bytes
-        .to_string();
-    let summary = session.gateway.service.summary(&session.settings.namespace);
+    let service = &session.gateway.service;
+    let max_memory = service.details().max_memory_bytes.to_string();
+    let summary = service.summary(&session.settings.namespace);
     let summary = summary.map_err(|error| Reply::from(&error))?;
     let settings = [
         ("appendonly", "yes"),
@@ -136,7 +132,7 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
 }
 
 /// Each member accepts writes, so each is a master without replicas. It is also a Sentinel.
-pub(super) fn role(session: &mut Session, _: Request) -> Plan<Reply> {
+pub(super) fn role(session: &Session) -> Plan<Reply> {
     if session.role.is_sentinel() {
         let names = Reply::Array(MASTER_NAMES.map(Reply::text).into());
         return Ok(Reply::Array(vec![Reply::text("sentinel"), names]));
@@ -153,17 +149,16 @@ pub(super) fn role(session: &mut Session, _: Request) -> Plan<Reply> {
 pub(in crate::server::redis) struct Sections(Vec<String>);
 
 impl Sections {
+    pub(super) fn of(request: &Request) -> Self {
+        Self(request[1..].iter().map(|name| option(name)).collect())
+    }
+
     pub(in crate::server::redis) fn has(&self, title: &str) -> bool {
         let includes = |name: &String| {
             title.eq_ignore_ascii_case(name) || ["all", "default", "everything"].contains(&&**name)
         };
         self.0.is_empty() || self.0.iter().any(includes)
     }
-}
-
-pub(super) fn sections(_: &mut Session, request: Request) -> Plan<Unbatched> {
-    let names = request[1..].iter().map(|name| option(name));
-    Ok(Unbatched::Info(Sections(names.collect())))
 }
 
 /// Returns the text of INFO, with the number of keys in each database.

@@ -22,7 +22,7 @@ pub(super) fn plan(session: &mut Session, command: Alone, request: Request) -> P
         Alone::Exec => session.take_transaction().map(Unbatched::Exec),
         Alone::FlushAll => flush(&request, session.databases.all()),
         Alone::FlushDb => flush(&request, vec![namespace.clone()]),
-        Alone::Info => server::sections(session, request),
+        Alone::Info => Ok(Unbatched::Info(server::Sections::of(&request))),
         Alone::Keys => Ok(Unbatched::Keys(Pattern::new(request[1].clone()))),
         Alone::MSetNx => msetnx(namespace, &request, &session.bounds)
             .map(|(compare, steps)| Unbatched::StoreIf(compare, steps)),
