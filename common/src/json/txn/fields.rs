@@ -11,14 +11,20 @@ use serde::{
 
 use crate::{json::time::parse_ttl, types::Operator};
 
-/// For `#[serde(default, deserialize_with)]`: a field that may be missing, but not null. A program
-/// writes null if it lost a value, so ignoring it would be a guess.
-pub(super) fn given<'de, T, D>(deserializer: D) -> Result<Option<T>, D::Error>
-where
-    T: Deserialize<'de>,
-    D: Deserializer<'de>,
-{
-    T::deserialize(deserializer).map(Some)
+/// A field that may be missing, but not null. A program writes null if it lost a value, so ignoring it
+/// would be a guess.
+pub(super) struct Given<T>(pub(super) Option<T>);
+
+impl<T> Default for Given<T> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Given<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        T::deserialize(deserializer).map(Some).map(Self)
+    }
 }
 
 /// An object. Without this wrapper, serde also reads a struct from an array of its fields.

@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use super::fields::{Base64, Number, Object, Operands, Text, Ttl, given};
+use super::fields::{Base64, Given, Number, Object, Operands, Text, Ttl};
 use crate::types::{
     Comparison, Delete, DeletePrefix, Get, LeaseId, Lifetime, Operation, Operator, Put, Target, Txn,
 };
@@ -72,114 +72,78 @@ impl Transaction {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Document {
-    #[serde(default, deserialize_with = "given")]
-    namespace: Option<String>,
-    #[serde(default)]
+    namespace: Given<String>,
     compare: Vec<Object<CompareFields>>,
-    #[serde(default)]
     then: Vec<Object<OperationFields>>,
-    #[serde(default, rename = "else", deserialize_with = "given")]
-    otherwise: Option<Vec<Object<OperationFields>>>,
+    #[serde(rename = "else")]
+    otherwise: Given<Vec<Object<OperationFields>>>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct CompareFields {
-    #[serde(default, deserialize_with = "given")]
-    namespace: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    key: Option<Text>,
-    #[serde(default, deserialize_with = "given")]
-    key_b64: Option<Base64>,
-    #[serde(default, deserialize_with = "given")]
-    exists: Option<bool>,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<Operands<Text>>,
-    #[serde(default, deserialize_with = "given")]
-    value_b64: Option<Operands<Base64>>,
-    #[serde(default, deserialize_with = "given")]
-    version: Option<Operands<Number>>,
-    #[serde(default, deserialize_with = "given")]
-    revision: Option<Operands<Number>>,
-    #[serde(default, deserialize_with = "given")]
-    create_revision: Option<Operands<Number>>,
+    namespace: Given<String>,
+    key: Given<Text>,
+    key_b64: Given<Base64>,
+    exists: Given<bool>,
+    value: Given<Operands<Text>>,
+    value_b64: Given<Operands<Base64>>,
+    version: Given<Operands<Number>>,
+    revision: Given<Operands<Number>>,
+    create_revision: Given<Operands<Number>>,
 }
 
 /// Exactly one of these.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct OperationFields {
-    #[serde(default, deserialize_with = "given")]
-    put: Option<Object<PutFields>>,
-    #[serde(default, deserialize_with = "given")]
-    get: Option<Object<GetFields>>,
-    #[serde(default, deserialize_with = "given")]
-    delete: Option<Object<DeleteFields>>,
-    #[serde(default, deserialize_with = "given")]
-    delete_prefix: Option<Object<DeletePrefixFields>>,
+    put: Given<Object<PutFields>>,
+    get: Given<Object<GetFields>>,
+    delete: Given<Object<DeleteFields>>,
+    delete_prefix: Given<Object<DeletePrefixFields>>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct PutFields {
-    #[serde(default, deserialize_with = "given")]
-    namespace: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    key: Option<Text>,
-    #[serde(default, deserialize_with = "given")]
-    key_b64: Option<Base64>,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<Text>,
-    #[serde(default, deserialize_with = "given")]
-    value_b64: Option<Base64>,
-    #[serde(default, deserialize_with = "given")]
-    ttl: Option<Ttl>,
-    #[serde(default, deserialize_with = "given")]
-    lease: Option<Number>,
-    #[serde(default)]
+    namespace: Given<String>,
+    key: Given<Text>,
+    key_b64: Given<Base64>,
+    value: Given<Text>,
+    value_b64: Given<Base64>,
+    ttl: Given<Ttl>,
+    lease: Given<Number>,
     keep_ttl: bool,
-    #[serde(default)]
     no_ttl: bool,
-    #[serde(default)]
     prev: bool,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct GetFields {
-    #[serde(default, deserialize_with = "given")]
-    namespace: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    key: Option<Text>,
-    #[serde(default, deserialize_with = "given")]
-    key_b64: Option<Base64>,
+    namespace: Given<String>,
+    key: Given<Text>,
+    key_b64: Given<Base64>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct DeleteFields {
-    #[serde(default, deserialize_with = "given")]
-    namespace: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    key: Option<Text>,
-    #[serde(default, deserialize_with = "given")]
-    key_b64: Option<Base64>,
-    #[serde(default)]
+    namespace: Given<String>,
+    key: Given<Text>,
+    key_b64: Given<Base64>,
     prev: bool,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct DeletePrefixFields {
-    #[serde(default, deserialize_with = "given")]
-    namespace: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    prefix: Option<Text>,
-    #[serde(default, deserialize_with = "given")]
-    prefix_b64: Option<Base64>,
+    namespace: Given<String>,
+    prefix: Given<Text>,
+    prefix_b64: Given<Base64>,
 }
 
 fn unreadable(path: &str, error: &serde_json::Error) -> DocumentError {
@@ -196,19 +160,16 @@ fn unreadable(path: &str, error: &serde_json::Error) -> DocumentError {
 }
 
 fn resolve(document: Document) -> Result<Transaction, DocumentError> {
-    let namespace = document.namespace.as_deref();
+    let namespace = document.namespace.0.as_deref();
     let mut txn = Txn::default();
     for (index, Object(fields)) in document.compare.into_iter().enumerate() {
-        comparisons(
-            fields,
-            namespace,
-            &format!("compare[{index}]"),
-            &mut txn.compare,
-        )?;
+        let path = format!("compare[{index}]");
+        comparisons(fields, namespace, &path, &mut txn.compare)?;
     }
-    let has_else = document.otherwise.is_some();
+    let Given(otherwise) = document.otherwise;
+    let has_else = otherwise.is_some();
     txn.then = operations(document.then, namespace, "then")?;
-    txn.otherwise = operations(document.otherwise.unwrap_or_default(), namespace, "else")?;
+    txn.otherwise = operations(otherwise.unwrap_or_default(), namespace, "else")?;
     if txn.compare.is_empty() && txn.then.is_empty() {
         return Err(DocumentError::at("", "`compare` and `then` are both empty"));
     }
@@ -224,14 +185,15 @@ fn comparisons(
 ) -> Result<(), DocumentError> {
     let namespace = one_namespace(fields.namespace, namespace, path)?;
     let key = bytes((fields.key, fields.key_b64), "key", path)?;
-    let texts = fields.value.into_iter().flat_map(|versus| versus.0);
-    let binaries = fields.value_b64.into_iter().flat_map(|versus| versus.0);
+    let texts = fields.value.0.into_iter().flat_map(|versus| versus.0);
+    let binaries = fields.value_b64.0.into_iter().flat_map(|versus| versus.0);
     let values = texts
         .map(|(operator, text)| (operator, text.0))
         .chain(binaries.map(|(operator, binary)| (operator, binary.0)))
         .map(|(operator, value)| Target::Value(operator, value));
     let targets = fields
         .exists
+        .0
         .map(Target::Exists)
         .into_iter()
         .chain(values)
@@ -254,7 +216,7 @@ fn comparisons(
 }
 
 fn numbers(
-    versus: Option<Operands<Number>>,
+    Given(versus): Given<Operands<Number>>,
     target: fn(Operator, u64) -> Target,
 ) -> impl Iterator<Item = Target> {
     let pairs = versus.into_iter().flat_map(|versus| versus.0);
@@ -279,7 +241,8 @@ fn operation(
     path: &str,
 ) -> Result<Operation, DocumentError> {
     let below = |name: &str| format!("{path}.{name}");
-    match (fields.put, fields.get, fields.delete, fields.delete_prefix) {
+    let Given(delete_prefix) = fields.delete_prefix;
+    match (fields.put.0, fields.get.0, fields.delete.0, delete_prefix) {
         (Some(Object(put)), None, None, None) => {
             let path = &below("put");
             Ok(Operation::Put(Put {
@@ -322,8 +285,8 @@ fn operation(
 
 fn lifetime(put: &PutFields, path: &str) -> Result<Lifetime, DocumentError> {
     let chosen = [
-        put.ttl.map(|ttl| Lifetime::Ttl(ttl.0)),
-        put.lease.map(|id| Lifetime::Lease(LeaseId::from(id.0))),
+        put.ttl.0.map(|ttl| Lifetime::Ttl(ttl.0)),
+        put.lease.0.map(|id| Lifetime::Lease(LeaseId::from(id.0))),
         put.keep_ttl.then_some(Lifetime::Keep),
         put.no_ttl.then_some(Lifetime::Forever),
     ];
@@ -338,7 +301,7 @@ fn lifetime(put: &PutFields, path: &str) -> Result<Lifetime, DocumentError> {
 }
 
 fn one_namespace(
-    own: Option<String>,
+    Given(own): Given<String>,
     document: Option<&str>,
     path: &str,
 ) -> Result<String, DocumentError> {
@@ -348,11 +311,12 @@ fn one_namespace(
 
 /// Returns the bytes of a field that is text or base64.
 fn bytes(
-    given: (Option<Text>, Option<Base64>),
+    given: (Given<Text>, Given<Base64>),
     name: &str,
     path: &str,
 ) -> Result<Bytes, DocumentError> {
-    match given {
+    let (Given(text), Given(binary)) = given;
+    match (text, binary) {
         (Some(text), None) => Ok(text.0),
         (None, Some(binary)) => Ok(binary.0),
         (Some(_), Some(_)) => Err(DocumentError::at(
