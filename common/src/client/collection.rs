@@ -44,17 +44,11 @@ impl Client {
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<ElementPage, Error> {
-        match self
-            .ask_at(
-                ReadGroups {
-                    read: read.clone(),
-                    rows,
-                },
-                moment,
-                consistency,
-            )
-            .await
-        {
+        let groups = ReadGroups {
+            read: read.clone(),
+            rows,
+        };
+        match self.ask_at(groups, moment, consistency).await {
             // Such a cluster has no groups.
             Err(Error::UpgradeRequired { .. }) => {
                 let read = ReadElements { limit: 1, ..read };

@@ -300,36 +300,31 @@ where
         }
     })
     .await;
-    match opened {
-        Err(_) => Err(Error::Unreachable {
-            reason: format!("no reply within {}", format_duration(timeout)),
-        }),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-            Err(Error::Unauthenticated {
-                message: error.to_string(),
-            })
-        }
-        Ok(Err(error)) => Err(Error::Unreachable {
+    let late = |_| Error::Unreachable {
+        reason: format!("no reply within {}", format_duration(timeout)),
+    };
+    let (connection, reply) = opened.map_err(late)?.map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => Error::Unauthenticated {
+            message: error.to_string(),
+        },
+        _ => Error::Unreachable {
             reason: transport::describe_io_error(&error),
-        }),
-        Ok(Ok((_, HelloReply::Unauthenticated { message }))) => {
-            Err(Error::Unauthenticated { message })
-        }
-        Ok(Ok((_, HelloReply::Refused { message }))) => Err(Error::Incompatible { message }),
-        Ok(Ok((
-            _,
-            HelloReply::Busy {
-                message,
-                retry_after,
-            },
-        ))) => Err(Error::Overloaded {
-            reason: message,
-            retry_after,
-        }),
-        Ok(Ok((_, HelloReply::Unreachable { reason }))) => Err(Error::Unreachable { reason }),
-        Ok(Ok((connection, HelloReply::Welcome(welcome)))) => {
+        },
+    })?;
+    match reply {
+        HelloReply::Welcome(welcome) => {
             Ok((reframe(connection, MAX_REPLY_BYTES), welcome, hello.token))
         }
+        HelloReply::Unauthenticated { message } => Err(Error::Unauthenticated { message }),
+        HelloReply::Refused { message } => Err(Error::Incompatible { message }),
+        HelloReply::Busy {
+            message: reason,
+            retry_after,
+        } => Err(Error::Overloaded {
+            reason,
+            retry_after,
+        }),
+        HelloReply::Unreachable { reason } => Err(Error::Unreachable { reason }),
     }
 }
 

@@ -124,10 +124,8 @@ impl Client {
     ) -> Result<(), Error> {
         let context = context_until(Instant::now() + timeout);
         let control = link::control(&route.into(), self.credentials(), timeout).await?;
-        reply(
-            control.client.set_log_level(context, request).await,
-            timeout,
-        )
+        let replied = control.client.set_log_level(context, request).await;
+        reply(replied, timeout)
     }
 }
 

@@ -30,6 +30,7 @@ const LEADER_WAIT: Duration = Duration::from_millis(100);
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
 /// The state of one search.
+#[derive(Default)]
 struct Search {
     waiting: VecDeque<String>,
     tried: Vec<String>,
@@ -55,13 +56,7 @@ impl Search {
             addresses.retain(|address| *address != leader.address);
             addresses.insert(0, leader.address.clone());
         }
-        if let Some(silent) = &state.silent
-            && addresses.contains(silent)
-        {
-            addresses.retain(|address| address != silent);
-            addresses.push(silent.clone());
-        }
-        for avoided in avoid {
+        for avoided in state.silent.iter().chain(avoid) {
             if addresses.contains(avoided) {
                 addresses.retain(|address| address != avoided);
                 addresses.push(avoided.clone());
@@ -69,14 +64,8 @@ impl Search {
         }
         Self {
             waiting: addresses.into(),
-            tried: Vec::new(),
-            replied: Vec::new(),
-            voters: BTreeSet::new(),
-            repeated: Vec::new(),
-            failed: Vec::new(),
             silent: state.silent.clone(),
-            follower: None,
-            leaderless: None,
+            ..Self::default()
         }
     }
 
@@ -190,7 +179,7 @@ impl Search {
     }
 }
 
-fn reason(error: &Error) -> String {
+pub(super) fn reason(error: &Error) -> String {
     match error {
         Error::Unreachable { reason } => reason.clone(),
         error => error.to_string(),

@@ -90,12 +90,10 @@ impl Client {
             }
             Ok([_, StepResult::Entry(None)]) => Ok((None, None)),
             // A get assembles the value of a large hash, and rejects keys without a value.
-            _ => Ok((
-                self.read(get.clone(), Consistency::Linearizable)
-                    .await?
-                    .entry,
-                None,
-            )),
+            _ => {
+                let reply = self.read(get.clone(), Consistency::Linearizable).await?;
+                Ok((reply.entry, None))
+            }
         }
     }
 

@@ -12,6 +12,7 @@ use super::super::{
     link::Link,
     local::Line,
     route::{Router, successor},
+    search::reason,
 };
 use crate::{
     error::Error,
@@ -247,14 +248,8 @@ impl Failures {
         if let Some(error) = self.take(|it| !matches!(it, Error::Unreachable { .. })) {
             return error;
         }
-        let reasons: Vec<String> = self
-            .last
-            .into_iter()
-            .map(|(address, error)| match error {
-                Error::Unreachable { reason } => format!("{address}: {reason}"),
-                error => format!("{address}: {error}"),
-            })
-            .collect();
+        let describe = |(address, error): &(String, Error)| format!("{address}: {}", reason(error));
+        let reasons = Vec::from_iter(self.last.iter().map(describe));
         Error::Unreachable {
             reason: reasons.join("; "),
         }
