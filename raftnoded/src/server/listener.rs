@@ -14,7 +14,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Gateway, classic, detection::recognize, etcd, http, redis, rpc};
+use super::{Gateway, classic, detection::recognize, etcd, http, peer::Newcomer, redis, rpc};
 use crate::{
     config::{Config, TlsVersion},
     process::{
@@ -175,8 +175,13 @@ impl Server {
         }
         let address = socket.tcp().peer_addr().ok();
         let listed = self.gateway.service.enter_connection(found, address);
-        let visit = &listed.visit;
         let account = &Account::new(self.gateway.service.budget(), found);
+        let newcomer = Newcomer {
+            capacity,
+            pending_login,
+            visit: &listed.visit,
+            account,
+        };
         let serving = async {
             // The port for HTTP has both versions of it.
             let is_served = |found: &Protocol| {
@@ -190,44 +195,20 @@ impl Server {
                     // Boxed, because each connection needs memory for the largest future.
                     Box::pin(rpc::serve(
                         socket,
-                        capacity,
-                        pending_login,
+                        newcomer,
                         service,
-                        (visit, account),
                         &self.relays,
                         stopping,
                     ))
                     .await
                 }
-                Some(Protocol::Http) => {
-                    self.http
-                        .serve(socket, capacity, pending_login, (visit, account), stopping)
-                        .await
-                }
-                Some(Protocol::Health) => {
-                    self.health
-                        .serve(socket, capacity, pending_login, (visit, account), stopping)
-                        .await
-                }
+                Some(Protocol::Http) => self.http.serve(socket, newcomer, stopping).await,
+                Some(Protocol::Health) => self.health.serve(socket, newcomer, stopping).await,
                 Some(Protocol::Redis) => {
-                    Box::pin(self.redis.serve(
-                        socket,
-                        capacity,
-                        pending_login,
-                        (visit, account),
-                        stopping,
-                    ))
-                    .await
+                    Box::pin(self.redis.serve(socket, newcomer, stopping)).await
                 }
                 Some(Protocol::Etcd) => {
-                    let admission = (capacity, pending_login);
-                    Box::pin(etcd::serve(
-                        socket,
-                        admission,
-                        &self.gateway,
-                        (visit, account),
-                    ))
-                    .await
+                    Box::pin(etcd::serve(socket, newcomer, &self.gateway)).await
                 }
                 Some(Protocol::Classic) => {
                     classic::serve(socket, capacity, &self.gateway, account, stopping).await

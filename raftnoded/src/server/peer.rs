@@ -1,4 +1,4 @@
-//! The client of a connection with HTTP.
+//! The client of a connection, and the form in which the requests of HTTP share it.
 
 use std::sync::Arc;
 
@@ -8,6 +8,14 @@ use crate::{
     process::connections::{Capacity, PendingLogin},
     service::{Caller, Visit, budget::Account},
 };
+
+/// The state of a new connection, which the listener passes to the server of its protocol.
+pub(super) struct Newcomer<'a> {
+    pub(super) capacity: Capacity,
+    pub(super) pending_login: PendingLogin,
+    pub(super) visit: &'a Arc<Visit>,
+    pub(super) account: &'a Account,
+}
 
 /// The client's identity, login state and memory account. Clones share them.
 #[derive(Clone)]
@@ -21,17 +29,13 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(
-        caller: Caller,
-        (capacity, pending_login): (Capacity, PendingLogin),
-        (visit, account): (&Arc<Visit>, &Account),
-    ) -> Self {
+    pub(super) fn new(caller: Caller, newcomer: Newcomer<'_>) -> Self {
         Self {
             caller,
-            capacity,
-            pending_login: Arc::new(Mutex::new(Some(pending_login))),
-            visit: Arc::clone(visit),
-            account: account.clone(),
+            capacity: newcomer.capacity,
+            pending_login: Arc::new(Mutex::new(Some(newcomer.pending_login))),
+            visit: Arc::clone(newcomer.visit),
+            account: newcomer.account.clone(),
         }
     }
 }

@@ -21,11 +21,14 @@ use super::{
 };
 use crate::{
     limits::MAX_HEAD_BYTES,
-    process::connections::{Capacity, PendingLogin},
-    server::{Gateway, http, peer::Peer},
+    process::connections::Capacity,
+    server::{
+        Gateway, http,
+        peer::{Newcomer, Peer},
+    },
     service::{
-        Caller, Identity, Protocol, Service, Visit,
-        budget::{Account, Purpose, Reserved, Usage, Use},
+        Caller, Identity, Protocol, Service,
+        budget::{Purpose, Reserved, Usage, Use},
     },
 };
 
@@ -62,9 +65,8 @@ pub(in crate::server) struct Connection {
 /// Serves HTTP/2 until the connection ends, or until the member stops and its calls have their responses.
 pub(in crate::server) async fn serve(
     socket: Socket,
-    (capacity, pending_login): (Capacity, PendingLogin),
+    newcomer: Newcomer<'_>,
     gateway: &Arc<Gateway>,
-    (visit, account): (&Arc<Visit>, &Account),
 ) -> io::Result<()> {
     // Clients learn it before the member refuses calls, so they send the next ones elsewhere.
     let stopping = gateway.service.stopping();
@@ -72,8 +74,8 @@ pub(in crate::server) async fn serve(
         return Ok(());
     }
     let caller = Caller::new(&socket, Protocol::Etcd);
-    let peer = Peer::new(caller, (capacity, pending_login), (visit, account));
-    let state = Connection::new(gateway, peer);
+    let (capacity, account) = (newcomer.capacity, newcomer.account);
+    let state = Connection::new(gateway, Peer::new(caller, newcomer));
     // A connection beyond the limit ends after its first error.
     let is_refused = &CancellationToken::new();
     let service = service_fn(|request| {

@@ -38,9 +38,12 @@ use super::{
 use crate::{
     config::{Config, host_name},
     limits::MAX_HEAD_BYTES,
-    process::connections::{Capacity, PendingLogin},
-    server::{etcd, peer::Peer},
-    service::{Caller, Identity, Protocol, Visit, budget::Account},
+    process::connections::Capacity,
+    server::{
+        etcd,
+        peer::{Newcomer, Peer},
+    },
+    service::{Caller, Identity, Protocol},
 };
 
 /// How long the head of a request may take.
@@ -96,15 +99,13 @@ impl Server {
     pub(in crate::server) async fn serve(
         &self,
         socket: Socket,
-        capacity: Capacity,
-        pending_login: PendingLogin,
-        (visit, account): (&Arc<Visit>, &Account),
+        newcomer: Newcomer<'_>,
         stopping: CancellationToken,
     ) -> io::Result<()> {
         let caller = Caller::new(&socket, Protocol::Http);
         // With TLS, the certificate prevents DNS rebinding.
         let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
-        let peer = Peer::new(caller, (capacity, pending_login), (visit, account));
+        let (account, peer) = (newcomer.account, Peer::new(caller, newcomer));
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(account.clone());
             self.respond(request, is_local, &peer)

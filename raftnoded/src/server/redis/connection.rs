@@ -28,10 +28,10 @@ use crate::{
         reply::Reply,
         request::{Malformed, Parser, Request},
     },
-    server::rpc::HELLO_TIMEOUT,
+    server::{peer::Newcomer, rpc::HELLO_TIMEOUT},
     service::{
         Caller, Identity, Protocol, Visit,
-        budget::{Account, Purpose, Reserved, Usage, Use},
+        budget::{Purpose, Reserved, Usage, Use},
     },
 };
 
@@ -87,16 +87,14 @@ impl<'a> Connection<'a> {
     pub(super) fn new(
         server: &'a Server,
         socket: Socket,
-        pending_login: PendingLogin,
-        visit: &'a Visit,
-        account: &Account,
+        newcomer: Newcomer<'a>,
         stopping: CancellationToken,
     ) -> Self {
         let is_closed = server.gateway.service.keys().is_some();
         let caller = Caller::new(&socket, Protocol::Redis);
-        let origin = Origin::new(visit.id as i64, &socket);
+        let origin = Origin::new(newcomer.visit.id as i64, &socket);
         let session = Session::new(&server.gateway, &server.sentinel, origin);
-        let mut link = Link::new(socket, Usage::new(account.clone()));
+        let mut link = Link::new(socket, Usage::new(newcomer.account.clone()));
         link.reads_ahead = !is_closed;
         Self {
             server,
@@ -108,10 +106,10 @@ impl<'a> Connection<'a> {
             stopping,
             patience: Patience::new(CHECK_EVERY),
             caller,
-            visit,
+            visit: newcomer.visit,
             is_closed,
             needs_login: is_closed,
-            pending_login: is_closed.then_some(pending_login),
+            pending_login: is_closed.then_some(newcomer.pending_login),
         }
     }
 

@@ -43,12 +43,10 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::Gateway;
 use crate::{
-    process::{
-        connections::{Capacity, PendingLogin},
-        tasks,
-    },
+    process::{connections::Capacity, tasks},
     redis::commands::Cursors,
-    service::{Identity, Visit, budget::Account},
+    server::peer::Newcomer,
+    service::Identity,
 };
 use backend::{Backend, Backends};
 use connection::Connection;
@@ -97,18 +95,16 @@ impl Server {
     pub(super) async fn serve(
         &self,
         mut socket: Socket,
-        capacity: Capacity,
-        pending_login: PendingLogin,
-        (visit, account): (&Visit, &Account),
+        newcomer: Newcomer<'_>,
         stopping: CancellationToken,
     ) -> io::Result<()> {
-        if capacity == Capacity::Exceeded {
+        if newcomer.capacity == Capacity::Exceeded {
             socket
                 .write_all(b"-ERR max number of clients reached\r\n")
                 .await?;
             return socket.shutdown().await;
         }
-        let mut connection = Connection::new(self, socket, pending_login, visit, account, stopping);
+        let mut connection = Connection::new(self, socket, newcomer, stopping);
         connection.serve().await?;
         connection.link.close().await
     }

@@ -22,12 +22,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::RETRY_AFTER;
 use crate::{
-    process::connections::{Capacity, PendingLogin},
+    process::connections::Capacity,
     raft,
-    service::{
-        Caller, Identity, Protocol, RpcConnection, Service, Visit,
-        budget::{Account, Reserved},
-    },
+    server::peer::Newcomer,
+    service::{Caller, Identity, Protocol, RpcConnection, Service, budget::Reserved},
     tls::Keys,
 };
 use conversation::{Limits, serve_requests};
@@ -106,10 +104,8 @@ async fn check(
 /// their replies.
 pub(super) async fn serve(
     mut socket: Socket,
-    capacity: Capacity,
-    pending_login: PendingLogin,
+    newcomer: Newcomer<'_>,
     service: Arc<Service>,
-    (visit, account): (&Visit, &Account),
     relays: &Semaphore,
     stopping: CancellationToken,
 ) -> std::io::Result<()> {
@@ -131,14 +127,15 @@ pub(super) async fn serve(
         Ok(None) => return Ok(()),
         Err(_) => return Err(std::io::ErrorKind::TimedOut.into()),
     };
-    let sender = match check(&hello, caller, capacity, &service).await {
+    let sender = match check(&hello, caller, newcomer.capacity, &service).await {
         Ok(sender) => sender,
         Err(reply) => {
             reject(connection, reply).await;
             return Ok(());
         }
     };
-    drop(pending_login);
+    drop(newcomer.pending_login);
+    let (visit, account) = (newcomer.visit, newcomer.account);
     visit.set_sender(Some(sender));
     visit.set_names(&hello.program, "");
     // A token is checked with each request, but the key of a member only once.
