@@ -1,27 +1,67 @@
-//! Replication goes on over a link that needs longer for an entry than a member usually waits. The time is simulated.
+//! A cluster keeps working over links that take longer than a member usually waits. The time is simulated.
 
 use std::time::Duration;
+
+use simulator::Link;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
 
 use crate::harness::{
     cluster::Cluster,
     simulation::{self, change_link},
 };
 
+fn change_all_links(cluster: &Cluster, change: impl Fn(&mut Link)) {
+    let members = cluster.members();
+    for (from, step) in (0..3).flat_map(|from| [(from, 1), (from, 2)]) {
+        change_link(&members[from], &members[(from + step) % 3], &change);
+    }
+}
+
 #[test]
 fn a_large_value_crosses_slow_links() {
     simulation::run(async || {
         let cluster = Cluster::start(&[]).await;
         cluster.settled().await;
-        let members = cluster.members();
-        for (from, step) in (0..3).flat_map(|from| [(from, 1), (from, 2)]) {
-            change_link(&members[from], &members[(from + step) % 3], |it| {
-                it.rate = Some(330_000)
-            });
-        }
+        change_all_links(&cluster, |link| link.rate = Some(330_000));
         let client = cluster.client().await.with_timeout(Duration::from_secs(60));
         let space = client.namespace("default");
         space.put("large", vec![1; 1_000_000]).await.unwrap();
         space.put("small", "v").await.unwrap();
         cluster.assert_replicas_equal("default").await;
+    });
+}
+
+#[test]
+fn a_leader_with_distant_followers_serves_redis_clients() {
+    simulation::run(async || {
+        let cluster = Cluster::start(&["--heartbeat", "100ms", "--election-timeout", "1s"]).await;
+        cluster.settled().await;
+        let leader = cluster.leader().await;
+        let space = cluster.client_of(leader).await.namespace("default");
+        // A round trip takes four heartbeats. After the put, the latest replies have taken that long.
+        change_all_links(&cluster, |link| link.delay = Duration::from_millis(200));
+        space.put("k", "v").await.unwrap();
+
+        // A stalled member would withdraw the command of a client that has closed its sending side.
+        let mut producer = TcpStream::connect(cluster.address(leader)).await.unwrap();
+        producer.write_all(b"RPUSH jobs one\r\n").await.unwrap();
+        producer.shutdown().await.unwrap();
+        let mut pushed = String::new();
+        producer.read_to_string(&mut pushed).await.unwrap();
+        assert_eq!(pushed, ":1\r\n");
+
+        // It would also hold a pop back.
+        let mut worker = TcpStream::connect(cluster.address(leader)).await.unwrap();
+        worker.write_all(b"BLPOP jobs 0\r\n").await.unwrap();
+        let expected = "*2\r\n$4\r\njobs\r\n$3\r\none\r\n";
+        let mut popped = vec![0; expected.len()];
+        let reading = timeout(Duration::from_secs(5), worker.read_exact(&mut popped));
+        reading.await.expect("the worker gets its job").unwrap();
+        assert_eq!(String::from_utf8_lossy(&popped), expected);
+        assert_eq!(cluster.leader().await, leader);
     });
 }

@@ -14,6 +14,7 @@ use super::{
     election::leader::{ElectionTotals, quorum_age},
     membership::quorum,
     types::{AppliedMembers, LogId},
+    witness::is_majority,
 };
 use crate::{process::disk::Level, state_machine};
 
@@ -139,8 +140,24 @@ impl Consensus {
 
     /// Returns whether several heartbeats are overdue. This is known long before an election.
     pub fn misses_heartbeats(&self) -> bool {
-        self.since_leader()
-            .is_none_or(|age| age > 3 * self.settings.heartbeat)
+        let Some(age) = self.since_leader() else {
+            return true;
+        };
+        let limit = 3 * self.settings.heartbeat;
+        if age <= limit || !self.leads() || self.has_lost_quorum() {
+            return age > limit;
+        }
+        // A leader counts from when it sent the request, so on a slow link even a new reply exceeds the limit. The next
+        // heartbeat leaves after that reply, and is overdue only after another round trip.
+        let is_in_time = |since_reply: Duration| {
+            let round_trip = age.saturating_sub(since_reply);
+            since_reply <= round_trip + limit
+        };
+        let membership = self.metrics().membership_config;
+        let mut heard = Vec::from_iter(membership.voter_ids());
+        heard.retain(|&id| self.peers.since_reply(id).is_some_and(is_in_time));
+        heard.push(self.id.node);
+        !is_majority(&membership, &heard)
     }
 
     /// Returns how far the other members lag behind, ordered by id; empty unless this member leads.
