@@ -87,12 +87,17 @@ async fn roll_back_a_majority(cluster: &mut Cluster) {
     roll_back(cluster).await;
 }
 
-/// Copies all data directories, and then writes.
-async fn write_after_an_image(cluster: &mut Cluster) {
+/// Kills all members, and copies their data directories.
+fn take_images(cluster: &mut Cluster) {
     cluster.kill_all();
     for member in cluster.members() {
         member.copy_data(&member.data().with_extension("image"));
     }
+}
+
+/// Copies all data directories, and then writes.
+async fn write_after_an_image(cluster: &mut Cluster) {
+    take_images(cluster);
     cluster.start_all();
     for _ in 0..5 {
         put(cluster, WRONG).await;
@@ -226,6 +231,30 @@ async fn a_member_that_runs_through_a_rollback_stops() {
 
 simulated!(a_member_that_runs_through_a_rollback_stops);
 
+/// Waits until a member knows a leader. Returns the term and the id of that leader.
+async fn await_leader(cluster: &Cluster, index: usize) -> (u64, u64) {
+    wait_for("the member knows a leader", async || {
+        let status = cluster.status(index).await?;
+        Some((status.term, status.leader?))
+    })
+    .await
+}
+
+/// Pauses the third member, and rolls the others back until its term has another leader. Returns that term.
+async fn elect_a_second_leader(cluster: &mut Cluster) -> u64 {
+    let (term, first) = await_leader(cluster, 2).await;
+    cluster.member(2).pause();
+    let patience = Duration::from_secs(300);
+    wait_at_most(patience, "the term has a second leader", async || {
+        roll_back(cluster).await;
+        let status = cluster.status(0).await?;
+        (status.term == term && status.leader? != first).then_some(())
+    })
+    .await;
+    cluster.member(2).resume();
+    term
+}
+
 async fn a_member_that_meets_a_second_leader_of_its_term_stops() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     cluster.settled().await;
@@ -233,20 +262,41 @@ async fn a_member_that_meets_a_second_leader_of_its_term_stops() {
     cluster.settled().await;
     // The checks after its start end.
     sleep(Duration::from_secs(5)).await;
-    let before = cluster.status(2).await.expect("status");
-    cluster.member(2).pause();
-    let patience = Duration::from_secs(300);
-    wait_at_most(patience, "the term has a second leader", async || {
-        roll_back(&mut cluster).await;
-        let after = cluster.status(0).await?;
-        (after.term == before.term && after.leader? != before.leader?).then_some(())
-    })
-    .await;
-    cluster.member(2).resume();
+    elect_a_second_leader(&mut cluster).await;
     await_verdict(&mut cluster, 2).await;
 }
 
 simulated!(a_member_that_meets_a_second_leader_of_its_term_stops);
+
+async fn a_member_whose_log_agrees_with_a_second_leader_ends_the_term() {
+    // The third member is a voter, or a learner.
+    for voters in [3, 2] {
+        let mut cluster = Cluster::start_many(voters, &FAST_ELECTIONS).await;
+        if voters == 2 {
+            let peer = cluster.members()[0].peer().to_owned();
+            cluster.add(&[&["--join", &peer, "--learner"], &FAST_ELECTIONS[..]].concat());
+            cluster.start_all();
+            await_leader(&cluster, 2).await;
+        }
+        cluster.settled().await;
+        take_images(&mut cluster);
+        // The third member starts late, so that it does not lead. Without a write, each leader adds the same entry.
+        roll_back(&mut cluster).await;
+        cluster.start_all();
+        cluster.settled().await;
+        let term = elect_a_second_leader(&mut cluster).await;
+        wait_for("it follows the leader of a later term", async || {
+            let status = cluster.status(2).await?;
+            status.leader.filter(|_| status.term > term)
+        })
+        .await;
+        put(&cluster, RIGHT).await;
+        cluster.settled().await;
+        assert_eq!(cluster.replica(2, "default").await[&b"z"[..]], RIGHT);
+    }
+}
+
+simulated!(a_member_whose_log_agrees_with_a_second_leader_ends_the_term);
 
 async fn a_repair_keeps_a_log_that_the_others_contradict() {
     let mut cluster = Cluster::start(&["--log-retain", "0"]).await;

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, io, time::Duration};
 
-use openraft::EntryPayload;
+use openraft::{EntryPayload, async_runtime::WatchReceiver, raft::VoteRequest};
 use tokio::time::sleep;
 
 use super::Contradiction;
@@ -15,7 +15,7 @@ use crate::{
         Consensus,
         log::LogStore,
         peer::protocol::{Answer, Mark, Question},
-        types::position,
+        types::{Vote, position},
     },
     state_machine,
 };
@@ -26,6 +26,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How long a member may take to answer. The first check delays the start, so it waits less.
 const TIMEOUT: Duration = Duration::from_secs(4);
 const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// No member has this id, because ids begin at 1.
+const NOBODY: u64 = 0;
 
 /// Returns whether two marks of one index may stand for the same entry.
 fn matches(one: Mark, other: Mark) -> bool {
@@ -55,8 +58,8 @@ impl Consensus {
                 if let Some(Contradiction::SecondLeader { term, .. }) = contradiction
                     && self.metrics().vote.leader_id.term == term
                 {
-                    // The logs agree, so only the term must end. This fails only if consensus has stopped.
-                    let _ = self.raft.trigger().elect(false).await;
+                    // The logs agree, so only the term must end.
+                    self.leave_term(term).await;
                 }
                 self.comparisons.update(|it| {
                     it.contradiction.take_if(|it| Some(*it) == contradiction);
@@ -65,6 +68,20 @@ impl Consensus {
                 let _ = state.wait_for(|it| it.contradiction.is_some()).await;
             }
             sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// Moves on to the next term. The leader steps down when this member rejects its next request.
+    ///
+    /// If this fails, that request is a contradiction again, which leads to another attempt.
+    async fn leave_term(&self, term: u64) {
+        if self.metrics().state.is_learner() {
+            // A learner cannot run for leader. A vote for nobody raises its term, and helps no candidate.
+            let last = self.raft.data_metrics().borrow_watched().last_log;
+            let request = VoteRequest::new(Vote::new(term + 1, NOBODY), last);
+            let _ = self.raft.vote(request).await;
+        } else {
+            let _ = self.raft.trigger().elect(false).await;
         }
     }
 
