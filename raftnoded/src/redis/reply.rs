@@ -65,6 +65,7 @@ impl Reply {
     /// Returns whether this error says that there is no room.
     pub(crate) fn is_full(&self) -> bool {
         matches!(self, Self::Error(message) if message.starts_with("OOM "))
+            || matches!(self, Self::Encoded(reply) if reply.starts_with(b"-OOM "))
     }
 
     pub(crate) fn is_wrong_type(&self) -> bool {

@@ -1,6 +1,6 @@
 # Adds jobs with Sidekiq, or runs them: drain.rb URL add|work COUNT
 #
-# Each job fails once. A worker prints the number of each job that succeeds.
+# Each job adds delayed jobs until the cluster refuses one, and so fails once. A worker prints the number of each job that succeeds.
 url, mode, count = ARGV
 ENV["REDIS_URL"] = url
 require "sidekiq"
@@ -16,8 +16,11 @@ class Job
   FAILED = Hash.new(false)
 
   def perform(number)
-    FAILED[number] or (FAILED[number] = true and raise "the first attempt")
-    DONE << number
+    return DONE << number if FAILED[number]
+
+    FAILED[number] = true
+    20.times { Job.perform_in(3600, "x" * 4000) }
+    raise "the first attempt"
   end
 end
 

@@ -176,7 +176,7 @@ pub(super) async fn jobs_move_and_none_vanishes(world: &mut World, condition: Co
     let mut found: Vec<usize> = found.map(|job| job[3..].parse().expect("job")).collect();
     found.sort_unstable();
     assert_eq!(found, Vec::from_iter(0..JOBS));
-    // They would take the room of the reserve.
+    // They would take the room of the overdraft.
     redis.run("DEL a:active a:reserved").await;
 }
 

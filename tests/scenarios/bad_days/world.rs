@@ -41,11 +41,16 @@ pub(super) struct Redis(Socket);
 impl Redis {
     /// Sends a command without waiting for its reply.
     pub(super) async fn send(&mut self, command: &Cmd) {
-        let sent = self.0.write_all(&command.get_packed_command()).await;
+        self.send_all(std::slice::from_ref(command)).await;
+    }
+
+    pub(super) async fn send_all(&mut self, commands: &[Cmd]) {
+        let bytes: Vec<u8> = commands.iter().flat_map(Cmd::get_packed_command).collect();
+        let sent = self.0.write_all(&bytes).await;
         sent.and(self.0.flush().await).expect("command");
     }
 
-    /// Waits for the reply to the only command that has none yet.
+    /// Waits for the next reply. It may drop later ones.
     pub(super) async fn receive(&mut self) -> Value {
         let mut bytes = Vec::new();
         loop {
@@ -87,7 +92,12 @@ fn settings() -> Vec<&'static str> {
 
 impl World {
     pub(super) async fn start(seed: u64) -> Self {
-        let cluster = Access::Closed.start(3, &settings()).await;
+        Self::start_with(seed, &[]).await
+    }
+
+    pub(super) async fn start_with(seed: u64, more: &[&'static str]) -> Self {
+        let all = [&settings()[..], more].concat();
+        let cluster = Access::Closed.start(3, &all).await;
         Self::new(cluster, seed, false).await
     }
 

@@ -129,10 +129,10 @@ pub const MIN_MEMORY_RESERVE: u64 = 8 << 20;
 /// The bytes that a worker may add to a job when it stores it again, such as an error message.
 pub const JOB_GROWTH: u64 = 16 << 10;
 
-/// The most credit that the popped jobs of a namespace lend to its clients.
-pub const MAX_LOAN: u64 = 2 << 20;
+/// The most credit that a connection or a namespace saves up by taking jobs.
+pub const MAX_CREDIT: u64 = 2 << 20;
 
-const _: () = assert!(JOB_GROWTH < MIN_QUOTA_RESERVE_BYTES && MAX_LOAN < MIN_MEMORY_RESERVE);
+const _: () = assert!(JOB_GROWTH < MIN_QUOTA_RESERVE_BYTES && MAX_CREDIT < MIN_MEMORY_RESERVE);
 
 // A follower with the same limit stores what the leader takes from the reserve.
 const _: () = assert!(2 * MIN_MEMORY_RESERVE < MIN_OVERSHOOT);

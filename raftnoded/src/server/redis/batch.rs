@@ -43,6 +43,7 @@ use super::{
     Failed, Outcome,
     connection::Connection,
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
+    requeue::is_from_worker,
 };
 use crate::{
     limits::MAX_COMMAND_BYTES,
@@ -150,6 +151,15 @@ impl Work {
             self.results.0.clear();
         }
         is_cut
+    }
+
+    /// Returns whether a quota has refused the current command, and it may run again.
+    ///
+    /// That keeps the order only if the commands behind it have changed nothing, either. A worker's job matters more.
+    fn may_repeat(&self, command: &Range<usize>) -> bool {
+        let (results, first) = (&self.results.0, self.steps[command.clone()].first());
+        results.front().is_some_and(exceeds_quota)
+            && first.is_some_and(|step| results.iter().all(exceeds_quota) || is_from_worker(step))
     }
 }
 
@@ -265,15 +275,12 @@ impl Connection<'_> {
                     }
                     (is_alone, work.window) = (true, Window::one());
                 }
-                // Another attempt keeps the order only if the commands behind it have changed nothing, either.
-                Ok(true) if !command.is_empty() && work.results.0.iter().all(exceeds_quota) => {
-                    break None;
-                }
+                Ok(true) if work.may_repeat(&command) => break None,
                 fetched => return Ok((!fetched?).then(Reply::too_large)),
             }
         };
         let (steps, bytes) = (&work.steps[command.clone()], work.steps.size(command));
-        if steps.len() != 1 || !(self.may_requeue(steps, bytes) || self.may_borrow(steps, bytes)) {
+        if steps.len() != 1 || !self.redeem(steps, bytes) {
             return Ok(refusal);
         }
         // Boxed, because each connection needs memory for the largest future.

@@ -22,6 +22,7 @@ use super::{
     session::{Origin, Session},
 };
 use crate::{
+    hub::Credit,
     process::{connections::PendingLogin, patience::Patience},
     redis::{
         commands::{Draft, Steps, downgrade},
@@ -44,8 +45,8 @@ pub(super) struct Connection<'a> {
     pub(super) backend: Arc<Backend>,
     pub(super) link: Link,
     pub(super) session: Session,
-    /// The bytes that it may [store in the reserve](super::requeue).
-    pub(super) credit: usize,
+    /// The bytes that it may [store in the overdraft](super::requeue).
+    pub(super) credit: Credit,
     /// Cancelled when the member stops.
     pub(super) stopping: CancellationToken,
     /// Tells [`attend`](Self::attend) that a request takes long.
@@ -102,7 +103,7 @@ impl<'a> Connection<'a> {
             backend: Arc::clone(&server.backends.cluster),
             link,
             session,
-            credit: 0,
+            credit: Credit::default(),
             stopping,
             patience: Patience::new(CHECK_EVERY),
             caller,

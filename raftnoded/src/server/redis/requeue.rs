@@ -1,71 +1,123 @@
 //! Lets a worker put a job back into a full namespace or cluster.
 //!
 //! Some libraries pop a job with one command, and store it with a later one: for a retry, when it is due, or at a
-//! shutdown. The job would be lost if that command were refused. So a connection that has received a job earns a
-//! credit, with which its commands on collections may use the reserve. A producer receives no job, and has none.
+//! shutdown. The job would be lost if that command were refused. So a refused command runs again with the overdraft if
+//! it returns a job. The hard part is to tell it from a producer's command, which may look the same:
 //!
-//! A worker may also store a job on another connection, because it has a pool or its member has died. A retry waits in a
-//! sorted set. At a shutdown, the jobs go back to the end of the list from which they came, while producers use the other
-//! end. So any connection may borrow from the [loans](crate::hub::Loans) of its namespace, for these two commands only.
+//! | the command | returns a job |
+//! | --- | --- |
+//! | is one that only workers send | always, so neither producers nor a restart can cause a loss |
+//! | is one that Sidekiq's producers send, too | if the connection has just taken a job that is due |
+//! | adds to a sorted set, or to the end of a list from which workers pop | if the connection or the namespace has [credit](crate::hub::Credit) |
+//! | changes a collection in another way | if the connection has credit |
 
 use common::{
-    protocol::{Answer, Feature, Mutation, Requeue, Run, Step, StepResult},
+    protocol::{Answer, End, Feature, Mutation, Requeue, Run, Step, StepResult},
     types::CollectionKind,
 };
 
 use super::{Outcome, connection::Connection};
-use crate::limits::JOB_GROWTH;
+use crate::hub::Credit;
 
-/// Returns whether a step may store a job again.
-pub(super) fn may_store_job(step: &Step) -> bool {
-    matches!(step, Step::Mutate(it) if matches!(
-        (&it.operation, it.kind),
-        (Mutation::Push { .. }, _) | (Mutation::Add(..), CollectionKind::SortedSet)
-    ))
+/// The sender of a step that may store a job, as far as the step shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Sender<'a> {
+    Worker,
+    /// A producer of Sidekiq, or its scheduler.
+    Producer,
+    /// It has the namespace, and the end of a list.
+    Unknown(&'a str, Option<End>),
+}
+
+/// Returns who sends a step, or `None` if the step cannot store a job.
+fn sender(step: &Step) -> Option<Sender<'_>> {
+    let Step::Mutate(step) = step else {
+        return None;
+    };
+    Some(match (&step.operation, step.kind) {
+        // Applications may put a prefix before the names of Sidekiq's keys.
+        (Mutation::Add(..), CollectionKind::SortedSet) => {
+            match step.key.rsplit(|byte| *byte == b':').next() {
+                Some(b"retry" | b"dead") => Sender::Worker,
+                Some(b"schedule") => Sender::Producer,
+                _ => Sender::Unknown(&step.namespace, None),
+            }
+        }
+        (Mutation::Push { end, values, .. }, _) => {
+            match values.first().filter(|job| is_of_sidekiq(job)) {
+                Some(job) if *end == End::Back || has_field(job, b"\"retry_count\":") => {
+                    Sender::Worker
+                }
+                Some(_) => Sender::Producer,
+                None => Sender::Unknown(&step.namespace, Some(*end)),
+            }
+        }
+        _ => return None,
+    })
+}
+
+fn is_of_sidekiq(job: &[u8]) -> bool {
+    has_field(job, b"\"jid\":")
+}
+
+fn has_field<const N: usize>(json: &[u8], name: &[u8; N]) -> bool {
+    json.starts_with(b"{") && json.windows(N).any(|bytes| bytes == name)
+}
+
+/// Returns whether only a worker sends a step.
+pub(super) fn is_from_worker(step: &Step) -> bool {
+    sender(step) == Some(Sender::Worker)
+}
+
+/// Returns whether steps can return a job, if there is credit.
+pub(super) fn may_return_job(steps: &[Step]) -> bool {
+    steps.iter().any(|step| matches!(step, Step::Mutate(_)))
 }
 
 impl Connection<'_> {
     /// Adds to the credit if the result of a command is a job.
     pub(super) fn earn(&mut self, result: &StepResult) {
-        let is_job = match result {
-            StepResult::Mutated(answer) => matches!(answer, Answer::Numbered(..)),
+        let (job, is_popped) = match result {
+            StepResult::Mutated(Answer::Numbered(_, jobs)) => {
+                (jobs.first().map(|job| &job.name()[..]), true)
+            }
             // Only the leader knows what a script did. One that takes a job returns it as a string.
-            StepResult::Scripted(reply) => reply.starts_with(b"$") && !reply.starts_with(b"$-1"),
-            _ => false,
+            StepResult::Scripted(reply) if matches!(reply[..], [b'$', b'0'..=b'9', ..]) => {
+                (reply.splitn(2, |byte| *byte == b'\n').nth(1), false)
+            }
+            _ => return,
         };
-        if is_job {
-            let earned = (result.size() + JOB_GROWTH) as usize;
-            self.credit = (self.credit + earned).min(self.session.bounds.max_request_bytes());
+        // Sidekiq's workers need no credit, and a job that adds new jobs would fill the overdraft with it. The
+        // scheduler, which takes a job with a script, needs credit for that job alone.
+        if job.is_some_and(is_of_sidekiq) {
+            self.credit = Credit::default();
+            if is_popped {
+                return;
+            }
         }
+        self.credit.earn(1, result.size());
     }
 
-    /// Returns whether steps with a size of `bytes` may use the reserve. If so, it takes them from the credit.
-    pub(super) fn may_requeue(&mut self, steps: &[Step], bytes: usize) -> bool {
-        let may = bytes <= self.credit
-            && steps.iter().any(|it| matches!(it, Step::Mutate(_)))
-            && self.server.gateway.service.has(Feature::NetEffects);
-        if may {
-            self.credit -= bytes;
-        }
-        may
-    }
-
-    /// Returns whether steps that were refused may use the reserve with a loan. If so, it takes their size from it.
-    pub(super) fn may_borrow(&self, steps: &[Step], bytes: usize) -> bool {
-        let service = &self.server.gateway.service;
-        let (Some(Step::Mutate(it)), Ok(hub)) =
-            (steps.iter().find(|it| may_store_job(it)), service.hub())
-        else {
+    /// Returns whether refused steps with a size of `bytes` return a job. It spends the credit that they need.
+    pub(super) fn redeem(&mut self, steps: &[Step], bytes: usize) -> bool {
+        let (service, bytes) = (&self.server.gateway.service, bytes as u64);
+        if !may_return_job(steps) || !service.has(Feature::NetEffects) {
             return false;
-        };
-        let end = match it.operation {
-            Mutation::Push { end, .. } => Some(end),
-            _ => None,
-        };
-        service.has(Feature::NetEffects) && hub.loans().borrow(&it.namespace, end, bytes as u64)
+        }
+        match steps.iter().find_map(sender) {
+            Some(Sender::Worker) => true,
+            Some(Sender::Producer) => self.credit.spend(1, bytes),
+            Some(Sender::Unknown(namespace, end)) => {
+                self.credit.spend(0, bytes)
+                    || service
+                        .hub()
+                        .is_ok_and(|hub| hub.ledger().spend(namespace, end, bytes))
+            }
+            None => self.credit.spend(0, bytes),
+        }
     }
 
-    /// Repeats a step that was refused for lack of room, now with the reserve. Returns its result.
+    /// Repeats a step that was refused for lack of room, now with the overdraft. Returns its result.
     pub(super) async fn requeue(&mut self, step: Step) -> Outcome<Option<StepResult>> {
         let run = Run {
             steps: vec![step, Step::Requeue(Requeue)],

@@ -31,7 +31,7 @@ use super::{
     connection::Connection,
     existing,
     pipeline::store_if,
-    requeue::may_store_job,
+    requeue::may_return_job,
     session::Transaction,
 };
 use crate::{
@@ -300,11 +300,7 @@ impl Connection<'_> {
         for namespace in all_or_none.iter().filter(|_| needs_guess) {
             self.check_quota(namespace, &steps).await?;
         }
-        let (compare, mut steps) = (watched.comparisons(), steps.into_vec());
-        let has_credit = self.may_requeue(&steps, bytes);
-        if has_credit {
-            steps.push(Step::Requeue(Requeue));
-        }
+        let (compare, steps) = (watched.comparisons(), steps.into_vec());
         let _reserved = self.expect(self.max_result_bytes(&steps)).await?;
         if !watched.keys.is_empty() {
             self.attend(catch_up(service)).await??;
@@ -319,10 +315,10 @@ impl Connection<'_> {
                 steps,
                 all_or_none: true,
             };
-            let again = (!has_credit && run.steps.iter().any(may_store_job)).then(|| run.clone());
+            let again = may_return_job(&run.steps).then(|| run.clone());
             return match (self.submit(run).await, again) {
                 (Err(Failed::Reply(full)), Some(mut run))
-                    if full.is_full() && self.may_borrow(&run.steps, bytes) =>
+                    if full.is_full() && self.redeem(&run.steps, bytes) =>
                 {
                     run.steps.push(Step::Requeue(Requeue));
                     self.submit(run).await

@@ -1,5 +1,5 @@
 //! Recent changes, and the watchers that wait for more. [`channels`] has the subscribers of messages,
-//! [`loans`] what is left of recent pops, and [`bookmarks`] the positions of scans.
+//! [`ledger`] the credit of recent pops, and [`bookmarks`] the positions of scans.
 //!
 //! The state machine publishes events after each write. [`Hub::poll`] returns matching events, or
 //! waits for one. Nothing is kept for a watcher between two polls. A task with many watchers uses
@@ -29,7 +29,7 @@ mod erased;
 mod guard;
 mod history;
 mod large_changes;
-mod loans;
+mod ledger;
 #[cfg(test)]
 mod tests;
 mod waiters;
@@ -46,7 +46,7 @@ pub use channels::{Channels, Lost, Subscriber, Topic, kind_of};
 pub use erased::Erasures;
 pub use guard::Guard;
 use history::{History, Progress, Search};
-pub use loans::Loans;
+pub use ledger::{Credit, Ledger};
 pub use waiters::Woken;
 use waiters::{Ticket, Waiters};
 
@@ -101,7 +101,7 @@ pub struct Parked {
 
 /// The history and the watchers.
 #[derive(Clone)]
-pub struct Hub(Arc<Mutex<State>>, Channels, Loans, Erasures, Bookmarks);
+pub struct Hub(Arc<Mutex<State>>, Channels, Ledger, Erasures, Bookmarks);
 
 struct State {
     history: History,
@@ -122,7 +122,7 @@ impl Hub {
                 published: applied,
             })),
             Channels::new(budget),
-            Loans::default(),
+            Ledger::default(),
             Erasures::default(),
             Bookmarks::default(),
         )
@@ -140,7 +140,7 @@ impl Hub {
     }
 
     /// Returns the credit of recently popped jobs.
-    pub fn loans(&self) -> &Loans {
+    pub fn ledger(&self) -> &Ledger {
         &self.2
     }
 

@@ -246,7 +246,7 @@ impl Machine {
             self.progress.apply_durations.record(began.elapsed());
             done.purges.iter().for_each(|purge| self.hub.purge(purge));
             self.hub.erasures().add(done.erased);
-            self.hub.loans().add(done.popped);
+            self.hub.ledger().add(done.popped);
             done.bookmarks
                 .iter()
                 .for_each(|it| self.hub.bookmarks().add(it));

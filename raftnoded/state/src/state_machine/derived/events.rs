@@ -164,7 +164,7 @@ impl Names {
     }
 }
 
-/// Jobs that clients have popped. They may [store them again](crate::hub::Loans).
+/// Jobs that clients have popped. They may [store them again](crate::hub::Ledger).
 #[derive(Debug)]
 pub struct Popped {
     /// Their namespace.
