@@ -2,7 +2,7 @@
 //!
 //! The leader first tries to reserve the write's [`Cost`], which is an estimate from the request alone. That is too
 //! strict for a full cluster: a write may remove more than it adds, or only move a job. So a write of the right
-//! [`Class`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
+//! [`Shape`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
 //! always judged so, because their requests show no cost.
 //!
 //! Only memory and disks count here. The quotas of namespaces decide the result of a log entry, so the state machine
@@ -17,7 +17,7 @@ use common::{
 use super::{
     Replica,
     budget::RETRY_AFTER,
-    rules::{self, Class, Cost},
+    rules::{self, Cost, Shape},
 };
 use crate::{
     raft::{Claim, FreeSpace, Reservation},
@@ -92,8 +92,8 @@ fn decide_when_full(
     {
         return Ok(Admission::Admit(None));
     }
-    let class = rules::of_command(command).class();
-    let is_whole = matches!(class, Class::Whole | Class::Run { is_whole: true });
+    let shape = rules::of_command(command).shape();
+    let is_whole = matches!(shape, Shape::Whole | Shape::Run { is_whole: true });
     if is_whole && replica.consensus.has(Feature::Scripts) {
         return Ok(Admission::Rehearse(None, NetAdmission::of_whole(cost)));
     }

@@ -16,7 +16,7 @@ use super::{
     access::Need,
     budget::{Account, Purpose, Reserved, size},
     limits::invalid,
-    rules::{self, AnyQuery, Class},
+    rules::{self, AnyQuery, Shape},
 };
 use crate::{
     limits::{MAX_PARTS, Scale},
@@ -209,8 +209,8 @@ impl RpcConnection {
         let (bytes, results, values) = match request {
             DataRequest::Write { command, .. } => {
                 let (cost, uses) = rules::cost_of(command);
-                // Only a request with many parts pays for asking its class.
-                let is_run = || matches!(rules::of_command(command).class(), Class::Run { .. });
+                // Only a request with many parts pays for asking its shape.
+                let is_run = || matches!(rules::of_command(command).shape(), Shape::Run { .. });
                 let scale = if cost.parts > MAX_PARTS && is_run() {
                     self.service.bounds().scale
                 } else {

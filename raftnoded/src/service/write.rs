@@ -19,7 +19,7 @@ use super::{
     budget::RETRY_AFTER,
     limits::check_size,
     observe::activity::Work,
-    rules::{self, Class, Cost, Prerequisite},
+    rules::{self, Cost, Prerequisite, Shape},
 };
 use crate::{
     limits::Scale,
@@ -152,8 +152,8 @@ impl Service {
         command: &Command,
         policy: Policy,
     ) -> Result<(), Error> {
-        let class = rules::of_command(command).class();
-        if class == Class::Divisible && replica.consensus.has(Feature::Jobs) {
+        let shape = rules::of_command(command).shape();
+        if shape == Shape::Divisible && replica.consensus.has(Feature::Jobs) {
             return Ok(());
         }
         let checking = self.budget.scans.run(|| {
@@ -169,7 +169,7 @@ impl Service {
     /// Rejects a log entry that a member may be unable to store.
     fn check_entry(&self, replica: &Replica, command: &Command, size: usize) -> Result<(), Error> {
         let mut limit = self.node.bounds.max_request_bytes();
-        if size > limit && matches!(rules::of_command(command).class(), Class::Run { .. }) {
+        if size > limit && matches!(rules::of_command(command).shape(), Shape::Run { .. }) {
             limit = self.node.bounds.max_run_bytes();
         }
         check_size("request", size, limit)?;

@@ -67,7 +67,9 @@ async fn return_jobs(world: &World) {
     assert_eq!(worker.run("EXEC").await, "[1 0]");
     // The second command of the pipeline needs no room.
     let push = format!("RPUSH queue:other {}", job(1, ""));
-    worker.send_all(&[command(&push), command("DEL a:n0")]).await;
+    worker
+        .send_all(&[command(&push), command("DEL a:n0")])
+        .await;
     assert_eq!(show(&worker.receive().await), "1");
 }
 

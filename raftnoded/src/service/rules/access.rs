@@ -11,8 +11,8 @@ use common::{
 };
 
 use super::{
-    Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
-    QueryRules,
+    Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Shape,
 };
 use crate::{
     limits::MAX_GRANTS,
@@ -51,7 +51,7 @@ impl CommandPayload for ChangeAccess {
                 | Self::RemoveToken(_) => Cost::NO_GROWTH,
             }
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |change| {
             Some(match change {

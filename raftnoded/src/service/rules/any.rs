@@ -3,8 +3,8 @@
 use common::{Error, protocol::FromPayload};
 
 use super::{
-    Audit, Bounds, Checked, Class, CommandPayload, Cost, Label, Plan, Prerequisite, QueryPayload,
-    Rights, Uses,
+    Audit, Bounds, Checked, CommandPayload, Cost, Label, Plan, Prerequisite, QueryPayload, Rights,
+    Shape, Uses,
 };
 
 /// A payload with its [`CommandRules`](super::CommandRules).
@@ -12,7 +12,7 @@ pub(crate) trait AnyCommand {
     fn limits(&self, bounds: &Bounds) -> Result<usize, Error>;
     fn rights(&self, user: &Rights<'_>) -> Checked;
     fn cost<'a>(&'a self, uses: Uses<'_, 'a>) -> Cost;
-    fn class(&self) -> Class;
+    fn shape(&self) -> Shape;
     fn prerequisite(&self) -> Option<Prerequisite<'_>>;
     fn audit(&self) -> Option<Audit>;
     fn activity(&self) -> Label<'_>;
@@ -31,8 +31,8 @@ impl<P: CommandPayload> AnyCommand for P {
         (P::RULES.cost)(self, uses)
     }
 
-    fn class(&self) -> Class {
-        (P::RULES.class)(self)
+    fn shape(&self) -> Shape {
+        (P::RULES.shape)(self)
     }
 
     fn prerequisite(&self) -> Option<Prerequisite<'_>> {

@@ -10,7 +10,7 @@ use common::{
 };
 
 use super::{
-    Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules, Shape,
 };
 use crate::service::limits::{check_key, check_lifetime, check_size, invalid};
 
@@ -30,7 +30,7 @@ impl CommandPayload for AddItems {
         rights: |add, user| user.write(&add.namespace, &add.key),
         // Each item can create a block.
         cost: |add, _| of_blocks(add.items.len()),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |add| Label::write("bloom add", Place::key(&add.namespace, &add.key)),
@@ -57,7 +57,7 @@ impl CommandPayload for LoadFilter {
         },
         rights: |load, user| user.write(&load.namespace, &load.key),
         cost: |load, _| of_blocks(load.blocks.len()),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |load| Label::write("bloom load", Place::key(&load.namespace, &load.key)),

@@ -13,8 +13,8 @@ use common::{
 };
 
 use super::{
-    AnyQuery, Audit, Checked, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
-    QueryPayload, QueryRules, Rights, Uses, of_step,
+    AnyQuery, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
 };
 use crate::{
     limits::MAX_REPLY,
@@ -304,7 +304,7 @@ impl CommandPayload for Box<OnCollection<Lookup>> {
                 uses,
             )
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |lookup| {
@@ -365,7 +365,7 @@ impl CommandPayload for Box<OnCollection<Mutation>> {
             };
             contents.cost(growth, (&mutation.namespace, &mutation.key), uses)
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |mutation| {
@@ -456,7 +456,7 @@ impl CommandPayload for SetLargeHashes {
         limits: |set, _| check_name(&set.namespace).map(|()| 0),
         rights: |set, user| user.manage(&set.namespace),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.namespace)),
         activity: |set| Label::write("set large hashes", Place::Namespace(&set.namespace)),

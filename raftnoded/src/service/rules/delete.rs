@@ -2,7 +2,7 @@
 
 use common::types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind};
 
-use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::{
     service::limits::{check_fixed, check_key_bytes, check_name, check_prefix},
     state_machine::cost::estimate::DataUse,
@@ -31,7 +31,7 @@ impl CommandPayload for Delete {
             }
             Cost::REMOVES.with_parts(delete.keys.len())
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |delete| {
@@ -52,7 +52,7 @@ impl CommandPayload for DeletePrefix {
             uses(DataUse::DeletesPrefix(delete));
             Cost::REMOVES
         },
-        class: |_| Class::Divisible,
+        shape: |_| Shape::Divisible,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |delete| {

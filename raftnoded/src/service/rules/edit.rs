@@ -6,7 +6,7 @@ use common::{
     types::{Edit, Rename, ValueChange},
 };
 
-use super::{Claim, Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{Claim, CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::{
     service::limits::{OPERATION_BYTES, check_key, check_key_bytes, check_size, fields_size},
     state_machine::cost::estimate::DataUse,
@@ -72,7 +72,7 @@ impl CommandPayload for Edit {
             uses(DataUse::Rewrites(&edit.namespace, &edit.key, least_size));
             cost
         },
-        class: |_| Class::Whole,
+        shape: |_| Shape::Whole,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |edit| Label::write("edit", Place::key(&edit.namespace, &edit.key)),
@@ -100,7 +100,7 @@ impl CommandPayload for Box<AddFloat> {
             uses(DataUse::Rewrites(&add.namespace, &add.key, 0));
             Cost::adds(add.key.len() + add.field.as_ref().map_or(0, Bytes::len))
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |add| Label::write("incr", Place::key(&add.namespace, &add.key)),
@@ -122,7 +122,7 @@ impl CommandPayload for Rename {
             uses(DataUse::Rewrites(&rename.namespace, &rename.from, 0));
             Cost::adds(rename.to.len()).claiming(Claim::Work)
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |rename| Label::write("rename", Place::key(&rename.namespace, &rename.from)),

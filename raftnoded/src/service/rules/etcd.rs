@@ -9,8 +9,8 @@ use common::{
 };
 
 use super::{
-    AnyCommand, Audit, Checked, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place,
-    Plan, Prerequisite, QueryPayload, QueryRules, RevokedLease, Rights, Uses,
+    AnyCommand, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    Prerequisite, QueryPayload, QueryRules, RevokedLease, Rights, Shape, Uses,
 };
 use crate::{
     limits::{MAX_ETCD_LEASE_TTL, MAX_ETCD_PARTS, max_etcd_value},
@@ -26,7 +26,7 @@ impl CommandPayload for CreateNamespace {
         },
         rights: |create, user| create.0.rights(user),
         cost: |create, uses| create.0.cost(uses),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |create| create.0.audit(),
         activity: |create| create.0.activity(),
@@ -44,7 +44,7 @@ impl CommandPayload for CreateToken {
         },
         rights: |_, user| user.has(&Grant::Admin),
         cost: |_, _| Cost::adds(0).claiming(Claim::Control),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |create| {
             let (user, namespace) = (create.token.user.as_ref()?, &create.namespace);
@@ -103,14 +103,14 @@ impl CommandPayload for Write {
                 Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => Cost::NO_GROWTH,
             }
         },
-        class: |write| match &write.action {
+        shape: |write| match &write.action {
             // A rehearsal does not have the latest changes in a history.
-            Action::Txn(txn) if !txn.reads_past() => Class::Whole,
+            Action::Txn(txn) if !txn.reads_past() => Shape::Whole,
             Action::Txn(_)
             | Action::Grant { .. }
             | Action::Compact(_)
             | Action::KeepAlive(_)
-            | Action::Revoke(_) => Class::Plain,
+            | Action::Revoke(_) => Shape::Plain,
         },
         prerequisite: |write| {
             let Action::Revoke(id) = write.action else {

@@ -13,8 +13,8 @@ use common::{
 };
 
 use super::{
-    AnyCommand, Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
-    Prerequisite, QueryPayload, QueryRules, of_query,
+    AnyCommand, Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
+    QueryPayload, QueryRules, Shape, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
 use crate::state_machine::KeyRange;
@@ -29,7 +29,7 @@ impl CommandPayload for Undo {
         limits: |undo, _| check_range(&undo.namespace, &undo.target).map(|()| 0),
         rights: |undo, user| user.write(&undo.namespace, &undo.target),
         cost: |_, _| cost_of_undo(),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |undo| Some(Prerequisite::Level1Undo(undo)),
         audit: |_| None,
         activity: |undo| Label::write("undo", Place::key(&undo.namespace, undo.target.prefix())),
@@ -41,7 +41,7 @@ impl CommandPayload for Revert {
         limits: |revert, _| check_range(&revert.namespace, &revert.target).map(|()| 0),
         rights: |revert, user| user.write(&revert.namespace, &revert.target),
         cost: |_, _| cost_of_undo(),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |revert| {
@@ -89,7 +89,7 @@ impl CommandPayload for SetHistory {
         rights: |set, user| user.manage(&set.namespace),
         // A full cluster may need a smaller history.
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| Some(Prerequisite::Expiry),
         audit: |set| Some(Audit::before("change history", &set.namespace)),
         activity: |set| Label::write("set history", Place::Namespace(&set.namespace)),
@@ -107,7 +107,7 @@ impl CommandPayload for PurgeHistory {
         },
         rights: |purge, user| user.manage(&purge.namespace),
         cost: |_, _| Cost::NO_GROWTH.exclusive(),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| Some(Prerequisite::Expiry),
         // The key may be the secret.
         audit: |purge| Some(Audit::before("purge history", &purge.namespace)),

@@ -7,8 +7,8 @@ use common::{
 };
 
 use super::{
-    AnyQuery, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
-    QueryRules, bloom::check_items,
+    AnyQuery, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Shape, bloom::check_items,
 };
 use crate::{
     service::limits::{check_key, check_prefix, invalid},
@@ -34,7 +34,7 @@ impl CommandPayload for Get {
             uses(DataUse::Returns(&get.namespace, &get.key));
             Cost::NO_GROWTH.with_parts(get.items.len())
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: <Self as AnyQuery>::activity,

@@ -5,8 +5,8 @@ use common::types::{
 };
 
 use super::{
-    Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
-    QueryPayload, QueryRules, RevokedLease,
+    Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite, QueryPayload,
+    QueryRules, RevokedLease, Shape,
 };
 use crate::service::limits::check_ttl;
 
@@ -19,7 +19,7 @@ impl CommandPayload for GrantLease {
         rights: |_, user| user.write_anywhere(),
         // Each lock has a lease.
         cost: |_, _| Cost::adds(0).claiming(Claim::Work),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("lease grant", Place::Cluster),
@@ -31,7 +31,7 @@ impl CommandPayload for KeepAliveLease {
         limits: |_, _| Ok(0),
         rights: |_, user| user.write_anywhere(),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("lease keep-alive", Place::Cluster),
@@ -43,7 +43,7 @@ impl CommandPayload for RevokeLease {
         limits: |_, _| Ok(0),
         rights: |_, _| Ok(()),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |revoke| Some(Prerequisite::Revocation(RevokedLease::Native(revoke.id))),
         audit: |_| None,
         activity: |_| Label::write("lease revoke", Place::Cluster),

@@ -5,7 +5,7 @@ use common::{
     types::{FeatureLevel, Grant},
 };
 
-use super::{Audit, Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::{service::limits::invalid, state_machine::SUPPORTED_LEVEL};
 
 /// The payload of [`RaiseLevel`](common::protocol::Command::RaiseLevel).
@@ -20,7 +20,7 @@ impl CommandPayload for FeatureLevel {
         },
         rights: |_, user| user.has(&Grant::Operate),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |level| Some(Audit::before("finish upgrade", format!("level {level}"))),
         activity: |_| Label::write("upgrade finish", Place::Cluster),

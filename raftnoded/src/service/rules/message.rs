@@ -2,7 +2,7 @@
 
 use common::protocol::Message;
 
-use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::service::limits::{check_prefix, check_size};
 
 impl CommandPayload for Message {
@@ -14,7 +14,7 @@ impl CommandPayload for Message {
         },
         rights: |message, user| user.write(&message.namespace, &message.channel),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |message| {

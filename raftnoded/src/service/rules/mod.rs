@@ -16,7 +16,6 @@
 mod access;
 mod any;
 mod bloom;
-mod class;
 mod collection;
 pub(super) mod control;
 mod cost;
@@ -37,6 +36,7 @@ mod script;
 mod scrub;
 mod session;
 mod settings;
+mod shape;
 #[cfg(test)]
 mod tests;
 mod txn;
@@ -57,10 +57,10 @@ use super::{
 use crate::raft::Claim;
 
 pub(crate) use any::{AnyCommand, AnyQuery};
-pub(crate) use class::{Class, Prerequisite, RevokedLease};
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
 pub(crate) use label::{Label, Place};
+pub(crate) use shape::{Prerequisite, RevokedLease, Shape};
 
 /// The rules of a command with the payload `P`.
 pub(crate) struct CommandRules<P> {
@@ -74,7 +74,7 @@ pub(crate) struct CommandRules<P> {
     /// It may run before `limits`, so it must accept any input.
     pub(crate) cost: for<'a> fn(&'a P, Uses<'_, 'a>) -> Cost,
     /// Returns how the leader admits the command. A step or an operation is admitted with its run or transaction.
-    pub(crate) class: fn(&P) -> Class,
+    pub(crate) shape: fn(&P) -> Shape,
     /// Returns what must happen before the command enters the log. A step or an operation is not asked.
     pub(crate) prerequisite: fn(&P) -> Option<Prerequisite<'_>>,
     /// Returns the audit line, if the command is for operators. A run gets the line of its first step that has one.

@@ -9,8 +9,8 @@ use common::{
 };
 
 use super::{
-    Audit, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload,
-    QueryRules,
+    Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Shape,
 };
 use crate::{
     service::limits::{check_key_ttl, check_name, invalid},
@@ -29,7 +29,7 @@ impl CommandPayload for CreateNamespace {
         },
         rights: |create, user| user.manage(&create.name),
         cost: |_, _| Cost::adds(0),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |create| Some(Audit::before("create namespace", &create.name)),
         activity: |create| Label::write("create namespace", Place::Namespace(&create.name)),
@@ -49,7 +49,7 @@ impl CommandPayload for SetNamespace {
         rights: |set, user| user.manage(&set.name),
         // A quota can stop the tenant that fills the cluster.
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.name)),
         activity: |set| Label::write("set namespace", Place::Namespace(&set.name)),
@@ -62,7 +62,7 @@ impl CommandPayload for SetEviction {
         rights: |set, user| user.manage(&set.namespace),
         // It can be what makes room in a full cluster.
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.namespace)),
         activity: |set| Label::write("set eviction", Place::Namespace(&set.namespace)),
@@ -89,7 +89,7 @@ impl CommandPayload for SetNotifications {
                 .try_for_each(|name| user.write(name, KeyRange::ALL))
         },
         cost: |_, _| Cost::adds(0).claiming(Claim::Work),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("set notifications", Place::Cluster),
@@ -104,7 +104,7 @@ impl CommandPayload for DeleteNamespace {
         },
         rights: |delete, user| user.manage(&delete.name),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |delete| Some(Audit::before("delete namespace", &delete.name)),
         activity: |delete| Label::write("delete namespace", Place::Namespace(&delete.name)),

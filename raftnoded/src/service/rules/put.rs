@@ -7,7 +7,7 @@ use common::{
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
-use super::{AnyCommand, Claim, Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{AnyCommand, Claim, CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
     state_machine::{Share, cost::estimate::DataUse},
@@ -33,7 +33,7 @@ impl CommandPayload for Put {
                 Share::Whole => Claim::Work,
             })
         },
-        class: |_| Class::Whole,
+        shape: |_| Shape::Whole,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |put| {
@@ -48,7 +48,7 @@ impl CommandPayload for TypedPut {
         limits: |typed, bounds| typed.put.limits(bounds),
         rights: |typed, user| typed.put.rights(user),
         cost: |typed, uses| typed.put.cost(uses),
-        class: |typed| typed.put.class(),
+        shape: |typed| typed.put.shape(),
         prerequisite: |_| None,
         audit: |typed| typed.put.audit(),
         activity: |typed| typed.put.activity(),
@@ -71,7 +71,7 @@ impl CommandPayload for Touch {
             // An expiry frees space later, and the holder of a lock renews it.
             Cost::adds(0).claiming(Claim::Work)
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |touch| Label::write("touch", Place::key(&touch.namespace, &touch.key)),
@@ -95,7 +95,7 @@ impl CommandPayload for Box<Dated> {
         limits: |dated, bounds| of_write(&dated.write).limits(bounds),
         rights: |dated, user| of_write(&dated.write).rights(user),
         cost: |dated, uses| of_write(&dated.write).cost(uses),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |dated| of_write(&dated.write).activity(),
@@ -111,7 +111,7 @@ impl CommandPayload for Increment {
         },
         rights: |increment, user| user.write(&increment.namespace, &increment.key),
         cost: |_, _| Cost::adds(0),
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |increment| {

@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    Bounds, Class, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, of_step,
+    Bounds, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, Shape, of_step,
     put::expires_now,
     txn::{check_comparisons, may_compare},
 };
@@ -36,7 +36,7 @@ impl CommandPayload for Run {
             let costs = run.steps.iter().map(|step| of_step(step).cost(uses));
             Cost::of_all(costs).with_parts(run.compare.len())
         },
-        class: |run| Class::Run {
+        shape: |run| Shape::Run {
             // The steps of another run may belong to several clients.
             is_whole: run.all_or_none || run.steps.len() == 1,
         },
@@ -52,7 +52,7 @@ impl CommandPayload for Requeue {
         // Whoever may write can also take an element.
         rights: |_, _| Ok(()),
         cost: |_, _| Cost::REMOVES,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("requeue", Place::Cluster),
@@ -68,7 +68,7 @@ impl CommandPayload for Bookmark {
         // It could mislead the scans of other users, so only members send it.
         rights: |_, user| user.has(&Grant::Admin),
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("bookmark", Place::Cluster),

@@ -6,7 +6,7 @@ use common::{
 };
 
 use super::{
-    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules, Shape,
 };
 use crate::{backup::check_timing, service::limits::invalid};
 
@@ -28,7 +28,7 @@ impl CommandPayload for ChangeSchedule {
         rights: |_, user| user.has(&Grant::Backup),
         // A schedule is small, and an operator with a full disk wants a backup.
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |schedule| {
             let name = &schedule.name;

@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, of_step,
+    Audit, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, Shape, of_step,
 };
 use crate::{
     service::limits::{check_name, invalid},
@@ -43,7 +43,7 @@ impl CommandPayload for Script {
             // The leader admits a script by its net effect.
             Cost::REMOVES.with_parts(script.request.len())
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| Some(Prerequisite::Scripts),
         audit: |script| {
             let [command, subcommand, ..] = &script.request[..] else {
@@ -74,7 +74,7 @@ impl CommandPayload for Effects {
             // The texts have a fixed total size, so they count as no growth.
             Cost::of_all(steps)
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("script", Place::Cluster),

@@ -2,7 +2,7 @@
 
 use common::protocol::Scrub;
 
-use super::{Audit, Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::service::limits::check_name;
 
 impl CommandPayload for Scrub {
@@ -11,7 +11,7 @@ impl CommandPayload for Scrub {
         rights: |scrub, user| user.manage(&scrub.namespace),
         // Each member paces its own work.
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |scrub| Some(Audit::before("scrub files", &scrub.namespace)),
         activity: |scrub| Label::write("scrub files", Place::Namespace(&scrub.namespace)),

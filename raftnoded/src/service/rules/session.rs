@@ -2,7 +2,7 @@
 
 use common::types::{MAX_SESSION_TTL, MIN_SESSION_TTL, OpenSession};
 
-use super::{Class, CommandPayload, CommandRules, Cost, Label, Place};
+use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::service::limits::check_ttl;
 
 impl CommandPayload for OpenSession {
@@ -14,7 +14,7 @@ impl CommandPayload for OpenSession {
         rights: |_, _| Ok(()),
         // Clients of a full cluster need sessions to delete.
         cost: |_, _| Cost::NO_GROWTH,
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |_| Label::write("session", Place::Cluster),

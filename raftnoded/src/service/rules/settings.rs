@@ -7,8 +7,8 @@ use common::{
 };
 
 use super::{
-    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
-    QueryPayload, QueryRules, history::check_history,
+    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite, QueryPayload,
+    QueryRules, Shape, history::check_history,
 };
 use crate::service::limits::{check_key_ttl, check_name, invalid};
 
@@ -35,7 +35,7 @@ impl CommandPayload for Box<Configure> {
                 Cost::NO_GROWTH
             }
         },
-        class: |_| Class::Plain,
+        shape: |_| Shape::Plain,
         prerequisite: |change| {
             (change.names_history() && !change.creates()).then_some(Prerequisite::Expiry)
         },

@@ -94,17 +94,17 @@ fn a_run_has_the_cost_of_its_steps() {
 
 #[test]
 fn a_run_is_rehearsed_only_if_its_steps_belong_together() {
-    let class = |steps, all_or_none| {
+    let shape = |steps, all_or_none| {
         let run = Run {
             steps: vec![overwrite(0); steps],
             all_or_none,
             ..Run::default()
         };
-        run.class()
+        run.shape()
     };
-    assert_eq!(class(1, false), Class::Run { is_whole: true });
-    assert_eq!(class(2, true), Class::Run { is_whole: true });
-    assert_eq!(class(2, false), Class::Run { is_whole: false });
+    assert_eq!(shape(1, false), Shape::Run { is_whole: true });
+    assert_eq!(shape(2, true), Shape::Run { is_whole: true });
+    assert_eq!(shape(2, false), Shape::Run { is_whole: false });
 }
 
 #[test]

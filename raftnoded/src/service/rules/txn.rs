@@ -6,7 +6,7 @@ use common::{
 };
 
 use super::{
-    Bounds, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place, Rights, of_operation,
+    Bounds, Checked, CommandPayload, CommandRules, Cost, Label, Place, Rights, Shape, of_operation,
 };
 use crate::service::limits::{OPERATION_BYTES, check_key, check_size};
 
@@ -31,7 +31,7 @@ impl CommandPayload for Txn {
             let costs = txn.operations().map(|it| of_operation(it).cost(uses));
             Cost::of_all(costs).with_parts(txn.compare.len())
         },
-        class: |_| Class::Whole,
+        shape: |_| Shape::Whole,
         prerequisite: |_| None,
         audit: |_| None,
         activity: |txn| Label::new("txn", OperationKind::Txn, Place::Txn(txn)),

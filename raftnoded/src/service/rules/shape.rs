@@ -1,4 +1,4 @@
-//! The classes of writes, and their prerequisites. The path of a write knows these instead of single commands.
+//! The shapes of writes, and their prerequisites. The path of a write knows these instead of single commands.
 
 use common::{
     protocol::{Undo, etcd},
@@ -7,7 +7,7 @@ use common::{
 
 /// How the leader [admits](crate::service::admission) a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Class {
+pub(crate) enum Shape {
     /// Its cost alone decides.
     Plain,
     /// If its cost does not fit, a rehearsal may still admit it by its net effect.
