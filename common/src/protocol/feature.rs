@@ -72,7 +72,7 @@ features! {
         LargeEntries,
     }
     protocol 10, level 2 {
-        /// Quotas judge a transaction, a script or a move as a whole, and have a reserve for jobs and locks. A limit
+        /// Quotas judge a transaction, a script or a move as a whole, and have an overdraft for jobs and locks. A limit
         /// that refuses a step of an atomic run refuses all of it.
         NetEffects,
         /// A key can expire at a date. A history ages only while the clock of the cluster runs.

@@ -102,7 +102,7 @@ pub struct Bookmark {
     pub page: Bytes,
 }
 
-/// Says that an atomic run stores jobs that its client has taken before. It may then use the reserve of a full
+/// Says that an atomic run stores jobs that its client has taken before. It may then use the overdraft of a full
 /// namespace or cluster, as if it had taken them itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requeue;

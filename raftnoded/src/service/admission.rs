@@ -1,5 +1,8 @@
 //! Decides whether the cluster has room for a write.
 //!
+//! A write that removes more than it adds always passes. A write whose [`Class`] has an overdraft may exceed a limit by
+//! that much. Every other write must fit.
+//!
 //! The leader first tries to reserve the write's [`Cost`], which is an estimate from the request alone. That is too
 //! strict for a full cluster: a write may remove more than it adds, or only move a job. So a write of the right
 //! [`Shape`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
@@ -20,8 +23,8 @@ use super::{
     rules::{self, Cost, Shape},
 };
 use crate::{
-    raft::{Claim, FreeSpace, Reservation},
-    state_machine::{self, NetEffect},
+    raft::{FreeSpace, Reservation},
+    state_machine::{self, Class, NetEffect},
 };
 
 /// The growth that a rehearsal may try, although the process has no memory for it.
@@ -58,7 +61,7 @@ pub(super) fn decide<'a>(
     has_scripts: bool,
 ) -> Admission<'a> {
     let space = replica.consensus.free_space();
-    let admission = match space.reserve(cost.growth, cost.claim) {
+    let admission = match space.reserve(cost.growth, cost.class) {
         Ok(room) => Admission::Admit(room),
         Err(full @ Error::ReadOnly { .. }) => {
             decide_when_full(replica, command, tag, cost, full).unwrap_or_else(Admission::from)
@@ -85,7 +88,7 @@ fn decide_when_full(
     cost: Cost,
     full: Error,
 ) -> Result<Admission<'static>, Error> {
-    replica.consensus.free_space().accepts(Claim::Control)?;
+    replica.consensus.free_space().accepts(Class::Control)?;
     // A retry only fetches its reply.
     if let Some(tag) = tag
         && state_machine::has_reply(&*replica.engine.snapshot(), tag)?
@@ -120,7 +123,7 @@ pub(super) struct NetAdmission {
     pending: Cost,
     /// The growth of the steps that are admitted.
     admitted: u64,
-    /// Whether the write only stores values. It then gets no reserve for new ones of the same size.
+    /// Whether the write only stores values. It then gets no overdraft for new ones of the same size.
     must_shrink: bool,
 }
 
@@ -149,23 +152,23 @@ impl NetAdmission {
             && growth > MIN_SCRATCH
             && growth > space.memory().free()
         {
-            return space.admit(growth, Claim::Data);
+            return space.admit(growth, Class::Data);
         }
         Ok(())
     }
 
     /// Checks that there is room for the pending steps, which had this effect.
     pub(super) fn admit(&mut self, space: &FreeSpace, effect: NetEffect) -> Result<(), Error> {
-        let Cost { growth, claim, .. } = std::mem::replace(&mut self.pending, Cost::NO_GROWTH);
+        let Cost { growth, class, .. } = std::mem::replace(&mut self.pending, Cost::NO_GROWTH);
         let Some(growth) = growth else {
             return Ok(());
         };
-        let (bytes, claim) = match u64::try_from(effect.growth) {
-            Err(_) => return space.accepts(Claim::Control),
-            Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Claim::Work),
-            Ok(_) => (growth, claim),
+        let (bytes, class) = match u64::try_from(effect.growth) {
+            Err(_) => return space.accepts(Class::Control),
+            Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Class::Work),
+            Ok(_) => (growth, class),
         };
-        space.admit(self.admitted + bytes, claim)?;
+        space.admit(self.admitted + bytes, class)?;
         self.admitted += bytes;
         Ok(())
     }

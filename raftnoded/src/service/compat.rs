@@ -6,7 +6,7 @@ use common::{
 };
 
 use super::{Replica, Service};
-use crate::{raft::Claim, state_machine};
+use crate::state_machine::{self, Class};
 
 /// The bytes of a log file that cannot hold an entry, rounded up.
 const SEGMENT_OVERHEAD: usize = 8 << 10;
@@ -21,8 +21,8 @@ impl Service {
         if replica.consensus.has(Feature::SafeUndo) {
             return Ok(());
         }
-        // It may be large, so it gets nothing from the reserve.
-        replica.consensus.free_space().accepts(Claim::Data)?;
+        // It may be large, so it gets nothing from the overdraft.
+        replica.consensus.free_space().accepts(Class::Data)?;
         let checking = self.budget.scans.run(|| {
             let (view, undo) = (replica.engine.snapshot(), undo.clone());
             move || state_machine::check_level1_undo(&*view, &undo)

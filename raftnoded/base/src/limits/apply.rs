@@ -75,13 +75,13 @@ pub const MIN_KEPT_PER_USER: u64 = 4 << 20;
 pub const MAX_CLOCK_SKEW: Duration = Duration::from_secs(5);
 
 /// The least that jobs and locks may exceed a quota on bytes.
-pub const MIN_QUOTA_RESERVE_BYTES: u64 = 256 << 10;
+pub const MIN_QUOTA_OVERDRAFT_BYTES: u64 = 256 << 10;
 
 /// The least that jobs and locks may exceed a quota on keys.
-pub const MIN_QUOTA_RESERVE_KEYS: u64 = 256;
+pub const MIN_QUOTA_OVERDRAFT_KEYS: u64 = 256;
 
-/// A large limit has a reserve of this fraction.
-pub const RESERVE_DIVISOR: u64 = 16;
+/// A large limit has an overdraft of this fraction.
+pub const OVERDRAFT_DIVISOR: u64 = 16;
 
 // Work. It is counted in bytes that are read or written.
 

@@ -124,7 +124,7 @@ pub const MAX_DELETION_BYTES: u64 = 128 << 20;
 pub const MIN_OVERSHOOT: u64 = MAX_CHANGED + MAX_CHANGED / 8;
 
 /// The least memory above `--max-memory` that jobs and locks may take. Operators get as much again.
-pub const MIN_MEMORY_RESERVE: u64 = 8 << 20;
+pub const MIN_MEMORY_OVERDRAFT: u64 = 8 << 20;
 
 /// The bytes that a worker may add to a job when it stores it again, such as an error message.
 pub const JOB_GROWTH: u64 = 16 << 10;
@@ -132,10 +132,10 @@ pub const JOB_GROWTH: u64 = 16 << 10;
 /// The most credit that a connection or a namespace saves up by taking jobs.
 pub const MAX_CREDIT: u64 = 2 << 20;
 
-const _: () = assert!(JOB_GROWTH < MIN_QUOTA_RESERVE_BYTES && MAX_CREDIT < MIN_MEMORY_RESERVE);
+const _: () = assert!(JOB_GROWTH < MIN_QUOTA_OVERDRAFT_BYTES && MAX_CREDIT < MIN_MEMORY_OVERDRAFT);
 
-// A follower with the same limit stores what the leader takes from the reserve.
-const _: () = assert!(2 * MIN_MEMORY_RESERVE < MIN_OVERSHOOT);
+// A follower with the same limit stores what the leader takes from the overdraft.
+const _: () = assert!(2 * MIN_MEMORY_OVERDRAFT < MIN_OVERSHOOT);
 const _: () = assert!(max_request(DEFAULT_MAX_VALUE_BYTES) as u64 <= MAX_CHANGED);
 const _: () = assert!(RUN_WORK <= MAX_CHANGED && MAX_CHANGED < MAX_WORK);
 
@@ -146,7 +146,7 @@ pub const PREFETCH_FROM: u64 = 50_000;
 const _: () = assert!(RUN_WORK < DEFAULT_WATCH_HISTORY);
 const _: () = assert!(MAX_REPLY < MAX_SESSION_BYTES && MAX_REPLY < MAX_ONCE_BYTES);
 const _: () = assert!(MIN_KEPT_PER_USER < MAX_KEPT_PER_USER);
-const _: () = assert!(MIN_STORED_SCRIPTS < MIN_MEMORY_RESERVE / 2);
+const _: () = assert!(MIN_STORED_SCRIPTS < MIN_MEMORY_OVERDRAFT / 2);
 
 // The log
 

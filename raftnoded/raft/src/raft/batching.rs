@@ -31,14 +31,14 @@ use super::{
     Date, ProposeError, RaftHandle,
     clock::Clock,
     scripted::Rehearsals,
-    space::{Claim, free::FreeSpace},
+    space::free::FreeSpace,
     types::{Proposal, TypeConfig},
 };
 use crate::{
     engine::Engine,
     limits::BATCH_BYTES,
     process::{deadline, gather::gather, tasks},
-    state_machine::{self, Interpreter, Refusal, Reply},
+    state_machine::{self, Class, Interpreter, Refusal, Reply},
 };
 
 /// The most writes in one batch.
@@ -311,7 +311,7 @@ async fn propose_batches(
             }
             last = batch.len();
             // The disk may have filled up while the writes waited.
-            if let Err(rejection) = space.accepts(Claim::Control) {
+            if let Err(rejection) = space.accepts(Class::Control) {
                 refuse(batch, ProposeError::Rejected(rejection));
                 continue;
             }

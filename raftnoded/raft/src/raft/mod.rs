@@ -123,7 +123,6 @@ pub use peer::{
     server::PeerServer,
 };
 pub use space::{
-    Claim,
     free::FreeSpace,
     memory::{MemorySpace, Reservation},
 };

@@ -11,7 +11,7 @@ use common::{
 };
 
 use super::{
-    Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
     Shape,
 };
 use crate::{
@@ -42,7 +42,7 @@ impl CommandPayload for ChangeAccess {
         cost: |change, _| {
             match change {
                 Self::CreateToken(create) if create.user.is_some() => {
-                    Cost::adds(0).claiming(Claim::Control)
+                    Cost::adds(0).with_class(Class::Control)
                 }
                 // An operator must be able to revoke rights, and to invite a member with more space.
                 Self::CreateToken(_)

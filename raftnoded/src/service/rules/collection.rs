@@ -13,7 +13,7 @@ use common::{
 };
 
 use super::{
-    AnyQuery, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
     QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
 };
 use crate::{
@@ -355,7 +355,7 @@ impl CommandPayload for Box<OnCollection<Mutation>> {
                 // Consumers must be able to finish the items that fill the cluster.
                 false if rows > 0 => {
                     let names: usize = contents.names.iter().map(|name| name.len()).sum();
-                    Cost::adds(rows * (RECORD_BYTES + names)).claiming(Claim::Work)
+                    Cost::adds(rows * (RECORD_BYTES + names)).with_class(Class::Work)
                 }
                 false => Cost::REMOVES,
                 // The size of a copy is unknown.

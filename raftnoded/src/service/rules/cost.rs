@@ -5,8 +5,10 @@ use common::protocol::{Command, Step};
 use super::{of_command, of_step};
 use crate::{
     limits::MAX_CHANGED,
-    raft::Claim,
-    state_machine::cost::estimate::{DataUse, UseCounts},
+    state_machine::{
+        Class,
+        cost::estimate::{DataUse, UseCounts},
+    },
 };
 
 /// The size of the records of a command, without its keys and values.
@@ -22,8 +24,8 @@ pub(crate) struct Cost {
     pub(crate) parts: usize,
     /// About how many bytes it can add to the state.
     pub(crate) growth: Option<u64>,
-    /// How much of the reserve of a full cluster it may use.
-    pub(crate) claim: Claim,
+    /// Decides how far it may exceed a limit.
+    pub(crate) class: Class,
     /// Whether it may remove data. Only its net effect then shows whether it grows.
     pub(crate) removes: bool,
     /// Whether it may scan a history, and take all free memory. Such commands run one at a time.
@@ -35,7 +37,7 @@ impl Cost {
     pub(crate) const NO_GROWTH: Self = Self {
         parts: 0,
         growth: None,
-        claim: Claim::Control,
+        class: Class::Control,
         removes: false,
         is_exclusive: false,
     };
@@ -50,14 +52,14 @@ impl Cost {
     pub(super) fn adds(bytes: usize) -> Self {
         Self {
             growth: Some(RECORDS.saturating_add(bytes as u64).min(MAX_CHANGED)),
-            claim: Claim::Data,
+            class: Class::Data,
             ..Self::NO_GROWTH
         }
     }
 
-    /// See [`claim`](Self::claim).
-    pub(super) fn claiming(self, claim: Claim) -> Self {
-        Self { claim, ..self }
+    /// See [`class`](Self::class).
+    pub(super) fn with_class(self, class: Class) -> Self {
+        Self { class, ..self }
     }
 
     /// See [`is_exclusive`](Self::is_exclusive).
@@ -84,7 +86,7 @@ impl Cost {
                 (Some(total), Some(one)) => Some((total + one).min(MAX_CHANGED)),
                 (total, one) => total.or(one),
             },
-            claim: total.claim.min(one.claim),
+            class: total.class.min(one.class),
             removes: total.removes || one.removes,
             is_exclusive: total.is_exclusive || one.is_exclusive,
         })

@@ -6,7 +6,7 @@ use common::{
     types::{Edit, Rename, ValueChange},
 };
 
-use super::{Claim, CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{Class, CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::{
     service::limits::{OPERATION_BYTES, check_key, check_key_bytes, check_size, fields_size},
     state_machine::cost::estimate::DataUse,
@@ -120,7 +120,7 @@ impl CommandPayload for Rename {
         },
         cost: |rename, uses| {
             uses(DataUse::Rewrites(&rename.namespace, &rename.from, 0));
-            Cost::adds(rename.to.len()).claiming(Claim::Work)
+            Cost::adds(rename.to.len()).with_class(Class::Work)
         },
         shape: |_| Shape::Plain,
         prerequisite: |_| None,

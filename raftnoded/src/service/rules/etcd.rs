@@ -9,7 +9,7 @@ use common::{
 };
 
 use super::{
-    AnyCommand, Audit, Checked, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    AnyCommand, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
     Prerequisite, QueryPayload, QueryRules, RevokedLease, Rights, Shape, Uses,
 };
 use crate::{
@@ -43,7 +43,7 @@ impl CommandPayload for CreateToken {
             }
         },
         rights: |_, user| user.has(&Grant::Admin),
-        cost: |_, _| Cost::adds(0).claiming(Claim::Control),
+        cost: |_, _| Cost::adds(0).with_class(Class::Control),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |create| {
@@ -99,7 +99,7 @@ impl CommandPayload for Write {
                     }
                 }
                 // Each lock has a lease.
-                Action::Grant { .. } => Cost::adds(0).claiming(Claim::Work),
+                Action::Grant { .. } => Cost::adds(0).with_class(Class::Work),
                 Action::Compact(_) | Action::KeepAlive(_) | Action::Revoke(_) => Cost::NO_GROWTH,
             }
         },

@@ -13,15 +13,15 @@ use common::{
 };
 
 use super::{
-    AnyCommand, Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
+    AnyCommand, Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
     QueryPayload, QueryRules, Shape, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
 use crate::state_machine::KeyRange;
 
-/// A small undo may use the reserve of a full cluster. The leader admits a large one by its plan.
+/// A small undo may use the overdraft of a full cluster. The leader admits a large one by its plan.
 fn cost_of_undo() -> Cost {
-    Cost::adds(0).claiming(Claim::Work).exclusive()
+    Cost::adds(0).with_class(Class::Work).exclusive()
 }
 
 impl CommandPayload for Undo {

@@ -5,7 +5,7 @@ use common::types::{
 };
 
 use super::{
-    Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite, QueryPayload,
+    Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite, QueryPayload,
     QueryRules, RevokedLease, Shape,
 };
 use crate::service::limits::check_ttl;
@@ -18,7 +18,7 @@ impl CommandPayload for GrantLease {
         },
         rights: |_, user| user.write_anywhere(),
         // Each lock has a lease.
-        cost: |_, _| Cost::adds(0).claiming(Claim::Work),
+        cost: |_, _| Cost::adds(0).with_class(Class::Work),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,

@@ -54,7 +54,7 @@ use super::{
         rights::{Checked, Rights},
     },
 };
-use crate::raft::Claim;
+use crate::state_machine::Class;
 
 pub(crate) use any::{AnyCommand, AnyQuery};
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};

@@ -9,7 +9,7 @@ use common::{
 };
 
 use super::{
-    Audit, Claim, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
     Shape,
 };
 use crate::{
@@ -88,7 +88,7 @@ impl CommandPayload for SetNotifications {
                 .iter()
                 .try_for_each(|name| user.write(name, KeyRange::ALL))
         },
-        cost: |_, _| Cost::adds(0).claiming(Claim::Work),
+        cost: |_, _| Cost::adds(0).with_class(Class::Work),
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,

@@ -7,10 +7,10 @@ use common::{
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
 
-use super::{AnyCommand, Claim, CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{AnyCommand, Class, CommandPayload, CommandRules, Cost, Label, Place, Shape};
 use crate::{
     service::limits::{check_key, check_lifetime, check_size},
-    state_machine::{Share, cost::estimate::DataUse},
+    state_machine::cost::estimate::DataUse,
 };
 
 impl CommandPayload for Put {
@@ -26,12 +26,7 @@ impl CommandPayload for Put {
             if put.previous {
                 uses(DataUse::Returns(&put.namespace, &put.key));
             }
-            let cost = Cost::adds(put.key.len() + put.value.len());
-            cost.claiming(match Share::of(put) {
-                Share::Nothing => Claim::Data,
-                Share::Half => Claim::Lock,
-                Share::Whole => Claim::Work,
-            })
+            Cost::adds(put.key.len() + put.value.len()).with_class(Class::of(put))
         },
         shape: |_| Shape::Whole,
         prerequisite: |_| None,
@@ -69,7 +64,7 @@ impl CommandPayload for Touch {
                 return Cost::REMOVES;
             }
             // An expiry frees space later, and the holder of a lock renews it.
-            Cost::adds(0).claiming(Claim::Work)
+            Cost::adds(0).with_class(Class::Work)
         },
         shape: |_| Shape::Plain,
         prerequisite: |_| None,

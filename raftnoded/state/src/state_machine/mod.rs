@@ -117,6 +117,7 @@ pub use common::{
 pub use context::date::{due_jump, is_date_outdated};
 pub use context::locks::{require_unlocked, respecting_locks};
 pub use derived::cache::{caches, evicted};
+pub use derived::class::Class;
 pub use derived::erasure::{Erasure, due_sweep};
 pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge};
 pub use derived::history::{
@@ -124,7 +125,6 @@ pub use derived::history::{
     limits::{Shortage, due_trims},
 };
 pub use derived::notifications::notified;
-pub use derived::quota::Share;
 pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::fields::Fields;
 pub use layout::globals::{

@@ -5,7 +5,7 @@
 //!
 //! - If its own disk is full and a majority has space, it hands leadership over.
 //! - Otherwise, if its own disk is full or those of a majority are, it accepts only writes that
-//!   free space, such as deletes, and those with a [`Claim`] to the reserve.
+//!   free space, such as deletes, and those whose [`Class`] has an overdraft. It comes out of the disk reserve.
 //! - If even the reserve of its own disk or of a majority is nearly used up, it accepts nothing.
 //!
 //! It rejects writes before they are queued, so they certainly have no effect. A follower accepts
@@ -37,7 +37,7 @@ use common::{Error, protocol::Command, types::Lag};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
-use super::{Claim, memory::Reservation};
+use super::memory::Reservation;
 use crate::{
     process::{
         disk::{Disk, Level},
@@ -48,6 +48,7 @@ use crate::{
         log::LogStore,
         types::{Entry, Proposal},
     },
+    state_machine::Class,
     state_machine::{self, Action},
 };
 
@@ -80,7 +81,7 @@ enum Accepts {
     All,
     /// Nothing until another member leads.
     HandingOver,
-    /// Writes that free space, or that may use the reserve.
+    /// Writes that free space, or that have an overdraft.
     Deletes,
     Nothing,
 }
@@ -186,7 +187,7 @@ impl FreeSpace {
         if needs.is_small() {
             return Ok(true);
         }
-        self.accepts(Claim::Data)?;
+        self.accepts(Class::Data)?;
         let bytes = needs.value_bytes.saturating_add(needs.recorded);
         if self.disk.spare() < bytes.saturating_add(self.disk.reserve() / 2) {
             let reason = "its disk has no room for the values of this undo".to_owned();
@@ -279,40 +280,38 @@ impl FreeSpace {
     }
 
     /// Checks whether a leader accepts a write that may add this many bytes.
-    pub fn admit(&self, bytes: u64, claim: Claim) -> Result<(), Error> {
-        self.memory.admit(bytes, claim)?;
-        self.accepts(claim)
+    pub fn admit(&self, bytes: u64, class: Class) -> Result<(), Error> {
+        self.memory.admit(bytes, class)?;
+        self.accepts(class)
     }
 
     /// Like [`admit`](Self::admit), and counts the bytes until the result is dropped. `None` adds nothing.
     pub fn reserve(
         &self,
         bytes: Option<u64>,
-        claim: Claim,
+        class: Class,
     ) -> Result<Option<Reservation<'_>>, Error> {
-        let reserved = bytes.map(|it| self.memory.reserve(it, claim)).transpose()?;
-        self.accepts(claim)?;
+        let reserved = bytes.map(|it| self.memory.reserve(it, class)).transpose()?;
+        self.accepts(class)?;
         // A fast writer could use up a small reserve before the next decision.
-        if claim == Claim::Data && self.disk.spare() < self.disk.reserve() / 4 * 3 {
+        if class == Class::Data && self.disk.spare() < self.disk.reserve() / 4 * 3 {
             return Err(about_to_hand_over());
         }
         Ok(reserved)
     }
 
     /// Checks the last decision of the leader, and its own disk.
-    pub fn accepts(&self, claim: Claim) -> Result<(), Error> {
+    pub fn accepts(&self, class: Class) -> Result<(), Error> {
         let has_space = self.disk_level() < Level::Exhausted;
-        let has_reserve = || match claim {
-            Claim::Data => false,
-            Claim::Lock => self.disk.free() >= self.disk.reserve() / 4 * 3,
-            Claim::Work => self.disk.free() >= self.disk.reserve() / 2,
-            Claim::Control => true,
+        let has_overdraft = || {
+            let reserve = self.disk.reserve();
+            class > Class::Data && self.disk.free() >= reserve - class.overdraft(reserve / 2)
         };
         let (accepts, reason) = &*self.accepts.lock();
         match accepts {
             Accepts::All if has_space => Ok(()),
             Accepts::All | Accepts::HandingOver => Err(about_to_hand_over()),
-            Accepts::Deletes if has_space && has_reserve() => Ok(()),
+            Accepts::Deletes if has_space && has_overdraft() => Ok(()),
             Accepts::Deletes | Accepts::Nothing => Err(Error::ReadOnly {
                 reason: match reason.is_empty() {
                     true => self.describe(),

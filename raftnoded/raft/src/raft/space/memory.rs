@@ -12,7 +12,7 @@
 //! data >  the ceiling             full   as a follower, it stores only deletes, too
 //! ```
 //!
-//! A full leader still accepts the writes with a [`Claim`] to the reserve. The reserve starts where the data stood when
+//! A full leader still accepts the writes whose [`Class`] has an overdraft. It starts where the data stood when
 //! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
 //!
 //! A follower reaches the ceiling only if the leader has a higher limit. It then lags, and stays alive.
@@ -34,12 +34,11 @@ use common::Error;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Claim;
 use crate::{
     engine::Engine,
-    limits::{MIN_MEMORY_RESERVE, MIN_OVERSHOOT, RESERVE_DIVISOR},
+    limits::{MIN_MEMORY_OVERDRAFT, MIN_OVERSHOOT, OVERDRAFT_DIVISOR},
     process::{disk::Level, memory},
-    state_machine::{CacheShortage, Shortage, UndoNeeds},
+    state_machine::{CacheShortage, Class, Shortage, UndoNeeds},
 };
 
 /// When a client should retry if earlier writes may fill the memory.
@@ -282,21 +281,18 @@ impl MemorySpace {
     }
 
     /// Checks that a write that may add this many bytes fits.
-    pub(super) fn admit(&self, bytes: u64, claim: Claim) -> Result<(), Error> {
+    pub(super) fn admit(&self, bytes: u64, class: Class) -> Result<(), Error> {
         let (used, own_reason) = (self.used(), self.read_only());
         let full_at = || self.full_at.lock().or(own_reason.as_ref().map(|_| used));
-        let reason = if claim > Claim::Data
+        let reason = if class > Class::Data
             && let Some(full_at) = full_at()
         {
-            let reserve = MIN_MEMORY_RESERVE.max(self.limit / RESERVE_DIVISOR);
+            let overdraft = MIN_MEMORY_OVERDRAFT.max(self.limit / OVERDRAFT_DIVISOR);
             let growth = used.saturating_add(bytes).saturating_sub(full_at);
             let is_critical = self.resident.load(Relaxed) >= self.available / 20 * 19;
-            let fits = match claim {
-                Claim::Control => growth <= 2 * reserve,
-                Claim::Work => growth <= reserve && !is_critical,
-                Claim::Data | Claim::Lock => growth <= reserve / 2 && !is_critical,
-            };
-            (!fits).then(|| format!("its reserve of memory is used up: {}", self.figures()))
+            let fits =
+                growth <= class.overdraft(overdraft) && (class == Class::Control || !is_critical);
+            (!fits).then(|| format!("its overdraft of memory is used up: {}", self.figures()))
         } else if used.saturating_add(bytes) > self.ceiling() && own_reason.is_none() {
             let (bytes, figures) = (ByteSize(bytes), self.figures());
             Some(format!(
@@ -309,12 +305,12 @@ impl MemorySpace {
     }
 
     /// Like [`admit`](Self::admit), and counts the bytes until the write is applied.
-    pub(super) fn reserve(&self, bytes: u64, claim: Claim) -> Result<Reservation<'_>, Error> {
-        self.admit(bytes, claim)?;
+    pub(super) fn reserve(&self, bytes: u64, class: Class) -> Result<Reservation<'_>, Error> {
+        self.admit(bytes, class)?;
         let before = self.used() + self.reserved.fetch_add(bytes, Relaxed);
         let reserved = &self.reserved;
         let reservation = Reservation { reserved, bytes };
-        if claim == Claim::Data && (before >= self.limit || before + bytes > self.ceiling()) {
+        if class == Class::Data && (before >= self.limit || before + bytes > self.ceiling()) {
             return Err(Error::Overloaded {
                 reason: "earlier writes may fill its memory".to_owned(),
                 retry_after: RETRY_AFTER,
@@ -386,7 +382,7 @@ mod tests {
             store(&space, bytes * MIB);
             assert_eq!(space.level(), level, "{bytes} MiB");
             assert_eq!(space.alarms().count(), usize::from(level == Level::Low));
-            assert_eq!(space.reserve(1, Claim::Data).is_err(), level == Level::Full);
+            assert_eq!(space.reserve(1, Class::Data).is_err(), level == Level::Full);
         }
         space.resident.store(900 * MIB, Relaxed);
         assert!(space.read_only().unwrap().contains("the process takes"));
@@ -396,7 +392,7 @@ mod tests {
     fn the_reserve_starts_where_the_cluster_became_full() {
         let space = space();
         let admitted = || {
-            [Claim::Data, Claim::Lock, Claim::Work, Claim::Control]
+            [Class::Data, Class::Lock, Class::Work, Class::Control]
                 .map(|it| space.admit(1, it).is_ok())
         };
         for (mebibytes, expected) in [
@@ -445,17 +441,17 @@ mod tests {
     #[test]
     fn writes_in_progress_count() {
         let space = space();
-        let first = space.reserve(10 * MIB, Claim::Data).unwrap();
+        let first = space.reserve(10 * MIB, Class::Data).unwrap();
         assert!(matches!(
-            space.reserve(1, Claim::Data),
+            space.reserve(1, Class::Data),
             Err(Error::Overloaded { .. })
         ));
         drop(first);
         assert!(matches!(
-            space.reserve(50 * MIB, Claim::Data),
+            space.reserve(50 * MIB, Class::Data),
             Err(Error::ReadOnly { .. })
         ));
-        assert!(space.reserve(1, Claim::Data).is_ok());
+        assert!(space.reserve(1, Class::Data).is_ok());
         assert_eq!(space.reserved.load(Relaxed), 0);
     }
 

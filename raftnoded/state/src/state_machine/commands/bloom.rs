@@ -22,6 +22,7 @@ use common::{
 
 use crate::engine::EngineError;
 use crate::state_machine::context::lookup;
+use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::entry::{self, FilterRecord};
 use crate::state_machine::layout::keys::Key;
@@ -129,7 +130,7 @@ fn save(
         id,
         size,
         largest: size,
-        uses_reserve: false,
+        class: Class::Data,
     };
     let reply = write::put(store, &put, content, None)?;
     if reply.version == 1 {

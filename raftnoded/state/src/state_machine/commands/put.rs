@@ -11,6 +11,7 @@ use common::{
 };
 
 use crate::state_machine::context::lookup;
+use crate::state_machine::derived::class::Class;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
@@ -70,7 +71,7 @@ pub(crate) fn moved(
             id,
             size,
             largest,
-            uses_reserve: false,
+            class: Class::Data,
         });
     write::put(store, &put, content, Some(from.head.life))
 }

@@ -32,7 +32,7 @@ pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result
     let mut bytes: u64 = record::find(&store.batch, Key::ScriptBytes)?.unwrap_or(0);
     let room = match (new, store.policy.room) {
         (None, _) => 0,
-        // The texts must not take the reserve of a full cluster.
+        // The texts must not take the overdraft of a full cluster.
         (_, Some(free)) if store.has(Feature::NetEffects) => bytes
             .saturating_add(free)
             .clamp(MIN_STORED_SCRIPTS, MAX_STORED_SCRIPTS),

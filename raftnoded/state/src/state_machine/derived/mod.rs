@@ -11,11 +11,13 @@
 //! | [`notifications`] | Makes the keyspace notifications of Redis. |
 //! | [`events`] | Collects the events for watchers, and all else that a batch reports. |
 //! | [`quota`] | Counts keys and bytes, and refuses what exceeds a quota. |
+//! | [`class`] | Says how far a write may exceed a limit. |
 //! | [`cache`] | Keeps the keys of a cache in the order of their eviction. |
 //! | [`expiry`] | Keeps each key in the index of its deadline or lease. |
 //! | [`parts`] | Drops the elements and blocks of a key that is gone. |
 
 pub(super) mod cache;
+pub(super) mod class;
 pub(super) mod erasure;
 pub(super) mod events;
 pub(super) mod expiry;

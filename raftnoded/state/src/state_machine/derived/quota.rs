@@ -4,8 +4,8 @@
 //! they are subtracted where a count is needed. That is cheap, because the leader removes expired
 //! entries many times a second.
 //!
-//! A full namespace must still run its jobs and grant its locks. So they may exceed the quotas on keys and bytes by a
-//! reserve. See [`net`](crate::state_machine::store::net) for jobs.
+//! A full namespace must still run its jobs and grant its locks. So they may exceed the quotas on keys and bytes by an
+//! overdraft. See [`net`](crate::state_machine::store::net) for jobs.
 //!
 //! # Caveats
 //!
@@ -16,13 +16,14 @@ use std::collections::BTreeMap;
 
 use common::{
     protocol::Feature,
-    types::{Condition, Lifetime, NamespaceSettings, Put, Quota, Rejection},
+    types::{NamespaceSettings, Put, Quota, Rejection},
 };
 
+use super::class::Class;
 use crate::engine::{EngineError, Reader};
 use crate::limits::{
-    INDEX_WORK, MAX_CONTENDER_BYTES, MAX_OWNER_BYTES, MIN_QUOTA_RESERVE_BYTES,
-    MIN_QUOTA_RESERVE_KEYS, QUOTA_LOOKUPS, RESERVE_DIVISOR,
+    INDEX_WORK, MIN_QUOTA_OVERDRAFT_BYTES, MIN_QUOTA_OVERDRAFT_KEYS, OVERDRAFT_DIVISOR,
+    QUOTA_LOOKUPS,
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry::{self, Found, size};
@@ -31,50 +32,13 @@ use crate::state_machine::layout::record::{self, NamespaceRecord};
 use crate::state_machine::layout::{deadlines, lease};
 use crate::state_machine::refusal::StoreError;
 
-/// The part of the reserve that a change may use.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Share {
-    Nothing,
-    /// Producers set the same keys as the locks of Redis, to detect duplicates. They must leave room for workers.
-    Half,
-    Whole,
-}
-
-impl Share {
-    /// Returns the share of a put. It has one if it takes a lock: it creates a small key that expires.
-    ///
-    /// That is a key that ends in the id of its lease, or the `SET KEY TOKEN NX PX` of Redis.
-    pub fn of(put: &Put) -> Self {
-        match put.lifetime {
-            _ if put.condition != Some(Condition::Absent) => Self::Nothing,
-            Lifetime::Lease(id)
-                if put.value.len() <= MAX_CONTENDER_BYTES && is_contender(&put.key, id) =>
-            {
-                Self::Whole
-            }
-            Lifetime::Ttl(_) if put.value.len() <= MAX_OWNER_BYTES => Self::Half,
-            Lifetime::Lease(_)
-            | Lifetime::Ttl(_)
-            | Lifetime::Default
-            | Lifetime::Keep
-            | Lifetime::Forever
-            | Lifetime::Initial(_) => Self::Nothing,
-        }
-    }
-}
-
-/// Returns whether a key of a lease is named like the contender for a lock.
-pub(crate) fn is_contender(key: &[u8], lease: u64) -> bool {
-    key.ends_with(format!("/{lease:016x}").as_bytes())
-}
-
 /// The usage of a namespace after a change, with its expired entries.
 pub(crate) struct Wanted {
     /// The number of keys, if it grows.
     pub keys: Option<u64>,
     /// The size of keys and values, if it grows.
     pub bytes: Option<u64>,
-    pub share: Share,
+    pub class: Class,
 }
 
 fn exceeded(name: &str, quota: Quota, wanted: u64, limit: u64) -> StoreError {
@@ -110,21 +74,16 @@ pub(crate) fn check_usage(
         let (Some(used), Some(limit)) = (used, limit) else {
             return Ok(());
         };
-        let whole = least.max(limit / RESERVE_DIVISOR);
-        let reserve = match wanted.share {
-            Share::Nothing => 0,
-            Share::Half => whole / 2,
-            Share::Whole => whole,
-        };
+        let overdraft = wanted.class.overdraft(least.max(limit / OVERDRAFT_DIVISOR));
         match used.saturating_sub(hidden) {
-            used if used > limit.saturating_add(reserve) => Err((quota, used, limit)),
+            used if used > limit.saturating_add(overdraft) => Err((quota, used, limit)),
             _ => Ok(()),
         }
     };
     let check_both = |hidden: Hidden| {
-        let (limit, least) = (space.settings.max_keys, MIN_QUOTA_RESERVE_KEYS);
+        let (limit, least) = (space.settings.max_keys, MIN_QUOTA_OVERDRAFT_KEYS);
         check_one(Quota::Keys, wanted.keys, hidden.keys, limit, least)?;
-        let (limit, least) = (space.settings.max_bytes, MIN_QUOTA_RESERVE_BYTES);
+        let (limit, least) = (space.settings.max_bytes, MIN_QUOTA_OVERDRAFT_BYTES);
         check_one(Quota::Bytes, wanted.bytes, hidden.bytes, limit, least)
     };
     // Most writes are within the quota even if expired entries count.
@@ -220,15 +179,15 @@ fn bytes(place: Key<'_>, key: &[u8], length: &[u8]) -> Result<u64, EngineError> 
 
 /// Rejects an entry of `size` bytes that would exceed the quotas of a cache even alone.
 ///
-/// With `leaves_reserve`, a part of the quota stays free. A consumer group needs it to deliver the items of a full stream.
+/// With `leaves_room`, a part of the quota stays free. A consumer group needs it to deliver the items of a full stream.
 fn check_fits(
     name: &str,
     settings: &NamespaceSettings,
     size: u64,
-    leaves_reserve: bool,
+    leaves_room: bool,
 ) -> Result<(), StoreError> {
-    let reserve = settings.max_bytes.filter(|_| leaves_reserve);
-    let size = size + reserve.map_or(0, |limit| limit / RESERVE_DIVISOR);
+    let room = settings.max_bytes.filter(|_| leaves_room);
+    let size = size + room.map_or(0, |limit| limit / OVERDRAFT_DIVISOR);
     for (quota, wanted, limit) in [
         (Quota::Keys, 1, settings.max_keys),
         (Quota::Bytes, size, settings.max_bytes),
@@ -258,7 +217,7 @@ pub(crate) fn subtract_usage(
     Ok(())
 }
 
-/// The state of the quotas during a batch. Its counts decide whether a change may use the reserve.
+/// The state of the quotas during a batch. Its counts decide whether a change may use the overdraft.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Quotas {
     /// Whether the current step is part of a whole that checks the quotas at its end.
@@ -281,9 +240,9 @@ impl Quotas {
     }
 
     /// Counts a step that added data.
-    pub fn count_growth(&mut self, share: Share) {
-        self.grown += u64::from(share == Share::Nothing);
-        self.locked += u64::from(share == Share::Half);
+    pub fn count_growth(&mut self, class: Class) {
+        self.grown += u64::from(class == Class::Data);
+        self.locked += u64::from(class == Class::Lock);
     }
 
     /// Counts a step if it has taken or finished a job.
@@ -295,16 +254,16 @@ impl Quotas {
         self.taken > before.taken
     }
 
-    /// Returns the share of the steps since an earlier count.
-    pub fn share_since(&self, before: Self) -> Share {
+    /// Returns the class of the steps since an earlier count.
+    pub fn class_since(&self, before: Self) -> Class {
         if self.has_taken_since(before) {
-            Share::Whole
+            Class::Work
         } else if self.grown > before.grown {
-            Share::Nothing
+            Class::Data
         } else if self.locked > before.locked {
-            Share::Half
+            Class::Lock
         } else {
-            Share::Whole
+            Class::Work
         }
     }
 
@@ -318,16 +277,16 @@ impl Quotas {
         (length, largest): (u64, u64),
         space: &NamespaceRecord,
         found: Option<&Found>,
-        share: impl FnOnce() -> Share,
+        class: impl FnOnce() -> Class,
     ) -> Result<(), StoreError> {
         let (name, key) = (&put.namespace, &put.key);
         check_value(name, space, largest)?;
         if space.cache.is_some() {
             if found.is_none_or(|found| length > found.size()) {
                 let is_collection = found.is_some_and(|it| it.collection().is_some());
-                let leaves_reserve = is_collection && share() == Share::Nothing;
+                let leaves_room = is_collection && class() == Class::Data;
                 let size = key.len() as u64 + length;
-                check_fits(name, &space.settings, size, leaves_reserve)?;
+                check_fits(name, &space.settings, size, leaves_room)?;
             }
             return Ok(());
         }
@@ -341,10 +300,10 @@ impl Quotas {
         let wanted = Wanted {
             keys: live.is_none().then(|| space.keys + 1),
             bytes: (new > old).then(|| space.bytes + new - old),
-            share: if cx.has(Feature::NetEffects) {
-                share()
+            class: if cx.has(Feature::NetEffects) {
+                class()
             } else {
-                Share::Nothing
+                Class::Data
             },
         };
         check_usage(cx, name, space, wanted)

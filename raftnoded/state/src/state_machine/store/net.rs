@@ -4,7 +4,7 @@
 //! cluster would refuse the second step, and the queue could never drain. So limits judge the steps as a whole.
 //!
 //! A worker also stores a little more than it takes, such as a lock or the time of the attempt. So a change that has
-//! taken an element may use a reserve above the limit. Producers take nothing, and cannot use it up.
+//! taken an element may use an overdraft above the limit. Producers take nothing, and cannot use it up.
 
 use std::ops::Bound;
 
@@ -63,7 +63,7 @@ pub(crate) fn as_whole<'a, T>(
                 let wanted = Wanted {
                     keys: (space.keys > keys).then_some(space.keys),
                     bytes: (space.bytes > bytes).then_some(space.bytes),
-                    share: store.quotas.share_since(before),
+                    class: store.quotas.class_since(before),
                 };
                 quota::check_usage(store, &changed.name, space, wanted)?;
             }

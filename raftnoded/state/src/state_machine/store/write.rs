@@ -9,8 +9,7 @@ use common::{
 use super::state::Store;
 use crate::engine::{EngineError, RawKey, Slice};
 use crate::state_machine::context::{Context, lookup};
-use crate::state_machine::derived::quota::{self, Share};
-use crate::state_machine::derived::{expiry, history, parts};
+use crate::state_machine::derived::{class::Class, expiry, history, parts, quota};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EntryHead, Life, NamespaceRecord};
@@ -35,8 +34,8 @@ pub enum Content {
         size: u64,
         /// The size that counts as one value in a quota.
         largest: u64,
-        /// Whether it may use the reserve of the quotas.
-        uses_reserve: bool,
+        /// Decides how far it may exceed the quotas.
+        class: Class,
     },
 }
 
@@ -88,17 +87,13 @@ pub(crate) fn put(
         Content::HyperLogLog | Content::Parts { .. } => None,
     };
     let size = sketch.unwrap_or(length);
-    let uses_reserve = matches!(content, Content::Parts { uses_reserve, .. } if uses_reserve);
-    let share = || {
-        if uses_reserve {
-            Share::Whole
-        } else {
-            Share::of(put)
-        }
+    let class = || match content {
+        Content::Parts { class, .. } => class.max(Class::of(put)),
+        Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => Class::of(put),
     };
     if !matches!(content, Content::Restored(_)) {
         let (quotas, found) = (&store.quotas, found.as_ref());
-        quotas.check(store, put, (size, largest), &space, found, share)?;
+        quotas.check(store, put, (size, largest), &space, found, class)?;
     }
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
@@ -126,7 +121,7 @@ pub(crate) fn put(
     store.put_value(encoded.clone(), Slice::clone(&stored));
     if usage != (space.keys, space.bytes) || space.cache.is_some() {
         if space.bytes > usage.1 {
-            store.quotas.count_growth(share());
+            store.quotas.count_growth(class());
         }
         store.store_namespace(name, &space);
     }

@@ -35,7 +35,7 @@ pub(crate) fn mutate_series(
     let belongs = |step: &OnCollection<Mutation>| {
         (&step.key, &step.namespace, step.kind) == (&first.key, &first.namespace, first.kind)
             // Quotas see only the sum of a series, so it must not both grow and shrink. The steps of
-            // consumers may, because they have a reserve.
+            // consumers may, because they have an overdraft.
             && discriminant(&step.operation) == discriminant(&first.operation)
             && step.operation.suits(step.kind)
     };

@@ -11,6 +11,7 @@ use common::{
 use crate::engine::{RawKey, Slice};
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
+use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::{self, Record};
 use crate::state_machine::refusal::StoreError;
@@ -78,8 +79,8 @@ pub(crate) struct Writer<'a, 'b> {
     lost_edges: [bool; 2],
     /// Whether the id of a new collection is reserved.
     has_id: bool,
-    /// Whether it may grow beyond the quotas, because a consumer needs that to finish its items.
-    pub uses_reserve: bool,
+    /// Decides how far it may exceed the quotas. A consumer needs the overdraft to finish its items.
+    pub class: Class,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
@@ -114,7 +115,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             largest: 0,
             lost_edges: [false; 2],
             has_id: false,
-            uses_reserve: false,
+            class: Class::Data,
         }
     }
 
@@ -363,7 +364,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             id: self.record.id,
             size: self.record.bytes,
             largest: self.largest,
-            uses_reserve: self.uses_reserve,
+            class: self.class,
         };
         write::put(self.store, &put, content, None).map(drop)
     }

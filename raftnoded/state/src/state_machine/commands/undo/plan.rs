@@ -16,11 +16,12 @@ use super::{
 use crate::engine::EngineError;
 use crate::limits::{MAX_PLAN_BYTES, MAX_PLAN_WORK};
 use crate::state_machine::context::Context;
+use crate::state_machine::derived::class::{Class, is_contender};
 use crate::state_machine::derived::history::{
     log::{Change, Head, Log, Replaced},
     recorder,
 };
-use crate::state_machine::derived::quota::{self, Share, Wanted};
+use crate::state_machine::derived::quota::{self, Wanted};
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
@@ -62,7 +63,7 @@ pub struct UndoNeeds {
 }
 
 impl UndoNeeds {
-    /// Returns whether the undo fits in the reserve of a full cluster.
+    /// Returns whether the undo fits in the overdraft of a full cluster.
     pub fn is_small(&self) -> bool {
         recorder::fits(self.recorded, 0) && self.value_bytes <= MAX_PLAN_WORK
     }
@@ -254,7 +255,7 @@ impl Planner<'_> {
         // Two clients could hold a lock if its keys went back. Any key with a lease can be one, as Patroni's is.
         let is_lock = |life| match life {
             Life::Lease(_) | Life::EtcdLease { .. } if skips_all_leases => true,
-            Life::Lease(id) => is_to_moment && quota::is_contender(key, id),
+            Life::Lease(id) => is_to_moment && is_contender(key, id),
             // The libraries of etcd end the key with the id of its lease, too.
             Life::EtcdLease { id, .. } => {
                 is_to_moment && key.ends_with(format!("/{id:x}").as_bytes())
@@ -346,7 +347,7 @@ impl Planner<'_> {
         let wanted = Wanted {
             keys: grown(space.keys, needs.recreated, needs.deleted),
             bytes: grown(space.bytes, tally.added, tally.removed),
-            share: Share::Nothing,
+            class: Class::Data,
         };
         quota::check_value(name, space, tally.largest)?;
         quota::check_usage(self.state, name, space, wanted)

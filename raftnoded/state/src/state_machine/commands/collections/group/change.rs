@@ -21,6 +21,7 @@ use crate::state_machine::commands::collections::{
     writer::{Target, Writer},
 };
 use crate::state_machine::context::elements::to_usize;
+use crate::state_machine::derived::class::Class;
 use crate::state_machine::layout::{collection, record};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -67,7 +68,7 @@ struct Open<'w, 'a, 'b> {
 
 impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
     fn new(stream: &'w mut Writer<'a, 'b>, name: &'w Bytes, record: GroupRecord) -> Self {
-        stream.uses_reserve = true;
+        stream.class = Class::Work;
         Self {
             stream,
             name,
