@@ -1,4 +1,4 @@
-//! Runs all `console` blocks of every page. No command is repeated, so an example with a race fails.
+//! Runs all `console` blocks of the manual. No command is repeated, so an example with a race fails.
 //!
 //! In a `console` block, a command starts with `$ ` and continues on lines that start with `> `. The
 //! lines below it are its output, stdout and stderr together. `...` matches any text in a line, or any
@@ -11,7 +11,7 @@ use std::{env, net::TcpListener, process::Command};
 
 use futures::future::join_all;
 
-use super::{Page, shell::Shell};
+use super::{Page, scripts, shell::Shell};
 use crate::harness::{
     cluster::{Cluster, program},
     skip,
@@ -31,11 +31,11 @@ const FIRST_PORTS: [u16; 6] = [7420, 7421, 7430, 7431, 7440, 7441];
 
 /// A command, and what it prints.
 #[derive(Debug)]
-struct Step {
+pub(super) struct Step {
     /// File and line.
-    place: String,
-    command: String,
-    expected: Vec<String>,
+    pub(super) place: String,
+    pub(super) command: String,
+    pub(super) expected: Vec<String>,
 }
 
 impl Step {
@@ -60,7 +60,7 @@ impl Step {
 }
 
 /// Returns the commands in the `console` blocks of a page, in order.
-fn steps(page: &Page) -> Vec<Step> {
+pub(super) fn steps(page: &Page) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let blocks = page.blocks.iter();
     for block in blocks.filter(|block| block.language == "console") {
@@ -107,7 +107,7 @@ fn line_matches(expected: &str, line: &str) -> bool {
 }
 
 /// Compares the output. A line with only `...` matches any lines.
-fn matches(expected: &[String], output: &[String]) -> bool {
+pub(super) fn matches(expected: &[String], output: &[String]) -> bool {
     match (expected.split_first(), output.split_first()) {
         (None, None) => true,
         (Some((first, rest)), _) if first.trim() == "..." => {
@@ -141,7 +141,7 @@ fn can_run(step: &Step) -> bool {
 }
 
 /// Returns the `PATH` of a reader who has installed the programs.
-fn installed() -> String {
+pub(super) fn installed() -> String {
     let system = env::var("PATH").expect("PATH");
     let programs = program("raftnoded").with_file_name("");
     format!("{}:{system}", programs.display())
@@ -181,6 +181,7 @@ fn the_first_guides_work_from_nothing_and_clean_up() {
 async fn each_page_works_on_its_own() {
     let path = installed();
     let mut pages = Page::all();
+    pages.retain(|page| !page.path.starts_with(scripts::FOLDER));
     pages.retain(|page| !FIRST_GUIDES.iter().any(|it| page.path.ends_with(it)));
     let mut pages: Vec<_> = pages.iter().map(steps).collect();
     pages.retain(|steps| !steps.is_empty());

@@ -1,8 +1,10 @@
 //! The manual: its examples run as written, its links resolve, and its generated pages are current.
+//! The same runner runs the [`scripts`].
 
 mod examples;
 mod links;
 mod reference;
+mod scripts;
 mod shell;
 
 use std::{

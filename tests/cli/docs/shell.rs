@@ -1,6 +1,7 @@
 //! The shell of a reader.
 
 use std::{
+    fs,
     io::{BufRead, BufReader, Write},
     os::unix::process::CommandExt,
     process::{Child, ChildStdin, Command, Stdio},
@@ -9,7 +10,7 @@ use std::{
 };
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::harness::cluster::DEFAULT_TIMEOUT;
 
@@ -76,6 +77,41 @@ impl Shell {
                 None => output.push(line),
             }
         }
+    }
+
+    /// Runs commands without input. Returns their stdout, stderr and exit code in the notation of a script.
+    pub(super) fn transcript(&mut self, commands: &str) -> Vec<String> {
+        let [stdout, stderr] = [(); 2].map(|()| NamedTempFile::new().expect("file"));
+        let (mut lines, code) = self.run(&format!(
+            "{{ {commands}\n}} </dev/null >'{}' 2>'{}'",
+            stdout.path().display(),
+            stderr.path().display()
+        ));
+        for (file, prefix) in [(stdout, ""), (stderr, "! ")] {
+            let bytes = fs::read(file.path()).expect("output");
+            for line in String::from_utf8_lossy(&bytes).split_inclusive('\n') {
+                lines.push(match line.strip_suffix('\n') {
+                    Some("") => prefix.trim_end().to_owned(),
+                    Some(line) => format!("{prefix}{line}"),
+                    None => format!("{prefix}{line} [no newline]"),
+                });
+            }
+        }
+        if code != 0 {
+            lines.push(format!("[exit {code}]"));
+        }
+        lines
+    }
+
+    /// Expands each `$` in some lines. Backslashes and backticks stay as they are.
+    pub(super) fn expand(&mut self, lines: &[String]) -> Vec<String> {
+        let text = lines.join("\n");
+        if !text.contains('$') {
+            return lines.to_vec();
+        }
+        let text = text.replace('\\', r"\\").replace('`', r"\`");
+        let (expanded, _) = self.run(&format!("cat <<END_OF_LINES\n{text}\nEND_OF_LINES"));
+        expanded
     }
 }
 
