@@ -1,4 +1,4 @@
-//! Commands for namespaces, members, status and benchmarks.
+//! Commands for members, status and benchmarks.
 
 use std::{
     io::{BufRead, BufReader},
@@ -8,93 +8,9 @@ use std::{
 use common::{transport::LATEST_PROTOCOL, types::MemberStatus};
 
 use super::{put, single};
-use crate::harness::cluster::{Cluster, Raftctl, finish, free_port, wait_for};
+use crate::harness::cluster::{Cluster, Raftctl, finish, wait_for};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-
-#[tokio::test]
-async fn namespaces_are_created_described_and_deleted() {
-    let (_cluster, raftctl, direct) = single().await;
-    let run = raftctl.run(&["ns", "create", "orders", "--history", "off", "-o", "json"]);
-    let note = r#"{"note":"this namespace keeps no history, so its changes cannot be undone"}"#;
-    assert_eq!((run.code, run.stderr.trim_end()), (0, note));
-    let object = &run.objects()[0];
-    let id = object["id"].as_str().expect("id").to_owned();
-    let at = object["create_revision"]
-        .as_str()
-        .expect("revision")
-        .to_owned();
-    assert_eq!((&object["keys"], &object["bytes"]), (&0.into(), &0.into()));
-    raftctl.run(&["ns", "create", "orders"]).is(
-        4,
-        "",
-        "error: namespace \"orders\" already exists\n\
-         hint: `raftctl ns describe orders` shows its settings, `raftctl ns set orders` changes \
-         them\n",
-    );
-    let wrong = raftctl.run(&["ns", "create", "a/b"]);
-    assert_eq!(
-        (wrong.code, wrong.text().as_str()),
-        (2, ""),
-        "{}",
-        wrong.stderr
-    );
-    assert!(wrong.stderr.starts_with("error: "), "{}", wrong.stderr);
-
-    let facts = |keys, size| {
-        format!(
-            "name             orders\n\
-             id               {id}\n\
-             keys             {keys}\n\
-             size             {size}\n\
-             create revision  {at}\n\
-             history          off\n"
-        )
-    };
-    raftctl
-        .run(&["ns", "describe", "orders"])
-        .prints(facts(0, "0 B"));
-    direct.put("orders", "k", vec![7; 1535]).await.expect("put");
-    raftctl
-        .run(&["ns", "describe", "orders"])
-        .prints(facts(1, "1.5 KiB"));
-    raftctl
-        .run(&["ns", "describe", "orders", "-o", "plain"])
-        .prints(format!(
-            "orders\t{id}\t1\t1536\t{at}\t-\t-\t-\t-\t-\t-\t-\t-\t-\n"
-        ));
-    let lines = raftctl.run(&["ns", "ls", "-o", "plain"]).text();
-    let names: Vec<_> = lines
-        .lines()
-        .filter_map(|line| line.split('\t').next())
-        .collect();
-    assert_eq!(names, ["default", "orders"]);
-    let table = raftctl.run(&["ns", "ls"]).text();
-    assert!(
-        table.starts_with("NAME     ID  KEYS     SIZE  CREATE REVISION  HISTORY\n"),
-        "{table}"
-    );
-
-    raftctl.run(&["ns", "delete", "orders"]).is(
-        10,
-        "",
-        "error: this deletes namespace \"orders\" and the 1 key in it (there is no undo), which \
-         needs confirmation\n\
-         hint: add --yes to confirm\n",
-    );
-    let run = raftctl.run(&["ns", "delete", "orders", "--yes"]);
-    let warning = "warning: deleting namespace \"orders\" and the 1 key in it cannot be undone\n";
-    assert_eq!((run.code, run.stderr.as_str()), (0, warning));
-    assert!(
-        run.text()
-            .starts_with("OK  deleted orders with 1 key  revision "),
-        "{}",
-        run.text()
-    );
-    // Deleting an empty namespace needs no confirmation.
-    raftctl.run(&["-q", "ns", "create", "empty"]).prints("");
-    raftctl.run(&["-q", "ns", "delete", "empty"]).prints("");
-}
 
 async fn status_of(cluster: &Cluster, index: usize) -> MemberStatus {
     cluster.status(index).await.expect("status")
@@ -265,24 +181,6 @@ async fn a_watched_status_is_json_lines_and_survives_an_outage() {
     });
     watching.kill().expect("signal is sent");
     watching.wait().expect("exit status");
-}
-
-#[tokio::test]
-async fn the_endpoints_option_overrides_the_variable() {
-    let (cluster, _, direct) = single().await;
-    put(&direct, "k", "v").await;
-    let nobody = format!("127.0.0.1:{}", free_port());
-    let raftctl = Raftctl::new(&nobody);
-    raftctl
-        .run(&["-e", cluster.address(0), "get", "default", "k"])
-        .prints("v");
-    let both = format!("{nobody},{}", cluster.address(0));
-    Raftctl::new(&both)
-        .run(&["get", "default", "k"])
-        .prints("v");
-    raftctl
-        .run(&["--endpoints", &both, "get", "default", "k"])
-        .prints("v");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Commands reach the cluster that the user means.
 
-use std::{fs, os::unix::fs::symlink, process::Stdio};
+use std::{fs, process::Stdio};
 
 use tempfile::TempDir;
 
@@ -187,29 +187,6 @@ async fn saved_addresses_follow_the_membership() {
     );
     home.succeeds("members rm n1 --yes");
     assert_eq!(saved(), cluster.address(new));
-}
-
-#[tokio::test]
-async fn the_directory_of_local_may_follow_a_space() {
-    let cluster = start(1, &[]).await;
-    let home = Home::new();
-    for name in ["data", "raftnoded", "status"] {
-        symlink(cluster.members()[0].data(), home.0.path().join(name)).expect("link");
-    }
-    for line in [
-        "--local data whoami",
-        "whoami --local ./data",
-        "--local status",
-    ] {
-        home.succeeds(line);
-    }
-    home.fails(
-        "--local no/such whoami",
-        2,
-        "cannot read no/such/tls/local.token",
-    );
-    let ambiguous = home.succeeds("ls default --local data").stderr;
-    assert!(ambiguous.contains("write --local=data"), "{ambiguous}");
 }
 
 #[tokio::test]

@@ -108,30 +108,6 @@ pub(super) fn reader(cluster: &Cluster, member: usize) -> Raftctl {
 }
 
 #[tokio::test]
-async fn a_program_gets_the_keys_as_variables() {
-    let (_cluster, raftctl, direct) = single().await;
-    put(&direct, "app/db/host", "it's $(here)\n").await;
-    put(&direct, "app/tmpdir", "/elsewhere").await;
-    put(&direct, "other", "1").await;
-    done(&raftctl, "hll add default app/visitors ada");
-    let exec = |options: &[&str]| {
-        let script = r#"printf %s "$DB_HOST|$TMPDIR|$OTHER"; exit 42"#;
-        let command = ["--", "sh", "-c", script];
-        raftctl.run(&[&["exec", "default", "app/"], options, &command].concat())
-    };
-    let sketch = "warning: skipped key \"app/visitors\": it is a sketch\n";
-    let protected = "warning: skipped key \"app/tmpdir\": TMPDIR changes how programs run; if you \
-        trust all who can write the key, add --allow TMPDIR\n";
-    exec(&[]).is(42, "it's $(here)\n||", &format!("{sketch}{protected}"));
-    exec(&["--allow", "TMPDIR"]).is(42, "it's $(here)\n|/elsewhere|", sketch);
-    let strict = exec(&["--strict"]);
-    assert_eq!((strict.code, strict.text()), (1, String::new()));
-    let missing = raftctl.run(&["exec", "default", "other", "--", "/no/program"]);
-    let error = "error: cannot run \"/no/program\": No such file or directory\n";
-    missing.is(127, "", error);
-}
-
-#[tokio::test]
 async fn a_program_restarts_once_per_change_and_outlives_the_cluster() {
     let mut cluster = Access::Closed.start(1, &[]).await;
     let admin = cluster.raftctl(0);

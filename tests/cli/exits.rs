@@ -1,76 +1,11 @@
-//! Exit codes and error messages.
+//! Exit codes and error messages. The script `exits` has the simpler cases.
 
 use std::thread;
 
 use common::ErrorCode;
 
-use super::{put, single};
-use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Raftctl, finish, free_port, wait_for};
-
-#[tokio::test]
-async fn missing_keys_and_namespaces_are_exit_code_3() {
-    let (_cluster, raftctl, direct) = single().await;
-    put(&direct, "k", "v").await;
-    raftctl.run(&["get", "default", "no\nkey"]).is(
-        3,
-        "",
-        "error: key \"no\\nkey\" not found in namespace \"default\"\n",
-    );
-    raftctl.run(&["-q", "get", "default", "none"]).is(3, "", "");
-    raftctl.run(&["get", "default", "none", "-o", "json"]).is(
-        3,
-        "",
-        "{\"code\":\"key_not_found\",\"message\":\"key \\\"none\\\" not found in namespace \
-         \\\"default\\\"\",\"retryable\":false}\n",
-    );
-    let missing = "error: namespace \"none\" does not exist\n\
-         hint: `raftctl ns ls` lists the namespaces, `raftctl ns create none` creates this one\n";
-    for arguments in [
-        &["get", "none", "k"][..],
-        &["del", "none", "k"],
-        &["ls", "none"],
-        &["count", "none"],
-        &["ns", "describe", "none"],
-        &["ns", "delete", "none", "--yes"],
-    ] {
-        raftctl.run(arguments).is(3, "", missing);
-    }
-}
-
-#[tokio::test]
-async fn a_misspelled_namespace_gets_a_hint() {
-    let (_cluster, raftctl, _) = single().await;
-    let hint = "error: namespace \"defualt\" does not exist\nhint: did you mean \"default\"?\n";
-    for arguments in [
-        &["get", "defualt", "k"][..],
-        &["ls", "defualt"],
-        &["touch", "defualt", "k", "--no-ttl"],
-        &["ns", "set", "defualt", "--max-keys", "none"],
-    ] {
-        raftctl.run(arguments).is(3, "", hint);
-    }
-    // A write creates the namespace, and reports it.
-    let note = "note: created namespace \"defualt\"; did you mean \"default\"?\n";
-    let put = raftctl.run(&["put", "defualt", "k", "v"]);
-    assert_eq!((put.code, put.stderr.as_str()), (0, note));
-    let again = raftctl.run(&["put", "defualt", "k", "w"]);
-    assert_eq!((again.code, again.stderr.as_str()), (0, ""));
-    let counted = raftctl.run(&["incr", "visits", "n"]);
-    assert_eq!(counted.stderr, "note: created namespace \"visits\"\n");
-    let document = r#"{"then": [{"put": {"namespace": "bank", "key": "k", "value": "v"}}]}"#;
-    let transaction = raftctl.run_with_input(document.as_bytes(), &["txn"]);
-    assert_eq!(transaction.stderr, "note: created namespace \"bank\"\n");
-    // A lock in the wrong namespace would have no effect.
-    let lock = raftctl.run(&["lock", "bnak", "l", "--", "true"]);
-    let note = "note: created namespace \"bnak\"; did you mean \"bank\"?\n";
-    assert_eq!((lock.code, lock.stderr.as_str()), (0, note));
-    let line = br#"{"key": "k", "value": "v"}"#;
-    let import = raftctl.run_with_input(line, &["import", "crats"]);
-    assert_eq!(
-        import.stderr.lines().next(),
-        Some("note: created namespace \"crats\"")
-    );
-}
+use super::single;
+use crate::harness::cluster::{Cluster, FAST_ELECTIONS, Raftctl, wait_for};
 
 #[tokio::test]
 async fn without_a_majority_only_stale_reads_succeed() {
@@ -180,31 +115,6 @@ async fn an_unknown_outcome_is_exit_code_7() {
 }
 
 #[test]
-fn an_unreachable_cluster_is_exit_code_5() {
-    let address = format!("127.0.0.1:{}", free_port());
-    let raftctl = Raftctl::new(&address);
-    let expected = format!(
-        "error: no member could be reached: {address}: Connection refused\n\
-         hint: check that raftnoded is running; --endpoints HOST:PORT,... or RAFTCTL_ENDPOINTS \
-         names other members\n"
-    );
-    for arguments in [
-        &["get", "default", "k"][..],
-        &["put", "default", "k", "v"],
-        &["status"],
-        &["health"],
-        &["members", "ls"],
-        &["leader", "show"],
-    ] {
-        raftctl.run(arguments).is(5, "", &expected);
-    }
-    let run = raftctl.run(&["get", "default", "k", "-o", "json"]);
-    let object: serde_json::Value = serde_json::from_str(&run.stderr).expect("JSON object");
-    assert_eq!((run.code, &object["code"]), (5, &"unreachable".into()));
-    assert_eq!(object["retryable"], true);
-}
-
-#[test]
 fn invalid_arguments_are_exit_code_2() {
     let raftctl = Raftctl::new("127.0.0.1:1");
     for arguments in [
@@ -285,44 +195,6 @@ fn the_help_lists_only_existing_commands() {
 }
 
 #[tokio::test]
-async fn exceeded_limits_are_exit_code_9() {
-    let (cluster, raftctl, _) = single().await;
-    let value = vec![7; 1024 * 1024 + 1];
-    raftctl.run_with_input(&value, &["put", "default", "k"]).is(
-        9,
-        "",
-        "error: value of 1048577 bytes exceeds the limit of 1048576 bytes (--max-value-bytes)\n\
-         hint: raise --max-value-bytes of raftnoded on every member, or use a smaller value\n",
-    );
-    raftctl
-        .run_with_input(&value[1..], &["-q", "put", "default", "k"])
-        .prints("");
-    raftctl.run(&["get", "default", "k"]).prints(&value[1..]);
-    let key = "k".repeat(4097);
-    raftctl.run(&["put", "default", &key, "v"]).is(
-        9,
-        "",
-        "error: key of 4097 bytes exceeds the limit of 4096 bytes (fixed)\n",
-    );
-    let empty = raftctl.run(&["put", "default", "", "v"]);
-    assert_eq!(
-        (empty.code, empty.text().as_str()),
-        (2, ""),
-        "{}",
-        empty.stderr
-    );
-    assert!(
-        empty.stderr.contains("a key has at least one byte"),
-        "{}",
-        empty.stderr
-    );
-    assert_eq!(
-        cluster.status(0).await.expect("status").alarms,
-        Vec::<String>::new()
-    );
-}
-
-#[tokio::test]
 async fn a_closed_pipe_ends_the_command_without_an_error() {
     let (_cluster, raftctl, direct) = single().await;
     for number in 0..40_u8 {
@@ -344,27 +216,4 @@ async fn a_closed_pipe_ends_the_command_without_an_error() {
     let output = child.wait_with_output().expect("it ends");
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
-}
-
-#[tokio::test]
-async fn colors_are_optional() {
-    let (_cluster, raftctl, _) = single().await;
-    let plain = raftctl.run(&["health"]);
-    assert!(!plain.text().contains('\u{1b}'));
-    let painted = raftctl.run(&["health", "--color", "always"]);
-    assert!(
-        painted.text().starts_with("\u{1b}[32mhealthy\u{1b}[0m: "),
-        "{}",
-        painted.text()
-    );
-    let mut forced = raftctl.command();
-    forced
-        .env("CLICOLOR_FORCE", "1")
-        .arg("health")
-        .stdin(std::process::Stdio::null());
-    assert!(finish(&mut forced, None).text().contains('\u{1b}'));
-    let mut unwanted = raftctl.command();
-    unwanted.env("CLICOLOR_FORCE", "1").env("NO_COLOR", "1");
-    unwanted.arg("health").stdin(std::process::Stdio::null());
-    assert!(!finish(&mut unwanted, None).text().contains('\u{1b}'));
 }

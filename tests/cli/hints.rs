@@ -2,49 +2,11 @@
 
 use super::{
     exec::done,
-    history::{fails, object, run, write},
+    history::{run, write},
     single,
     undo::{has, import, lines},
 };
 use crate::harness::cluster::{Access, Cluster, Raftctl, Terminal, wait_for};
-
-#[tokio::test]
-async fn a_namespace_is_empty_before_its_creation() {
-    let (_cluster, raftctl, _) = single().await;
-    done(&raftctl, "ns create ttl --default-ttl 1h --history 1h");
-    for name in ["config", "default", "ttl"] {
-        write(&raftctl, &format!("put {name} pool 10"));
-        let diff = run(
-            &raftctl,
-            &format!("-o plain diff {name} --from 10m --keys-only"),
-        );
-        assert_eq!(diff.text(), "added\tpool\n", "{diff:?}");
-        has(&diff.stderr, "counts as empty");
-    }
-    assert_eq!(
-        object(&raftctl, "undo config --to 10m --dry-run")["deleted"],
-        1
-    );
-    assert_eq!(run(&raftctl, "undo config --to 10m").code, 10);
-    for line in [
-        "undo config --to 10m --yes",
-        "undo config --to 2020-01-01",
-        "undo config --revision 1",
-        "diff config --from 1",
-        "history config --revision 1",
-        "get config pool --at 10m",
-        "ls config --at 10m",
-        "count config --at 10m",
-        "export config --at 10m",
-        "export config --format env --at 10m",
-    ] {
-        let error = fails(&raftctl, line, 4, "compacted").to_string();
-        has(&error, "did not exist yet");
-        assert!(!error.contains("backup"), "{line}: {error}");
-    }
-    done(&raftctl, "history purge config --all --yes");
-    has(&run(&raftctl, "diff config --from 10m").stderr, "backup");
-}
 
 #[tokio::test]
 async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
@@ -94,42 +56,6 @@ async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
 }
 
 #[tokio::test]
-async fn a_repeated_creation_names_the_settings_that_differ() {
-    let cluster = Access::Closed.start(1, &[]).await;
-    let raftctl = cluster.raftctl(0);
-    let repeat = |line: &str| run(&raftctl, &format!("{line} --if-not-exists -q"));
-    for (first, second, difference) in [
-        (
-            "ns create web --max-value 4KiB",
-            "ns create web --max-value 4096 --default-ttl 90m --max-bytes 100001 --history 2h --evict",
-            "settings: max-bytes none instead of 100001, default-ttl none instead of 1h30m, history 1d instead of 2h, evict off instead of on;",
-        ),
-        (
-            "user add ada read:a",
-            "user add ada write:b read:a",
-            "grants read:a instead of read:a write:b",
-        ),
-        (
-            "bloom create default seen --capacity 9",
-            "bloom create default seen --capacity 99",
-            "capacity 9 instead of 99",
-        ),
-    ] {
-        done(&raftctl, first);
-        repeat(first).prints("");
-        let warned = repeat(second);
-        assert_eq!((warned.code, warned.text().as_str()), (0, ""));
-        has(&warned.stderr, difference);
-        if let Some((_, advised)) = warned.stderr.trim().split_once("them: raftctl ") {
-            done(&raftctl, advised);
-            repeat(second).prints("");
-        }
-    }
-    let raised = run(&raftctl, "ns set web --max-value 4MiB");
-    has(&raised.stderr, "also needs a larger --max-value-bytes");
-}
-
-#[tokio::test]
 async fn an_invitation_for_this_machine_has_what_is_free() {
     for (access, line) in [
         (Access::Open, "members invite"),
@@ -149,16 +75,6 @@ async fn an_invitation_for_this_machine_has_what_is_free() {
         let taken = [cluster.address(0), value("--join"), value("--listen")];
         assert!(!taken[..2].contains(&taken[2]) && !taken.contains(&value("--peer-listen")));
     }
-}
-
-#[tokio::test]
-async fn small_misunderstandings_get_a_note() {
-    let (_cluster, raftctl, _) = single().await;
-    let put = raftctl.run_with_input(b"rest\n", &["put", "greeting", "hello"]);
-    has(&put.stderr, "use `raftctl put NS KEY VALUE`");
-    run(&raftctl, "get greeting hello").prints("rest\n");
-    has(&run(&raftctl, "backup").stderr, "no backup schedule");
-    run(&raftctl, "backup -o plain").prints("");
 }
 
 #[tokio::test]

@@ -1,15 +1,11 @@
-//! Histories: past changes and states, undo, purges and limits.
+//! Histories: past states, undo and limits. The script `history` lists and purges changes.
 
 use std::process::{Command, Stdio};
 
-use common::token::Token;
 use serde_json::Value;
 
 use super::{put, single};
-use crate::{
-    harness::cluster::{Cluster, Raftctl, Run, Terminal, finish, program, wait_for},
-    security::closed,
-};
+use crate::harness::cluster::{Cluster, Raftctl, Run, Terminal, finish, program, wait_for};
 
 /// Runs a command whose arguments are separated by spaces.
 pub(super) fn run(raftctl: &Raftctl, line: &str) -> Run {
@@ -42,14 +38,6 @@ pub(super) fn fails(raftctl: &Raftctl, line: &str, exit: i32, code: &str) -> Val
     error
 }
 
-/// Returns the kind and the key of each listed change.
-fn changes(raftctl: &Raftctl, arguments: &str) -> Vec<String> {
-    let listed = run(raftctl, &format!("-o plain history {arguments}"));
-    assert_eq!(listed.code, 0, "{}", listed.stderr);
-    let change = |line: &str| line.split('\t').collect::<Vec<_>>()[3..5].join(" ");
-    listed.text().lines().map(change).collect()
-}
-
 /// Confirms the command that another one has offered, in a shell without other settings.
 #[track_caller]
 fn paste(offering: &Run) -> Run {
@@ -62,49 +50,6 @@ fn paste(offering: &Run) -> Run {
     let pasted = finish(&mut shell, None);
     assert_eq!(pasted.code, 0, "{offer}{}", pasted.stderr);
     pasted
-}
-
-#[tokio::test]
-async fn changes_are_listed_filtered_and_paged() {
-    let (_cluster, raftctl, direct) = single().await;
-    put(&direct, "a/1", "one").await;
-    let second = put(&direct, "a/1", "\x1b[2J").await.revision;
-    put(&direct, "b", "v").await;
-    write(&raftctl, "del default b");
-    let all = ["delete b", "put b", "put a/1", "put a/1"];
-    assert_eq!(changes(&raftctl, "default"), all);
-    assert_eq!(changes(&raftctl, "default b"), all[..2]);
-    assert_eq!(changes(&raftctl, "default --prefix a/"), all[2..]);
-    assert_eq!(changes(&raftctl, "default --deleted"), all[..1]);
-    let one = format!("default --revision {second}");
-    assert_eq!(changes(&raftctl, &one), all[3..]);
-
-    let first = run(&raftctl, "history default --limit 3");
-    assert_eq!(first.text().lines().count(), 4);
-    let page = first.stderr.strip_prefix("next page: ").expect("token");
-    assert_eq!(
-        changes(&raftctl, &format!("default {}", page.trim())),
-        all[3..]
-    );
-
-    let shown = run(&raftctl, &format!("history {one} --diff")).text();
-    assert!(shown.ends_with("  put  a/1\n-one\n+\\x1b[2J\n"), "{shown}");
-    let change = object(&raftctl, &format!("history {one} --diff"));
-    assert_eq!(change["value"], "\x1b[2J");
-    assert_eq!(change["previous"]["value"], "one");
-    assert_eq!(
-        object(&raftctl, &format!("history {one}")).get("value"),
-        None
-    );
-
-    let none = run(&raftctl, "history default other");
-    assert_eq!((none.code, none.text().as_str()), (0, ""));
-    assert!(
-        none.stderr.starts_with("note: no such changes since 2"),
-        "{}",
-        none.stderr
-    );
-    fails(&raftctl, "history defualt", 3, "namespace_not_found");
 }
 
 #[tokio::test]
@@ -162,31 +107,6 @@ async fn past_states_are_read_by_revision_and_by_date() {
         (&early["available"]["oldest"], &late["available"]["oldest"]),
         (oldest, oldest)
     );
-}
-
-#[tokio::test]
-async fn expired_keys_are_neither_exported_nor_restored() {
-    let (_cluster, raftctl, direct) = single().await;
-    let lease = object(&raftctl, "lease grant 1h")["id"].clone();
-    let lease = lease.as_str().expect("id");
-    write(&raftctl, &format!("put default leased v --lease {lease}"));
-    let before = put(&direct, "stays", "v").await.revision;
-    let deleted = write(&raftctl, "del default leased stays");
-    write(&raftctl, &format!("lease revoke {lease}"));
-
-    let exported = run(&raftctl, &format!("export default --revision {before}"));
-    assert_eq!(
-        exported.stderr,
-        "warning: the export omits 1 key whose TTL has passed\n"
-    );
-    let imported = raftctl.run_with_input(&exported.stdout, &["-q", "import", "copy"]);
-    imported.prints("");
-    run(&raftctl, "ls copy --keys-only -o plain").prints("stays\n");
-
-    fails(&raftctl, "undo default leased --yes", 4, "not_restorable");
-    let skipped = "warning: key \"leased\" is skipped: its previous value would have expired\n";
-    run(&raftctl, &format!("undo default --revision {deleted} -qy")).is(0, "", skipped);
-    run(&raftctl, "ls default --keys-only -o plain").prints("stays\n");
 }
 
 #[tokio::test]
@@ -255,143 +175,6 @@ async fn the_offered_command_reverts_a_delete_and_then_its_undo() {
     paste(&named(&["txn", "-f", txn.to_str().expect("path")]));
     run(&raftctl, "count default").prints("2\n");
     run(&raftctl, "-q del default a b").prints("");
-}
-
-#[tokio::test]
-async fn a_restricted_user_is_named_and_can_undo_within_its_prefixes() {
-    let cluster = closed::start(1, &[]).await;
-    // Earlier writes have no history.
-    closed::wait_for_level(&cluster).await;
-    let add = ["user", "add", "app", "write:default/a/", "write:default/b/"];
-    let added = closed::local(&cluster, 0, &add);
-    let token: Token = added.text().trim().parse().expect("token");
-    let file = cluster.directory().join("app token");
-    std::fs::write(&file, &added.stdout).expect("file");
-    let app = Raftctl::new(cluster.address(0)).with_token(Some(&token));
-    for key in ["a/1", "a/2", "b/1"] {
-        write(&app, &format!("put default {key} v"));
-    }
-    assert_eq!(object(&app, "history default a/1")["user"], "app");
-
-    let access = [
-        "-e",
-        cluster.address(0),
-        "--token-file",
-        file.to_str().expect("path"),
-    ];
-    let delete = [&access[..], &["del", "default", "a/1", "a/2"]].concat();
-    paste(&Raftctl::new("").run(&delete));
-    run(&app, "count default a/").prints("2\n");
-
-    let both = run(&app, "del default a/1 b/1").stderr;
-    assert!(
-        both.contains("for each key: raftctl undo default KEY --revision "),
-        "{both}"
-    );
-    for line in [
-        "history default",
-        "undo default --dry-run",
-        "history purge default a/1 --yes",
-    ] {
-        fails(&app, line, 8, "forbidden");
-    }
-}
-
-#[tokio::test]
-async fn a_purge_erases_past_values_and_keeps_current_ones() {
-    let (_cluster, raftctl, _) = single().await;
-    let leaked = write(&raftctl, "put purge k secret");
-    let other = write(&raftctl, "put purge other old");
-    write(&raftctl, "put purge k current");
-    let last = write(&raftctl, "put purge other new");
-    let refused = fails(
-        &raftctl,
-        "history purge purge k",
-        10,
-        "confirmation_required",
-    );
-    assert!(refused.to_string().contains("the current value stays"));
-    fails(&raftctl, "history purge none k", 3, "namespace_not_found");
-    assert_eq!(run(&raftctl, "history purge purge --yes").code, 2);
-    let misspelled = run(&raftctl, "history purge purge kk --yes").stderr;
-    assert!(misspelled.contains("check its spelling"), "{misspelled}");
-
-    write(&raftctl, "history purge purge k --yes");
-    fails(
-        &raftctl,
-        &format!("get purge k --revision {leaked}"),
-        4,
-        "compacted",
-    );
-    let shown = run(&raftctl, "history --diff -- purge k").text();
-    assert!(
-        shown.contains("+current") && !shown.contains("secret"),
-        "{shown}"
-    );
-    run(&raftctl, &format!("get purge other --revision {other}")).prints("old");
-
-    write(&raftctl, "history purge purge --all --yes");
-    assert_eq!(changes(&raftctl, "-- purge"), [""; 0]);
-    let gone = fails(
-        &raftctl,
-        &format!("undo purge --revision {last} -y"),
-        4,
-        "compacted",
-    );
-    assert!(
-        gone.to_string()
-            .contains(&format!("revision {last} are not kept"))
-    );
-    run(&raftctl, "get purge k").prints("current");
-}
-
-#[tokio::test]
-async fn a_history_is_turned_off_and_on() {
-    let (_cluster, raftctl, _) = single().await;
-    let created = object(&raftctl, "ns create quiet --history off");
-    assert_eq!(created.get("history"), None);
-    assert!(run(&raftctl, "ns ls").text().ends_with("  off\n"));
-    write(&raftctl, "put quiet k v");
-    let error = fails(&raftctl, "history quiet", 4, "no_history");
-    assert!(
-        error
-            .to_string()
-            .contains("raftctl ns set quiet --history 24h")
-    );
-    let question = run(&raftctl, "del quiet --prefix k").stderr;
-    assert!(question.contains("keeps no history"), "{question}");
-    let deleted = run(&raftctl, "del quiet --prefix k --yes");
-    let warning =
-        "warning: deleting 1 key in namespace \"quiet\" cannot be undone: it keeps no history\n";
-    assert_eq!((deleted.code, deleted.stderr.as_str()), (0, warning));
-
-    let limits = |line: &str| {
-        let namespace = object(&raftctl, line);
-        ["max_age_ms", "max_bytes"].map(|name| namespace["history"][name].as_u64())
-    };
-    let hour = Some(3_600_000);
-    assert_eq!(limits("ns set quiet --history 1h"), [hour, None]);
-    assert_eq!(
-        limits("ns set quiet --history-bytes 1MiB"),
-        [hour, Some(1 << 20)]
-    );
-    assert_eq!(limits("ns set quiet --history-bytes default"), [hour, None]);
-    assert_eq!(
-        limits("ns create cache --default-ttl 1m --history 1h"),
-        [hour, None]
-    );
-    write(&raftctl, "put quiet k v");
-    let off = "ns set quiet --history off";
-    fails(&raftctl, off, 10, "confirmation_required");
-    assert_eq!(changes(&raftctl, "quiet"), ["put k"]);
-    assert_eq!(limits(&format!("{off} --yes")), [None, None]);
-    fails(
-        &raftctl,
-        "ns create odd --history off --history-bytes 1MiB",
-        2,
-        "usage",
-    );
-    fails(&raftctl, "ns describe odd", 3, "namespace_not_found");
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
-//! Imports from files, folders, etcd and Redis, and items from a pipe.
+//! Imports from files, etcd and Redis, and items from a pipe. The script `import` has the simpler cases.
 
-use std::{fs, os::unix::fs::symlink};
+use std::fs;
 
 use ::redis::cmd;
 
-use super::{put, single};
+use super::single;
 use crate::harness::{
     cluster::{Access, Raftctl},
     etcd::Etcd,
@@ -17,74 +17,6 @@ fn pairs(raftctl: &Raftctl, namespace: &str) -> Vec<String> {
     let listed = raftctl.run(&["ls", namespace, "-o", "plain"]).text();
     let pair = |line: &str| line.split('\t').take(2).collect::<Vec<_>>().join("=");
     listed.lines().map(pair).collect()
-}
-
-#[tokio::test]
-async fn a_dry_run_shows_what_the_import_writes() {
-    let (_cluster, raftctl, direct) = single().await;
-    put(&direct, "db/host", "old").await;
-    put(&direct, "tls", "no").await;
-    let run = |arguments: &[&str]| {
-        let yaml = b"db:\r\n  host: new\r\n  zip: 007\r\ntls: no\r\n";
-        raftctl.run_with_input(yaml, &[&["import", "-o", "plain"], arguments].concat())
-    };
-    run(&["default", "--dry-run"]).is(
-        0,
-        "change\tdb/host\tnew\t-\nadd\tdb/zip\t007\t-\n",
-        "note: nothing was written: the import would add 1 key, change 1 and keep 1\n\
-         note: some keys exist, so it needs --on-conflict overwrite or --on-conflict skip\n",
-    );
-    assert_eq!(pairs(&raftctl, "default"), ["db/host=old", "tls=no"]);
-    let missing = run(&["missing", "--dry-run"]);
-    assert_eq!(missing.text().matches("add\t").count(), 3, "{missing:?}");
-    assert_eq!(raftctl.run(&["ns", "describe", "missing"]).code, 3);
-
-    assert_eq!(run(&["default", "--on-conflict", "overwrite"]).code, 0);
-    let imported = pairs(&raftctl, "default");
-    assert_eq!(imported, ["db/host=new", "db/zip=007", "tls=no"]);
-    let empty = raftctl.run_with_input(b"# empty\n", &["-q", "import", "default"]);
-    empty.is(0, "", "warning: standard input has no keys to import\n");
-}
-
-#[tokio::test]
-async fn a_folder_is_imported_without_what_lies_outside() {
-    let (cluster, raftctl, _) = single().await;
-    let folder = cluster.directory().join("settings");
-    fs::create_dir_all(folder.join("tls")).expect("folder");
-    fs::write(folder.join("tls/key"), b"\xff\r\n").expect("file");
-    fs::write(cluster.directory().join("other"), "x").expect("file");
-    fs::write(folder.join(".raftctl"), "").expect("file");
-    symlink("tls/key", folder.join(".inside")).expect("link");
-    symlink("../other", folder.join("outside")).expect("link");
-    let path = folder.to_str().expect("path in UTF-8");
-    raftctl.run(&["-q", "import", "default", path]).is(
-        0,
-        "",
-        "warning: skipped \".raftctl\": it belongs to an export or to the file system\n\
-         warning: skipped \"outside\": not a file in this folder\n",
-    );
-    let imported = pairs(&raftctl, "default");
-    assert_eq!(imported, [r".inside=\xff\r\n", r"tls/key=\xff\r\n"]);
-}
-
-#[tokio::test]
-async fn a_mounted_config_map_has_the_keys_that_its_pod_sees() {
-    let (cluster, raftctl, _) = single().await;
-    let root = cluster.directory().join("etc");
-    let mount = root.join("app");
-    for (version, host) in [("..2026_01", "old"), ("..2026_02", "new")] {
-        fs::create_dir_all(mount.join(version).join("tls")).expect("folder");
-        fs::write(mount.join(version).join("host"), host).expect("file");
-        fs::write(mount.join(version).join("tls/mode"), "strict").expect("file");
-    }
-    symlink("..2026_02", mount.join("..data")).expect("link");
-    symlink("..data/host", mount.join("host")).expect("link");
-    symlink("..data/tls", mount.join("tls")).expect("link");
-    fs::write(root.join("..plain"), "x").expect("file");
-    let path = root.to_str().expect("path in UTF-8");
-    raftctl.run(&["-q", "import", "default", path]).prints("");
-    let expected = ["..plain=x", "app/host=new", "app/tls/mode=strict"];
-    assert_eq!(pairs(&raftctl, "default"), expected);
 }
 
 #[tokio::test]
@@ -174,29 +106,6 @@ async fn a_refused_file_stores_nothing_and_a_dry_run_says_why() {
         .run(&["-q", "import", "shop", path, "--on-conflict", "overwrite"])
         .is(0, "", warning);
     assert_eq!(pairs(&admin, "shop"), ["a/old=2", "b=2", "c=1", "d=1"]);
-}
-
-#[tokio::test]
-async fn a_document_from_a_pipe_is_checked_and_a_stream_says_what_it_stored() {
-    let (_cluster, raftctl, _) = single().await;
-    let import = |input: &str, more: &[&str]| {
-        let arguments = [&["-q", "import", "default", "--batch", "1"], more].concat();
-        raftctl.run_with_input(input.as_bytes(), &arguments)
-    };
-    let profiles = "a: 1\nb: 1\nc: 1\n---\na: 2\n";
-    assert_eq!(import(profiles, &[]).code, 4);
-    assert_eq!(pairs(&raftctl, "default"), [""; 0]);
-    assert_eq!(import(profiles, &["--document", "2,1"]).code, 2);
-    import(profiles, &["--document", "1,2"]).prints("");
-    assert_eq!(pairs(&raftctl, "default"), ["a=2", "b=1", "c=1"]);
-
-    let stream = import("key,value\nx,1\ny,2\nx,3\n", &[]);
-    for text in [
-        "also in line 2; imported 1 key (up to line 2)",
-        "to revert this: raftctl undo",
-    ] {
-        assert!(stream.stderr.contains(text), "{stream:?}");
-    }
 }
 
 #[tokio::test]

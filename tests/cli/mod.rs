@@ -5,7 +5,6 @@ mod browser;
 mod cluster;
 mod collections;
 mod contexts;
-mod data;
 mod docs;
 pub(crate) mod exec;
 mod exits;

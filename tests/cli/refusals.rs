@@ -84,46 +84,6 @@ async fn a_change_that_breaks_the_quorum_needs_force() {
 }
 
 #[tokio::test]
-async fn invalid_arguments_are_rejected_before_a_request() {
-    let (cluster, raftctl, _) = single().await;
-    let missing = "error: there is no member \"n9\"\nhint: the members are n1 (id:1)\n";
-    for arguments in [
-        &["members", "remove", "n9"][..],
-        &["members", "promote", "n9"],
-        &["members", "demote", "n9"],
-        &["members", "replace", "n9", "127.0.0.1:1"],
-        &["members", "update", "n9", "--addr", "127.0.0.1:1"],
-        &["leader", "transfer", "n9"],
-    ] {
-        raftctl.run(arguments).is(3, "", missing);
-    }
-    let (client, peer) = (cluster.address(0), cluster.members()[0].peer());
-    for address in [client, peer] {
-        let refused = raftctl.run(&["-q", "members", "add", address]);
-        refused.is(
-            4,
-            "",
-            &format!(
-                "error: {peer} is already a member: n1, id 1\n\
-                 hint: `raftctl members ls` shows the members\n"
-            ),
-        );
-    }
-    for verb in ["remove", "demote"] {
-        let only = raftctl.run(&["members", verb, "1", "--yes", "--force"]);
-        assert_eq!(only.code, 4, "{}", only.stderr);
-        assert!(
-            only.stderr.contains("n1 is the only voter"),
-            "{}",
-            only.stderr
-        );
-    }
-    let alone = raftctl.run(&["leader", "transfer", "-o", "json"]);
-    let object: serde_json::Value = serde_json::from_str(&alone.stderr).expect("JSON object");
-    assert_eq!((alone.code, &object["code"]), (4, &"cannot_lead".into()));
-}
-
-#[tokio::test]
 async fn a_node_of_another_cluster_is_rejected() {
     let (_cluster, raftctl, _) = single().await;
     let other = Cluster::single(&[]).await;

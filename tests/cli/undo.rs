@@ -1,4 +1,4 @@
-//! `undo --to`, `diff`, the undo of an import, deletes that cannot be undone, and large changes.
+//! `undo --to`, the undo of an import, and large changes. The script `undo` has the simpler cases.
 
 use std::{
     io::Write,
@@ -15,7 +15,7 @@ use super::{
     put, single,
 };
 use crate::harness::{
-    cluster::{Access, Cluster, Raftctl, Run, Terminal, finish, program, wait_for},
+    cluster::{Cluster, Raftctl, Run, Terminal, finish, program, wait_for},
     faults::failpoints,
     resp,
 };
@@ -139,61 +139,6 @@ async fn going_back_does_what_the_preview_has_shown_or_nothing() {
 }
 
 #[tokio::test]
-async fn a_preview_names_the_authors_and_counts_further_keys() {
-    let cluster = Access::Closed.start(1, &[]).await;
-    let admin = cluster.raftctl(0);
-    let good = write(&admin, "put config other v");
-    let token = done(&admin, "user add ada write:config/a/")
-        .trim()
-        .parse()
-        .expect("token");
-    let ada = admin.with_token(Some(&token));
-    has(
-        &import(&ada, "config --batch 4", &lines("a/", 10, "v")).stderr,
-        "to revert this: raftctl undo config --prefix a/ --to",
-    );
-    let undo = format!("undo config --prefix a/ --to {good} --dry-run");
-    let shown = done(&ada, &undo);
-    has(&shown, "authors  ada (10)");
-    has(
-        &shown,
-        &format!(
-            "and 2 more keys; to see all changes: raftctl diff config --prefix a/ --from {good}\n"
-        ),
-    );
-    assert_eq!(
-        object(&ada, &undo)["authors"],
-        json!([{"user": "ada", "changes": 10}])
-    );
-}
-
-#[tokio::test]
-async fn a_diff_has_all_formats_and_all_pages() {
-    let (_cluster, raftctl, direct) = single().await;
-    put(&direct, "a", "one").await;
-    let from = put(&direct, "b", "v").await.revision;
-    let to = put(&direct, "a", "\x1b[2J").await.revision;
-    write(&raftctl, "del default b");
-    put(&direct, "c", "new").await;
-    let diff = |more: &str| run(&raftctl, &format!("diff default --from {from} {more}"));
-    diff("-o plain --keys-only").prints("changed\ta\nremoved\tb\nadded\tc\n");
-    diff(&format!("-o plain --keys-only --to {to}")).prints("changed\ta\n");
-    has(&diff("a").text(), &format!("changed  a  revision {to}  "));
-    has(&diff("a").text(), "Z\n-one\n+\\x1b[2J\n");
-    has(&diff("c -o plain").text(), "Z\t-\t-\tnew\n");
-    assert_eq!(diff("b -o json").objects()[0]["before"]["value"], "v");
-
-    import(
-        &raftctl,
-        "-q default",
-        &lines("large/", 6, &"v".repeat(400_000)),
-    )
-    .prints("");
-    assert_eq!(diff("--prefix large/ -o json").objects().len(), 6);
-    fails(&raftctl, "diff default --from 2001-01-01", 4, "compacted");
-}
-
-#[tokio::test]
 async fn the_advice_gets_a_state_from_a_backup() {
     let folder = tempfile::tempdir().expect("directory");
     let folder = folder.path().to_str().expect("path");
@@ -240,43 +185,6 @@ async fn the_advice_gets_a_state_from_a_backup() {
         &shell(&cluster, early.split('`').nth(1).expect("command")).text(),
         ".snap",
     );
-}
-
-#[tokio::test]
-async fn an_import_prints_the_command_that_reverts_it() {
-    let (cluster, raftctl, _) = single().await;
-    let keys = lines("app/", 5, "new");
-    for (arguments, option) in [("one", "--revision"), ("several --batch 2", "--to")] {
-        let imported = import(&raftctl, arguments, &keys).stderr;
-        has(&imported, &format!(" --prefix app/ {option} "));
-        has(&follow(&cluster, &imported).text(), "deleted 5");
-    }
-
-    write(&raftctl, "put one z0 old");
-    let conflict = keys + &lines("z", 1, "new");
-    for (arguments, code, field) in [("fail", 4, "hint"), ("skip", 0, "note")] {
-        let imported = import(
-            &raftctl,
-            &format!("one -o json --batch 2 --on-conflict {arguments}"),
-            &conflict,
-        );
-        assert_eq!(imported.code, code);
-        let said: Value = serde_json::from_str(&imported.stderr).expect("JSON");
-        let said = said[field].as_str().expect("text");
-        has(said, "to revert this: raftctl undo one --prefix app/ --to ");
-        follow(&cluster, said);
-        assert_eq!(contents(&raftctl, "one"), json!({"z0": "old"}));
-    }
-
-    done(&raftctl, "ns create small --history-bytes 64KiB");
-    let large = lines("k", 100, &"v".repeat(8000));
-    import(&raftctl, "-q small", &large).prints("");
-    let outgrown = import(
-        &raftctl,
-        "small --batch 2 --on-conflict overwrite",
-        &lines("k", 100, "w"),
-    );
-    has(&outgrown.stderr, "warning: this cannot be undone");
 }
 
 #[tokio::test]
@@ -334,29 +242,6 @@ async fn an_undo_spares_the_rest_of_a_pipeline_and_a_renamed_list() {
         "key \"new\" is skipped",
     );
     assert_eq!(redis.run("GET color; LLEN new"), "green; 3");
-}
-
-#[tokio::test]
-async fn a_delete_that_cannot_be_undone_says_so_first() {
-    let (cluster, raftctl, _) = single().await;
-    let mut redis = resp::Client::connect(cluster.address(0));
-    let mut fill = || redis.run("RPUSH a/jobs 1; SET a/plain 1");
-    fill();
-    let question = run(&raftctl, "del default --prefix a/");
-    has(
-        &question.stderr,
-        "\"a/jobs\", so there is no undo for those",
-    );
-    let txn =
-        r#"txn <<< '{"namespace": "default", "then": [{"delete_prefix": {"prefix": "a/"}}]}'"#;
-    for line in ["del default a/jobs", "del default --prefix a/ -y", txn] {
-        fill();
-        let said = shell(&cluster, &format!("raftctl -o json {line} 2>&1")).objects();
-        has(said[0]["warning"].as_str().expect("warning"), "\"a/jobs\"");
-    }
-    fill();
-    run(&raftctl, "del -q default a/jobs").prints("");
-    assert_eq!(run(&raftctl, "del default a/plain").stderr, "");
 }
 
 #[tokio::test]

@@ -1,10 +1,9 @@
 //! Values keep their types across protocols, edits, exports and backups.
 
-use std::io::Write;
+use std::{io::Write, os::unix::fs::PermissionsExt, path::Path};
 
 use serde_json::{Value, json};
 
-use super::data::editor;
 use crate::{
     compatibility::levels::found_at_level,
     harness::{
@@ -86,6 +85,14 @@ async fn types_survive_an_export_and_a_backup() {
             "{namespace}"
         );
     }
+}
+
+/// Creates a script that edits the file in its argument.
+fn editor(path: &Path, script: &str) -> String {
+    std::fs::write(path, format!("#!/bin/sh\n{script}\n")).expect("script");
+    let mode = std::fs::Permissions::from_mode(0o755);
+    std::fs::set_permissions(path, mode).expect("executable script");
+    path.to_str().expect("path in UTF-8").to_owned()
 }
 
 #[tokio::test]

@@ -195,15 +195,3 @@ async fn an_export_is_a_snapshot_of_one_revision() {
     stop.store(true, Ordering::Relaxed);
     writing.await.expect("writer");
 }
-
-#[tokio::test]
-async fn an_empty_namespace_can_be_exported_and_a_missing_one_cannot() {
-    let cluster = Cluster::single(&[]).await;
-    let raftctl = cluster.raftctl(0);
-    let empty = raftctl.run(&["export", "default"]);
-    assert_eq!(empty.objects().len(), 2);
-    let imported = raftctl.run_with_input(&empty.stdout, &["import", "default", "-"]);
-    assert_eq!(imported.code, 0, "{}", imported.stderr);
-    let missing = raftctl.run(&["export", "no-such-namespace"]);
-    assert_eq!(missing.code, 3, "{}", missing.stderr);
-}

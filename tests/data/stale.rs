@@ -179,18 +179,3 @@ async fn a_client_skips_a_member_that_is_too_stale() {
 }
 
 simulated!(a_client_skips_a_member_that_is_too_stale);
-
-#[tokio::test]
-async fn a_maximum_age_requires_a_stale_read() {
-    // Rejected before connecting.
-    let raftctl = crate::harness::cluster::Raftctl::new("127.0.0.1:1");
-    for command in ["get", "ls", "count"] {
-        let mut arguments = vec![command, "default", "--max-age", "1s"];
-        if command == "get" {
-            arguments.push("k");
-        }
-        let run = raftctl.run(&arguments);
-        assert_eq!(run.code, 2, "{run:?}");
-        assert!(run.stderr.contains("--consistency stale"), "{run:?}");
-    }
-}

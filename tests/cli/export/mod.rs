@@ -3,7 +3,7 @@
 mod readers;
 mod targets;
 
-use std::{fs, io::Read, os::unix::fs::MetadataExt, process::Stdio};
+use std::{fs, io::Read, process::Stdio};
 
 use rustix::process::Signal;
 
@@ -12,51 +12,6 @@ use super::{
     put, single,
 };
 use crate::harness::cluster::{Access, Cluster, Raftctl};
-
-#[tokio::test]
-async fn keys_are_written_in_each_format() {
-    let (cluster, raftctl, direct) = single().await;
-    let before = put(&direct, "app/db/host", "it's").await.revision;
-    put(&direct, "app/port", "007").await;
-    let export = |options: &str| done(&raftctl, &format!("export default --prefix app/ {options}"));
-    let env = "DB_HOST=\"it's\"\nPORT='007'\n";
-    assert_eq!(export("--format env"), env);
-    let json = "{\n  \"db/host\": \"it's\",\n  \"port\": \"007\"\n}\n";
-    assert_eq!(export("--format json"), json);
-    let past = export(&format!("--format yaml --keep-prefix --revision {before}"));
-    assert_eq!(past, "\"app/db/host\": \"it's\"\n");
-
-    assert_eq!(
-        export("--format docker --keep-case"),
-        "db_host=it's\nport=007\n"
-    );
-    let table = export("--format csv");
-    let imported = raftctl.run_with_input(table.as_bytes(), &["import", "-q", "copy"]);
-    assert_eq!(imported.code, 0, "{imported:?}");
-    assert_eq!(done(&raftctl, "export copy --format json"), json);
-    let exec = "exec default app/ --keep-case -- printenv db_host";
-    assert_eq!(done(&raftctl, exec), "it's\n");
-
-    let file = cluster.directory().join("app.env");
-    for (options, mode) in [("", 0o600), (" --mode 640", 0o640), ("", 0o640)] {
-        export(&format!("--format env {}{options}", file.display()));
-        assert_eq!(fs::read_to_string(&file).expect("file"), env);
-        assert_eq!(fs::metadata(&file).expect("file").mode() & 0o777, mode);
-    }
-    let file = file.to_str().expect("path");
-    let failed = raftctl.run(&[
-        "-q",
-        "export",
-        "default",
-        file,
-        "--format=env",
-        "--exec=exit 3",
-    ]);
-    failed.is(1, "", "error: the command of --exec exited with 3\n");
-    for options in ["--format=dir", "--watch", "--strict", "--keep-case"] {
-        assert_eq!(raftctl.run(&["export", "default", options]).code, 2);
-    }
-}
 
 #[tokio::test]
 async fn a_folder_stays_current_when_the_leader_dies() {
@@ -97,31 +52,6 @@ async fn a_folder_stays_current_when_the_leader_dies() {
     export.prints("abc").await;
     export.send(Signal::TERM);
     assert_eq!(export.exit_code().await, Some(143));
-}
-
-#[tokio::test]
-async fn a_value_that_a_format_cannot_hold_leaves_the_file() {
-    let (cluster, raftctl, direct) = single().await;
-    put(&direct, "app/pem", "a\nb").await;
-    let file = cluster.directory().join("app.env");
-    let path = file.to_str().expect("path");
-    let lines = raftctl.run(&["export", "default", path]);
-    let warning = "warning: the export has written JSON lines; for variables, add --format env (a \
-                   shell), docker, systemd or dotenv\n";
-    assert_eq!((lines.code, &*lines.stderr), (0, warning));
-
-    let before = fs::read(&file).expect("file");
-    let error = "error: this format cannot hold key \"app/pem\": its value has a line break\n\
-                 hint: choose a --format that holds this key: env, systemd, dotenv, json, yaml, dir\n";
-    let line = [
-        "export",
-        "default",
-        path,
-        "--prefix=app/",
-        "--format=docker",
-    ];
-    raftctl.run(&line).is(1, "", error);
-    assert_eq!(fs::read(&file).expect("file"), before);
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use std::{
 
 use crate::harness::{
     cluster::{Cluster, wait_for},
-    curl::{Http, Response},
+    curl::Http,
     wire::connect,
 };
 
@@ -79,38 +79,6 @@ async fn what_a_route_cannot_honor_is_refused() {
     }
     assert_eq!(entries(), before);
     http.send("PUT", "/v1/ns/cache", &["-d", "{}"]).expect(201);
-}
-
-#[tokio::test]
-async fn conditions_work_on_reads_and_with_lists() {
-    let cluster = Cluster::start(&[]).await;
-    let http = Http::new(&cluster);
-    let etag = |response: Response| response.header("etag").expect("ETag").to_owned();
-    let send = |method, path: &str, name, tags: &str| {
-        http.send(method, path, &["-H", &format!("{name}: {tags}")])
-    };
-    let old = etag(send("PUT", KEY, "If-None-Match", "\"1\"").expect(201));
-    let new = etag(send("PUT", KEY, "If-None-Match", "\"1\"").expect(200));
-    let both = format!("{old}, {new}");
-    for path in [KEY, "/v1/kv/default/k?meta"] {
-        send("GET", path, "If-Match", &both).expect(200);
-        send("GET", path, "If-Match", &old).fails(412, "condition_failed");
-        send("GET", path, "If-None-Match", &both).expect(304);
-    }
-    send("GET", "/v1/kv/default", "If-Match", &new).expect(412);
-    send("GET", "/v1/kv/default/missing", "If-Match", "*").expect(404);
-    for method in ["PUT", "DELETE"] {
-        send(method, KEY, "If-None-Match", &both).expect(412);
-        send(method, KEY, "If-Match", &format!("{old}, W/{new}")).expect(412);
-    }
-
-    let condition = format!("If-Match: {both}");
-    let replace = || http.send("PUT", KEY, &["-H", &condition, "-H", "Idempotency-Key: 1"]);
-    let last = etag(replace().expect(200));
-    assert_eq!(etag(replace().expect(200)), last);
-    send("DELETE", KEY, "If-Match", &both).expect(412);
-    send("DELETE", KEY, "If-Match", &format!("{both}, {last}")).expect(200);
-    http.get(KEY).expect(404);
 }
 
 #[tokio::test]

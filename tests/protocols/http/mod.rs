@@ -1,4 +1,4 @@
-//! The HTTP API, with curl as the client.
+//! The HTTP API, with curl as the client. The script `http` has the ordinary requests.
 
 mod discovery;
 mod headers;
@@ -8,7 +8,6 @@ mod proxies;
 mod schema;
 
 use std::{
-    fs,
     io::{Read, Write},
     net::TcpStream,
     sync::atomic::{AtomicU32, Ordering},
@@ -16,179 +15,12 @@ use std::{
     time::Duration,
 };
 
-use serde_json::json;
-
 use crate::harness::{
     background::BackgroundClient,
     cluster::{Cluster, free_port},
     curl::{Http, curl},
     wire::{connect, is_closed},
 };
-
-#[tokio::test]
-async fn curl_reads_and_writes_keys_through_any_member() {
-    let cluster = Cluster::start(&[]).await;
-    let http = Http::new(&cluster);
-    let file = cluster.directory().join("logo");
-    let bytes: Vec<u8> = (0..=u8::MAX).cycle().take(100_000).collect();
-    fs::write(&file, &bytes).expect("file");
-    let logo = "/v1/kv/default/logo";
-    let stored = http
-        .send("PUT", logo, &["-T", file.to_str().expect("text")])
-        .expect(201);
-    let found = http.get(logo).expect(200);
-    assert_eq!(found.body, bytes);
-    assert_eq!(
-        found.header("content-type"),
-        Some("application/octet-stream")
-    );
-    let tag = found.header("etag").expect("ETag").to_owned();
-    assert_eq!(tag, format!("{}", stored.json()["revision"]));
-    http.send("GET", logo, &["-H", &format!("If-None-Match: {tag}")])
-        .expect(304);
-
-    // Conditions by ETag.
-    let replace = |condition: &str| http.send("PUT", logo, &["-d", "new", "-H", condition]);
-    replace("If-None-Match: *").fails(412, "condition_failed");
-    replace(&format!("If-Match: {tag}")).expect(200);
-    let failed = replace(&format!("If-Match: {tag}")).fails(412, "condition_failed");
-    assert_eq!(failed["current"]["version"], 2);
-
-    // Any bytes are a key, and no part of the path is normalized.
-    let odd = "/v1/kv/personal%20info/a//b/../%ff%2F+";
-    http.send("PUT", odd, &["-d", ""]).expect(201);
-    let entry = http.get(&format!("{odd}?meta")).expect(200).json();
-    assert_eq!(entry["key_b64"], "YS8vYi8uLi//Lys=", "{entry}");
-
-    // Expiry and counters.
-    let counter = "/v1/kv/default/visits";
-    http.send("POST", &format!("{counter}?op=incr&by=5&ttl=1h"), &[])
-        .expect(200);
-    let sum = http.send("POST", &format!("{counter}?op=incr&by=-2&ttl=1m"), &[]);
-    assert_eq!(sum.expect(200).json()["value"], "3");
-    let ttl = || http.get(&format!("{counter}?meta")).expect(200).json()["ttl_ms"].as_u64();
-    assert!(
-        ttl() > Some(3_000_000),
-        "the TTL of an existing counter stays"
-    );
-    http.send("PATCH", &format!("{counter}?no_ttl"), &[])
-        .expect(200);
-    assert_eq!(ttl(), None);
-
-    // A retry is not applied again.
-    let once = ["-H", "Idempotency-Key: \"order-1\""];
-    let add = |by| http.send("POST", &format!("{counter}?op=incr&by={by}"), &once);
-    assert_eq!(add(1).expect(200).json(), add(1).expect(200).json());
-    add(2).fails(422, "idempotency_key_reused");
-
-    // Lists.
-    let mut keys = Vec::new();
-    let mut page = String::new();
-    loop {
-        let list = http
-            .get(&format!("/v1/kv/default?limit=1&keys_only{page}"))
-            .expect(200)
-            .json();
-        keys.extend(
-            list["entries"]
-                .as_array()
-                .expect("list")
-                .iter()
-                .map(|entry| entry["key"].clone()),
-        );
-        match list["next"].as_str() {
-            Some(next) => page = format!("&page={next}"),
-            None => break,
-        }
-    }
-    assert_eq!(keys, [json!("logo"), json!("visits")]);
-    let stale = http
-        .get("/v1/kv/default?count&consistency=stale")
-        .expect(200);
-    assert!(stale.header("raftnode-age-ms").is_some(), "{}", stale.head);
-    http.send("DELETE", "/v1/kv/default", &[])
-        .fails(400, "invalid");
-    let deleted = http
-        .send("DELETE", "/v1/kv/default?prefix=", &[])
-        .expect(200);
-    assert_eq!(deleted.json()["deleted"], 2);
-    http.get(logo).fails(404, "key_not_found");
-    http.get(&format!("{logo}?meat")).fails(400, "invalid");
-}
-
-#[tokio::test]
-async fn curl_uses_transactions_namespaces_leases_and_locks() {
-    let cluster = Cluster::start(&[]).await;
-    let http = Http::new(&cluster);
-    let claim = r#"{"namespace": "default", "compare": [{"key": "owner", "exists": false}],
-        "then": [{"put": {"key": "owner", "value": "n1"}}], "else": [{"get": {"key": "owner"}}]}"#;
-    let run = || {
-        http.send("POST", "/v1/txn", &["-d", claim])
-            .expect(200)
-            .json()
-    };
-    assert_eq!(run()["succeeded"], true);
-    assert_eq!(run()["results"][0]["value"], "n1");
-
-    http.send("PUT", "/v1/ns/cache?max_keys=1&default_ttl=10m", &[])
-        .expect(201);
-    http.send("PUT", "/v1/ns/cache", &[])
-        .fails(409, "namespace_exists");
-    http.send("PUT", "/v1/kv/cache/a", &["-d", "1"]).expect(201);
-    http.send("PUT", "/v1/kv/cache/b", &["-d", "1"])
-        .fails(507, "quota_exceeded");
-    let changed = http
-        .send("PATCH", "/v1/ns/cache?max_keys=none", &[])
-        .expect(200)
-        .json();
-    assert_eq!(
-        (&changed["max_keys"], &changed["default_ttl_ms"]),
-        (&json!(null), &json!(600_000))
-    );
-    http.send("DELETE", "/v1/ns/cache?if_empty", &[])
-        .fails(409, "namespace_not_empty");
-    http.send("DELETE", "/v1/ns/cache", &[]).expect(200);
-    http.get("/v1/ns/cache").fails(404, "namespace_not_found");
-
-    let lease = http
-        .send("POST", "/v1/leases?ttl=1m", &[])
-        .expect(201)
-        .json();
-    let lease = format!("/v1/leases/{}", lease["id"].as_str().expect("id"));
-    let id = lease.rsplit('/').next().expect("id");
-    http.send(
-        "PUT",
-        &format!("/v1/kv/default/alive?lease={id}"),
-        &["-d", ""],
-    )
-    .expect(201);
-    http.send("POST", &lease, &[]).expect(200);
-    assert_eq!(
-        http.get(&lease).expect(200).json()["attached"][0]["key"],
-        "alive"
-    );
-    assert_eq!(
-        http.send("DELETE", &lease, &[]).expect(200).json()["deleted"],
-        1
-    );
-    http.get("/v1/kv/default/alive").fails(404, "key_not_found");
-
-    let lock = "/v1/locks/default/deploy?ttl=1m";
-    let first = http.send("POST", lock, &[]).expect(200).json();
-    http.send("POST", lock, &[]).fails(409, "locked");
-    let second = thread::scope(|scope| {
-        let waiting = scope.spawn(|| http.send("POST", &format!("{lock}&wait=30s"), &[]));
-        let lease = first["lease"].as_str().expect("lease");
-        http.send("DELETE", &format!("/v1/leases/{lease}"), &[])
-            .expect(200);
-        waiting.join().expect("response").expect(200).json()
-    });
-    let token = |lock: &serde_json::Value| {
-        let token = lock["token"].as_str().expect("token");
-        token.parse::<u64>().expect("number")
-    };
-    assert!(token(&second) > token(&first), "{first} {second}");
-}
 
 /// Each client retries at the next member with the same Idempotency-Key.
 #[tokio::test]

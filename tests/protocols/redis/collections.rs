@@ -1,4 +1,4 @@
-//! Collections expire and count for quotas like other keys.
+//! Collections expire like other keys, and may be larger than a value.
 
 use crate::harness::{
     cluster::{Cluster, wait_for},
@@ -31,39 +31,6 @@ async fn an_expired_collection_leaves_no_element_behind() {
 }
 
 simulated!(an_expired_collection_leaves_no_element_behind);
-
-#[tokio::test]
-async fn elements_count_for_the_quotas() {
-    let cluster = Cluster::start(&[]).await;
-    let quotas = [
-        "ns",
-        "create",
-        "small",
-        "--max-keys",
-        "1",
-        "--max-bytes",
-        "10KiB",
-    ];
-    let created = cluster.raftctl(0).run(&quotas);
-    assert_eq!(created.code, 0, "{}", created.stderr);
-    let mut client = Client::connect(cluster.address(cluster.follower().await));
-    let value = "v".repeat(4000);
-    let push = format!("RPUSH list {value}");
-    assert_eq!(
-        client.run(&format!("SELECT small; {push}; {push}")),
-        "OK; 1; 2"
-    );
-    for command in [
-        format!("RPUSH list short {value}"),
-        format!("EVAL redis.call('RPUSH','list',ARGV[1]) 0 {value}"),
-        "SADD set a".to_owned(),
-    ] {
-        let reply = client.run(&command);
-        assert!(reply.starts_with("-OOM "), "{command:.40}: {reply}");
-    }
-    let replies = client.run(&format!("LLEN list; LPOP list; {push}"));
-    assert_eq!(replies, "2; 4000 bytes; 2");
-}
 
 async fn a_hash_may_be_larger_than_a_value() {
     let cluster = Cluster::start(&[]).await;

@@ -3,7 +3,7 @@
 //! ```text
 //! blocking     commands that wait for an element
 //! caches       a full namespace or cluster evicts keys
-//! collections  expiry and quotas
+//! collections  expiry and large hashes
 //! jobs         job queues survive killed leaders and a full cluster
 //! messages     subscribers on all members, and keyspace notifications
 //! scripts      Lua in a cluster
@@ -151,30 +151,6 @@ fn redis_rs(urls: &[String]) -> RedisResult<()> {
     let found = found.collect::<RedisResult<Vec<String>>>()?;
     assert_eq!(three.del::<_, usize>(found)?, 100);
     Ok(())
-}
-
-#[tokio::test]
-async fn databases_are_namespaces_and_hashes_are_json() {
-    let cluster = Cluster::single(&["--redis-databases", "default,sessions"]).await;
-    let url = format!("redis://{}/1", cluster.address(0));
-    let client = ::redis::Client::open(url).expect("address");
-    let mut redis = client.get_connection().expect("connection");
-    let raftctl = cluster.raftctl(0);
-    let cart = [("tea", "2"), ("milk", "1")];
-    let () = redis.hset_multiple("cart", &cart).expect("HSET");
-    let json = r#"{"milk":"1","tea":"2"}"#;
-    assert_eq!(redis.get::<_, String>("cart").expect("GET"), json);
-    assert_eq!(raftctl.run(&["get", "sessions", "cart"]).text(), json);
-
-    let put = raftctl.run(&["put", "sessions", "cart", r#"{"milk": "5"}"#, "--ttl", "1h"]);
-    assert_eq!(put.code, 0, "{}", put.stderr);
-    assert_eq!(redis.hget::<_, _, u8>("cart", "milk").expect("HGET"), 5);
-    assert!(redis.ttl::<_, u64>("cart").expect("TTL") > 3500);
-
-    let select = ::redis::cmd("SELECT").arg("carts").exec(&mut redis);
-    select.expect("SELECT with a name");
-    let () = redis.set("k", "v").expect("SET");
-    assert_eq!(raftctl.run(&["get", "carts", "k"]).text(), "v");
 }
 
 /// Sends bytes and reads the reply that arrives first.

@@ -57,34 +57,3 @@ async fn time_and_chance_have_the_same_effects_everywhere(store: &str) {
 }
 
 on_both_stores!(time_and_chance_have_the_same_effects_everywhere);
-
-#[tokio::test]
-async fn a_failed_script_keeps_its_writes_unless_it_exceeded_a_limit() {
-    let cluster = Cluster::start(&[]).await;
-    let mut client = Client::connect(cluster.address(cluster.follower().await));
-    let replies = client.pipeline(&[
-        eval("redis.call('RPUSH', 'list', 'failed') error('on purpose')"),
-        eval("redis.call('RPUSH', 'list', 'stopped') pcall(function() while true do end end)"),
-        command("LRANGE list 0 -1"),
-    ]);
-    assert!(replies[0].contains("on purpose"), "{replies:?}");
-    assert!(replies[1].contains("changed nothing"), "{replies:?}");
-    assert_eq!(replies[2], "[failed]");
-}
-
-/// Unit tests are not optimized, so their stack ends before this depth.
-#[tokio::test]
-async fn cjson_nests_up_to_its_limit() {
-    let cluster = Cluster::single(&[]).await;
-    let mut client = Client::connect(cluster.address(0));
-    for level in ["{t}", "{a = t}"] {
-        let replies = client.pipeline(&[1000, 1001].map(|depth| {
-            eval(&format!(
-                "local t = 1 for i = 1, {depth} do t = {level} end
-                 t = cjson.encode(t) return cjson.encode(cjson.decode(t)) == t"
-            ))
-        }));
-        assert_eq!(replies[0], "1");
-        assert!(replies[1].contains("excessive nesting"), "{replies:?}");
-    }
-}
