@@ -53,7 +53,7 @@ simulated!(a_retry_outlasts_the_member_of_its_worker);
 /// Returns a job of Sidekiq, with `more` fields.
 fn job(id: usize, more: &str) -> String {
     let padding = "x".repeat(800);
-    format!(r#"{{"class":"Job","args":["{padding}"],"jid":"{id:024x}"{more}}}"#)
+    format!(r#"{{"class":"Job","args":[{{"retry_count":"{padding}"}}],"jid":"{id:024x}"{more}}}"#)
 }
 
 /// Stores a job in each way in which Sidekiq's workers do: for a retry, as dead, and at a shutdown.
@@ -82,7 +82,8 @@ async fn producers_leave_the_room_of_sidekiqs_workers() {
             worker.run(&format!("LPUSH queue:a {}", job(id, ""))).await;
             worker.run("BRPOP queue:a 1").await;
         }
-        worker.run(&format!("ZADD schedule 1 {}", job(0, ""))).await;
+        let schedule = format!("ZADD schedule 1 {} 2 {}", job(0, ""), job(2, ""));
+        worker.run(&schedule).await;
         condition.begin(&mut world).await;
 
         // A running job adds jobs on the connection that took it.
@@ -106,6 +107,14 @@ async fn producers_leave_the_room_of_sidekiqs_workers() {
         assert_eq!(worker.run(&push).await, "1");
         let refusal = worker.run(&push).await;
         assert!(refusal.starts_with("-OOM "), "{refusal}");
+        // Older schedulers have no script.
+        worker.run("ZRANGEBYSCORE schedule -inf 2 LIMIT 0 1").await;
+        worker.run(&format!("ZREM schedule {}", job(2, ""))).await;
+        condition.renew(&world).await;
+        assert_eq!(
+            worker.run(&format!("LPUSH queue:a {}", job(2, ""))).await,
+            "2"
+        );
         return_jobs(&world).await;
     }
 }

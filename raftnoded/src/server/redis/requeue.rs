@@ -7,13 +7,13 @@
 //! | the command | returns a job |
 //! | --- | --- |
 //! | is one that only workers send | always, so neither producers nor a restart can cause a loss |
-//! | is one that Sidekiq's producers send, too | if the connection has just taken a job that is due |
-//! | adds to a sorted set, or to the end of a list from which workers pop | if the connection or the namespace has [credit](crate::hub::Credit) |
-//! | changes a collection in another way | if the connection has credit |
+//! | is one that Sidekiq's producers send, too | if the connection has just fetched a job from a sorted set |
+//! | adds to a sorted set, or to the end of a list that workers pop | if the connection or the namespace has credit |
+//! | changes a collection in another way | if the connection has [`Credit`] |
 
 use common::{
     protocol::{Answer, End, Feature, Mutation, Requeue, Run, Step, StepResult},
-    types::CollectionKind,
+    types::{CollectionKind, Element},
 };
 
 use super::{Outcome, connection::Connection};
@@ -44,8 +44,10 @@ fn sender(step: &Step) -> Option<Sender<'_>> {
             }
         }
         (Mutation::Push { end, values, .. }, _) => {
-            match values.first().filter(|job| is_of_sidekiq(job)) {
-                Some(job) if *end == End::Back || has_field(job, b"\"retry_count\":") => {
+            match values.first().and_then(|job| sidekiq_fields(job)) {
+                Some(fields)
+                    if *end == End::Back || rfind(fields, b"\"retry_count\":").is_some() =>
+                {
                     Sender::Worker
                 }
                 Some(_) => Sender::Producer,
@@ -56,12 +58,15 @@ fn sender(step: &Step) -> Option<Sender<'_>> {
     })
 }
 
-fn is_of_sidekiq(job: &[u8]) -> bool {
-    has_field(job, b"\"jid\":")
+/// Returns the JSON of a Sidekiq job from its id on, or `None` for other data. The user's arguments precede the id.
+fn sidekiq_fields(job: &[u8]) -> Option<&[u8]> {
+    let json = job.strip_prefix(b"{")?;
+    let id = rfind(json, b"\"jid\":")?;
+    rfind(json, b"\"class\":").map(|_| &json[id..])
 }
 
-fn has_field<const N: usize>(json: &[u8], name: &[u8; N]) -> bool {
-    json.starts_with(b"{") && json.windows(N).any(|bytes| bytes == name)
+fn rfind<const N: usize>(bytes: &[u8], part: &[u8; N]) -> Option<usize> {
+    bytes.windows(N).rposition(|window| window == part)
 }
 
 /// Returns whether only a worker sends a step.
@@ -69,39 +74,48 @@ pub(super) fn is_from_worker(step: &Step) -> bool {
     sender(step) == Some(Sender::Worker)
 }
 
-/// Returns whether steps can return a job, if there is credit.
-pub(super) fn may_return_job(steps: &[Step]) -> bool {
-    steps.iter().any(|step| matches!(step, Step::Mutate(_)))
-}
-
 impl Connection<'_> {
     /// Adds to the credit if the result of a command is a job.
     pub(super) fn earn(&mut self, result: &StepResult) {
-        let (job, is_popped) = match result {
+        let is_of_sidekiq = |job: &[u8]| sidekiq_fields(job).is_some();
+        // Sidekiq's workers need no credit, and a job that adds new jobs would fill the overdraft with it. Its
+        // scheduler needs credit for the jobs that it has just fetched from a sorted set, and for no others.
+        let (jobs, is_sidekiq) = match result {
             StepResult::Mutated(Answer::Numbered(_, jobs)) => {
-                (jobs.first().map(|job| &job.name()[..]), true)
+                let is_sidekiq = jobs.first().is_some_and(|job| is_of_sidekiq(job.name()));
+                (usize::from(!is_sidekiq), is_sidekiq)
             }
+            StepResult::Found(Answer::Elements(jobs)) => match jobs.first() {
+                Some(Element::Scored(job, _)) if is_of_sidekiq(job) => (jobs.len(), true),
+                _ => return,
+            },
             // Only the leader knows what a script did. One that takes a job returns it as a string.
             StepResult::Scripted(reply) if matches!(reply[..], [b'$', b'0'..=b'9', ..]) => {
-                (reply.splitn(2, |byte| *byte == b'\n').nth(1), false)
+                let job = reply.splitn(2, |byte| *byte == b'\n').nth(1);
+                (1, job.is_some_and(is_of_sidekiq))
             }
             _ => return,
         };
-        // Sidekiq's workers need no credit, and a job that adds new jobs would fill the overdraft with it. The
-        // scheduler, which takes a job with a script, needs credit for that job alone.
-        if job.is_some_and(is_of_sidekiq) {
+        if is_sidekiq {
             self.credit = Credit::default();
-            if is_popped {
-                return;
-            }
         }
-        self.credit.earn(1, result.size());
+        if jobs > 0 {
+            self.credit.earn(jobs as u64, result.size());
+        }
+    }
+
+    /// Returns whether it is worth asking to [`redeem`](Self::redeem) steps.
+    pub(super) fn may_return_job(&self, steps: &[Step]) -> bool {
+        let has_credit = self.credit != Credit::default();
+        let may_return =
+            |step: &Step| sender(step).is_some() || (has_credit && matches!(step, Step::Mutate(_)));
+        steps.iter().any(may_return)
     }
 
     /// Returns whether refused steps with a size of `bytes` return a job. It spends the credit that they need.
     pub(super) fn redeem(&mut self, steps: &[Step], bytes: usize) -> bool {
         let (service, bytes) = (&self.server.gateway.service, bytes as u64);
-        if !may_return_job(steps) || !service.has(Feature::NetEffects) {
+        if !self.may_return_job(steps) || !service.has(Feature::NetEffects) {
             return false;
         }
         match steps.iter().find_map(sender) {

@@ -31,7 +31,6 @@ use super::{
     connection::Connection,
     existing,
     pipeline::store_if,
-    requeue::may_return_job,
     session::Transaction,
 };
 use crate::{
@@ -315,7 +314,7 @@ impl Connection<'_> {
                 steps,
                 all_or_none: true,
             };
-            let again = may_return_job(&run.steps).then(|| run.clone());
+            let again = self.may_return_job(&run.steps).then(|| run.clone());
             return match (self.submit(run).await, again) {
                 (Err(Failed::Reply(full)), Some(mut run))
                     if full.is_full() && self.redeem(&run.steps, bytes) =>

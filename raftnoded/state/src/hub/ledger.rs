@@ -23,7 +23,7 @@ use crate::{
 const MAX_NAMESPACES: usize = 4096;
 
 /// The bytes that may be stored in the overdraft, because jobs were taken.
-#[derive(Default)]
+#[derive(Default, PartialEq, Eq)]
 pub struct Credit(u64);
 
 impl Credit {

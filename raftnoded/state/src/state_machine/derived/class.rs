@@ -12,7 +12,7 @@ use crate::limits::{MAX_CONTENDER_BYTES, MAX_OWNER_BYTES};
 pub enum Class {
     /// It adds data.
     Data,
-    /// It looks like a lock of Redis. Producers set the same keys to detect duplicates, and must leave room for workers.
+    /// It looks like a lock of Redis. Producers set such keys to detect duplicates, and must leave room for workers.
     Lock,
     /// It takes or returns a job, takes a lock with a lease, or lets a key expire.
     Work,
