@@ -33,7 +33,7 @@ setup:
 	@command -v cargo >/dev/null || { echo "please install Rust: https://rustup.rs" >&2; exit 1; }
 	$(call install,command -v cc,gcc libc6-dev)
 	if [ "$$(cat $(CARGO_TARGET_DIR)/checkout 2>/dev/null)" != "$(CURDIR)" ]; then
-	  for profile in dev demo release; do
+	  for profile in dev quick demo release; do
 	    cargo clean --quiet --locked --profile $$profile --workspace
 	  done
 	  mkdir -p $(CARGO_TARGET_DIR)
@@ -138,15 +138,20 @@ demo-stop: ## Stop the members of the demo; their data stays
 
 CORES := $(shell getconf _NPROCESSORS_ONLN)
 
-# All tests use one build of the whole workspace, with or without RocksDB. The feature `simulation` also gives the
+# Tests use a build of the whole workspace, with or without RocksDB. The feature `simulation` also gives the
 # daemon its failpoints.
 CARGO := RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/.cargo/test-compiler cargo
 WITH_ROCKSDB := --locked --workspace --features tests/simulation
 WITHOUT_ROCKSDB := --locked --workspace $(NO_ROCKSDB),tests/simulation
 
-# The build for `make test`. With test-all among the goals, both tiers share one.
+# With test-all among the goals, everything uses one build.
 HAS_ROCKSDB := $(filter test-all,$(MAKECMDGOALS))
-FIRST_TIER := $(if $(HAS_ROCKSDB),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
+OPTIMIZED := $(if $(HAS_ROCKSDB),$(WITH_ROCKSDB),$(WITHOUT_ROCKSDB))
+
+# `make test` alone has neither optimization nor cloud storage, and leaves the slow tests to test-all.
+QUICK := --locked --workspace --no-default-features --features tests/simulation --profile quick
+SKIP_SLOW := $(addprefix --skip ,$(shell grep '^[a-z:_]' tests/slow.txt))
+FIRST_TIER := $(if $(HAS_ROCKSDB),$(OPTIMIZED),$(QUICK))
 
 # These ignored tests have their own commands.
 SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request:: rolling:: patroni:: ::record the_debian_package)
@@ -161,7 +166,7 @@ test: $(if $(HAS_ROCKSDB),setup-all,setup) ## Check format and lints, and run th
 	messages=$$($(CARGO) build $(FIRST_TIER) --all-targets --quiet --message-format json)
 	[[ $$messages != *'"level":"warning"'* ]] || { echo "please fix the warnings above; try make fix" >&2; exit 1; }
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
-	$(CARGO) test $(FIRST_TIER) --no-fail-fast
+	$(CARGO) test $(FIRST_TIER) --no-fail-fast $(if $(HAS_ROCKSDB),,-- $(SKIP_SLOW))
 
 test-all: test setup-all previous-release ## Run make test, and add RocksDB, fault scenarios and real client libraries
 	@.ci/lint-scripts
@@ -180,9 +185,9 @@ test-one: setup ## Run the tests whose names contain NAME, in the tier that they
 	count() { $(CARGO) test --quiet "$$@" --list "$$name" | awk '/: test$$/ { n++ } END { print n + 0 }'; }
 	crate=$$(cd raftnoded; ls -d {base,state,raft}/src/"$${name%%::*}" 2>/dev/null | cut -d / -f 1 || true)
 	if [[ $$name != *rocksdb* && $$crate ]]; then
-	  # Only one crate is built. The other packages give its dependencies the features that they have in `make test`.
+	  # Only one crate is built, with optimization. The other packages give its dependencies their usual features.
 	  build=(--locked --lib -p "raftnoded-$$crate" -p tests -p raftctl --features tests/simulation)
-	elif [[ $$name == *rocksdb* || $$(count $(WITHOUT_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)) != 0 ]]; then
+	elif [[ $$name == *rocksdb* || $$(count $(QUICK) --test tests -- --ignored $(SKIP_ON_REQUEST)) != 0 ]]; then
 	  $(MAKE) --no-print-directory setup-all
 	  $(prebuilt-rocksdb)
 	  $(CARGO) build $(WITH_ROCKSDB) --bins --examples
@@ -190,8 +195,10 @@ test-one: setup ## Run the tests whose names contain NAME, in the tier that they
 	  $(CARGO) test $(WITH_ROCKSDB) --test tests -- --include-ignored $(SKIP_ON_REQUEST) "$$name"
 	  exit
 	else
-	  $(CARGO) build $(WITHOUT_ROCKSDB) --bins --examples
-	  build=($(WITHOUT_ROCKSDB) --tests)
+	  build=($(QUICK))
+	  [[ $$(count $(QUICK) --tests --) == $$(count $(QUICK) --tests -- $(SKIP_SLOW)) ]] || build=($(WITHOUT_ROCKSDB))
+	  $(CARGO) build "$${build[@]}" --bins --examples
+	  build+=(--tests)
 	fi
 	[[ $$(count "$${build[@]}" --) != 0 ]] || { echo "no test has \"$$name\" in its name" >&2; exit 1; }
 	$(CARGO) test "$${build[@]}" -- "$$name"
@@ -244,14 +251,14 @@ MINUTES ?= 10
 
 simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1)
 	@export SIMULATE_MINUTES=$(MINUTES) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%)
-	$(CARGO) build $(FIRST_TIER) --bins
-	$(CARGO) test --quiet $(FIRST_TIER) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
+	$(CARGO) build $(OPTIMIZED) --bins
+	$(CARGO) test --quiet $(OPTIMIZED) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
 
 FUZZ_MINUTES ?= 10
 
 # A failing input ends only its own target.
 fuzz: setup ## Feed mutated input to every parser (FUZZ_MINUTES=10 in all)
-	@targets() { $(CARGO) test --quiet $(FIRST_TIER) --no-fail-fast --lib --bins -- fuzz:: "$$@"; }
+	@targets() { $(CARGO) test --quiet $(OPTIMIZED) --no-fail-fast --lib --bins -- fuzz:: "$$@"; }
 	count=$$(targets --list | grep -c ': test$$')
 	FUZZ_SECONDS=$$(($(FUZZ_MINUTES) * 60 / count)) targets --nocapture --test-threads 1
 
