@@ -168,7 +168,7 @@ test: $(if $(HAS_ROCKSDB),setup-all,setup) ## Check format and lints, and run th
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
 	$(CARGO) test $(FIRST_TIER) --no-fail-fast $(if $(HAS_ROCKSDB),,-- $(SKIP_SLOW))
 
-test-all: test setup-all previous-release ## Run make test, and add RocksDB, fault scenarios and real client libraries
+test-all: test setup-all previous-release ## Run make test, and add slow tests, RocksDB, fault scenarios and real client libraries
 	@.ci/lint-scripts
 	cargo fetch --quiet --locked
 	.ci/tool cargo-deny --offline --locked check bans licenses sources

@@ -11,7 +11,7 @@ pub(crate) mod prompt;
 mod replacement;
 pub(crate) mod signals;
 
-/// Runs a future on a runtime of its own. It blocks, so a task must not call it.
+/// Runs a future on a new runtime. It blocks, so a task must not call it.
 pub(crate) fn block_on<T>(work: impl Future<Output = T>) -> std::io::Result<T> {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_all().build()?;
