@@ -90,6 +90,9 @@ impl Client {
                 Ok(Outcome::History(reply)) => history = reply,
                 Ok(_) => {}
                 Err(Error::UpgradeRequired { .. }) if part.ends_history() => {}
+                Err(cause) if !is_partial && parts.len() > 1 => {
+                    return Err(of_first_part(cause).into());
+                }
                 Err(cause) => return Err(ConfigureError { cause, is_partial }),
             }
             is_partial |= !part.keeps_limits();
@@ -115,7 +118,7 @@ impl Client {
     async fn check_parts(&self, change: &Configure) -> Result<(), Error> {
         match self.preview_settings(change).await {
             // The first part gets the same rejection, unless it is a retry.
-            Ok(_) | Err(Error::Rejected(_)) => Ok(()),
+            Ok(_) | Err(Error::Rejected(_) | Error::ReadOnly { .. }) => Ok(()),
             Err(error @ Error::UpgradeRequired { .. }) => {
                 match self.describe_at_once(change.name(), Linearizable).await {
                     Ok(None) => Ok(()),
@@ -134,5 +137,26 @@ impl Client {
             }
             _ => self.clone(),
         }
+    }
+}
+
+/// Converts the error of the first of several parts. If that part was applied, the others are still missing.
+fn of_first_part(mut error: Error) -> Error {
+    if let Error::OutcomeUnknown { reason } = &mut error {
+        reason.push_str(", so the remaining settings were not sent");
+    }
+    error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_reply_to_the_first_part_names_the_missing_settings() {
+        let reason = "the connection was lost".to_owned();
+        let message = of_first_part(Error::OutcomeUnknown { reason }).to_string();
+        assert!(message.contains("lost, so the remaining settings were not sent; "));
+        assert_eq!(of_first_part(Error::ShuttingDown), Error::ShuttingDown);
     }
 }

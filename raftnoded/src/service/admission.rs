@@ -80,6 +80,15 @@ pub(super) fn decide<'a>(
     admission
 }
 
+/// Returns the error that a write would get now. It keeps no reservation.
+pub(super) fn check(replica: &Replica, command: &Command) -> Result<(), Error> {
+    let (cost, _) = rules::cost_of(command);
+    match decide(replica, command, None, cost, false) {
+        Admission::Admit(_) | Admission::Rehearse(..) => Ok(()),
+        Admission::Wait(error) | Admission::Refuse(error) => Err(error),
+    }
+}
+
 /// Decides on a write whose cost does not fit. `full` says why it does not.
 fn decide_when_full(
     replica: &Replica,

@@ -4,7 +4,7 @@
 
 use common::{
     Client, Error,
-    protocol::{Query, QueryReply, etcd::Tenants},
+    protocol::{Command, Feature, Query, QueryReply, etcd::Tenants},
     types::{
         Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
         VIEW_IDLE,
@@ -13,6 +13,7 @@ use common::{
 
 use super::{
     access::{Need, Permit},
+    admission,
     budget::pool::Pool,
     limits::{check_access, check_namespaces},
     read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source, is_too_slow},
@@ -222,6 +223,9 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             Ok(QueryReply::Revision(reading.replica.consensus.applied()))
         }
         Plan::Lookup | Plan::Scan | Plan::Revision => {
+            if let Query::PreviewSettings(preview) = query {
+                admit_dry_run(reading, &Command::Configure(preview.0.clone()))?;
+            }
             reading.hide_expired().await?;
             Ok(reading.on_thread(query, || reading.view()).await?)
         }
@@ -256,6 +260,18 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             views.remove(id);
             Ok(QueryReply::Closed(()))
         }
+    }
+}
+
+/// Fails if the cluster has no room for the command of a dry run. Only the leader knows that.
+fn admit_dry_run(reading: &Reading<'_>, command: &Command) -> Result<(), Error> {
+    match reading.source {
+        Source::Leader => admission::check(reading.replica, command),
+        // Below this level, the leader may run a release without dry runs.
+        Source::Follower { .. } if reading.replica.consensus.has(Feature::AtomicSettings) => {
+            Err(ASK_LEADER)
+        }
+        Source::Follower { .. } | Source::Stale { .. } => Ok(()),
     }
 }
 

@@ -1,9 +1,13 @@
 //! The overdraft of a full cluster is there when a worker needs it.
 
+use hyper::Method;
+
 use super::{conditions::Condition, promises::WORKER, world::World};
 use crate::harness::{
+    cluster::{Access, Http, wait_for},
     resp::{command, eval, show},
     seed,
+    simulation::machine,
 };
 
 async fn full(condition: Condition) -> World {
@@ -165,3 +169,29 @@ async fn keys_that_detect_duplicates_leave_half_of_it() {
 }
 
 simulated!(keys_that_detect_duplicates_leave_half_of_it);
+
+async fn a_dry_run_of_settings_has_the_same_room_as_the_change() {
+    let cluster = Access::Open.start(3, &[]).await;
+    let send = async |member, method, path: &str| {
+        let mut http = Http::new(cluster.address(member));
+        let response = http.send(method, path, &[], "").await;
+        response.expect("response").status()
+    };
+    for member in cluster.members() {
+        machine(member).set_free_space(200 << 20);
+    }
+    wait_for("the disks are full", async || {
+        (send(0, Method::PUT, "/v1/kv/default/k").await == 507).then_some(())
+    })
+    .await;
+    for member in 0..3 {
+        for option in ["&dry_run", ""] {
+            let create = format!("/v1/ns/new?max_keys=9{option}");
+            assert_eq!(send(member, Method::PUT, &create).await, 507, "{create}");
+            let set = format!("/v1/ns/default?max_keys=9{option}");
+            assert_eq!(send(member, Method::PATCH, &set).await, 200, "{set}");
+        }
+    }
+}
+
+simulated!(a_dry_run_of_settings_has_the_same_room_as_the_change);
