@@ -33,23 +33,27 @@ enum Body {
 }
 
 impl RawKey {
-    /// Concatenates byte strings.
-    #[inline]
+    /// Concatenates byte strings. It is always inlined, so that a part of constant length needs no call of `memcpy`.
+    #[inline(always)]
     pub fn join(parts: &[&[u8]]) -> Self {
         let length = parts.iter().map(|part| part.len()).sum();
-        let mut head = [0; HEAD];
         if length > HEAD {
-            let bytes = join(parts);
-            head.copy_from_slice(&bytes[..HEAD]);
-            let body = Body::Long(bytes);
-            return Self { head, body };
+            return Self::join_long(parts);
         }
-        let mut at = 0;
+        let (mut head, mut at) = ([0; HEAD], 0);
         for part in parts {
             head[at..at + part.len()].copy_from_slice(part);
             at += part.len();
         }
         let body = Body::Short(length);
+        Self { head, body }
+    }
+
+    #[inline(never)]
+    fn join_long(parts: &[&[u8]]) -> Self {
+        let (mut head, bytes) = ([0; HEAD], join(parts));
+        head.copy_from_slice(&bytes[..HEAD]);
+        let body = Body::Long(bytes);
         Self { head, body }
     }
 

@@ -68,13 +68,13 @@ pub(crate) fn parts_id(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
 }
 
 impl Found {
-    /// Reads an entry, even if it has expired.
-    #[inline]
+    /// Reads an entry, even if it has expired. A call would copy the large result once more.
+    #[inline(always)]
     pub(crate) fn get(reader: &dyn Reader, key: Key<'_>) -> Result<Option<Self>, EngineError> {
-        let stored = reader.get(&key.encode())?;
-        stored
-            .map(|stored| Self::read(reader, key, stored))
-            .transpose()
+        let Some(stored) = reader.get(&key.encode())? else {
+            return Ok(None);
+        };
+        Ok(Some(Self::read(reader, key, stored)?))
     }
 
     pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {

@@ -37,7 +37,6 @@ macro_rules! table {
 
         impl<'a> Key<'a> {
             /// Encodes the key.
-            #[inline]
             pub fn encode(&self) -> RawKey {
                 match *self {
                     $(Self::$kind $(($($field),+))? => {
