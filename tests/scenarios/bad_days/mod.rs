@@ -6,6 +6,7 @@
 
 mod catch_up;
 mod conditions;
+mod contenders;
 mod dates;
 mod differences;
 mod erasure;

@@ -2,6 +2,15 @@
 //!
 //! They follow the recipe of the Go library, so all of them can compete for one lock. Each contender puts the key
 //! `NAME/LEASE`, and the oldest key wins. Each other one waits until the key before it is gone.
+//!
+//! # Retries
+//!
+//! A client retries with the same lease, often at another member, and keeps its place. So several attempts share one
+//! key, and their writes reach the leader in any order. Three rules keep them from harming each other:
+//!
+//! - Only the attempt that has written the key last may withdraw it.
+//! - An attempt writes only the key that it has seen, so a delayed write cannot take it from a retry.
+//! - No attempt withdraws a shared key that is the oldest, because another one may have granted the lock.
 
 use std::time::Duration;
 
@@ -45,7 +54,7 @@ fn put(key: Bytes, value: Bytes, lease: LeaseId) -> Operation {
         key,
         value: Some(value),
         lease: Some(lease),
-        previous: true,
+        previous: false,
     })
 }
 
@@ -61,18 +70,22 @@ async fn run(call: &Call, txn: Txn) -> Result<(Revision, Answer, Reserved), Stat
     Ok((reply.revision, first, memory))
 }
 
-/// Runs an operation if a field of a key has a number. Returns the revision, and whether it ran.
+/// Returns a branch that runs the next `count` operations if a field of a key has a number.
+fn only_if((key, field, number): (Bytes, Field, i64), count: u32) -> Operation {
+    Operation::Branch(Branch {
+        compare: vec![(Keys::one(key), test(field, Operator::Equal, number))],
+        then: count,
+        otherwise: 0,
+    })
+}
+
+/// Runs an operation [`only_if`] a condition holds. Returns the revision, and whether it ran.
 async fn run_if(
     call: &Call,
-    (key, field, number): (Bytes, Field, i64),
+    condition: (Bytes, Field, i64),
     operation: Operation,
 ) -> Result<(Revision, bool), Status> {
-    let branch = Branch {
-        compare: vec![(Keys::one(key), test(field, Operator::Equal, number))],
-        then: 1,
-        otherwise: 0,
-    };
-    let (revision, answer, _) = run(call, Txn(vec![Operation::Branch(branch), operation])).await?;
+    let (revision, answer, _) = run(call, Txn(vec![only_if(condition, 1), operation])).await?;
     Ok((
         revision,
         matches!(answer, Answer::Branch { holds: true, .. }),
@@ -151,61 +164,120 @@ async fn await_turn(call: &Call, own: &LeaderKey) -> Result<Revision, Status> {
     }
 }
 
+/// The place of a contender, as one attempt has entered it.
+struct Place {
+    own: LeaderKey,
+    /// The revision at which this attempt wrote the key.
+    written: Revision,
+    is_first: bool,
+}
+
+impl Place {
+    /// Returns whether another attempt has created the key.
+    fn is_shared(&self) -> bool {
+        self.own.rev != self.written.cast_signed()
+    }
+}
+
+/// Creates the key of a contender, or takes it over from another attempt unless the client `has_left`.
+async fn enter(
+    call: &Call,
+    CampaignRequest { name, lease, value }: CampaignRequest,
+    has_left: &CancellationToken,
+) -> Result<Place, Status> {
+    let key = Bytes::from([&name[..], format!("/{lease:x}").as_bytes()].concat());
+    let read = |keys| {
+        let content = Content::Keys;
+        Operation::Range(Range {
+            keys,
+            content,
+            ..first_of(&name, None)
+        })
+    };
+    let (mut field, mut seen) = (Field::Revision, 0_u64);
+    loop {
+        let txn = Txn(vec![
+            only_if((key.clone(), field, seen.cast_signed()), 1),
+            put(key.clone(), value.clone(), lease),
+            read(Keys::one(key.clone())),
+            read(contenders(&name)),
+        ]);
+        let (reply, _) = call.run(txn, Consistency::Linearizable).await?;
+        let [Answer::Branch { holds, .. }, .., found, oldest] = &reply.answers[..] else {
+            return Err(mismatch());
+        };
+        let is_first = oldest.pairs().first().is_some_and(|pair| pair.key == key);
+        (field, seen) = match found.pairs().first() {
+            Some(pair) if *holds => {
+                let own = LeaderKey {
+                    // The name must not keep the buffer of the request.
+                    name: key.slice(..name.len()),
+                    key,
+                    rev: pair.create_revision.cast_signed(),
+                    lease,
+                };
+                return Ok(Place {
+                    own,
+                    written: reply.revision,
+                    is_first,
+                });
+            }
+            _ if has_left.is_cancelled() => return Err(status::TIMEOUT),
+            // No attempt withdraws the shared key of a holder, so their order does not matter.
+            Some(pair) if is_first => (Field::CreateRevision, pair.create_revision),
+            found => (Field::Revision, found.map_or(0, |pair| pair.revision)),
+        };
+    }
+}
+
+/// Removes a contender, unless another attempt may rely on it. If this fails, the key ends with its lease.
+async fn withdraw(call: &Call, place: Place) {
+    let own = &place.own;
+    let mut operations = vec![delete(own.key.clone())];
+    if place.is_shared() {
+        let is_not_older = test(Field::CreateRevision, Operator::GreaterOrEqual, own.rev);
+        let unless_first = Branch {
+            compare: vec![(contenders(&own.name), is_not_older)],
+            then: 0,
+            otherwise: 1,
+        };
+        operations.insert(0, Operation::Branch(unless_first));
+    }
+    let unchanged = (
+        own.key.clone(),
+        Field::Revision,
+        place.written.cast_signed(),
+    );
+    operations.insert(0, only_if(unchanged, operations.len() as u32));
+    let _ = run(call, Txn(operations)).await;
+}
+
 /// Enters a contender, and waits until it wins. Withdraws it if that fails, or if the client `has_left`.
 async fn contend(
     call: Call,
-    CampaignRequest {
-        name,
-        mut lease,
-        value,
-    }: CampaignRequest,
+    mut request: CampaignRequest,
     has_left: CancellationToken,
     upload: Reserved,
 ) -> Result<(LeaderKey, Revision), Status> {
     // A member that stops lets it withdraw first.
     let (_admitted, _memory) = (call.service().admit()?, call.charge_stream(0)?);
-    if lease == 0 {
-        lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
+    if request.lease == 0 {
+        request.lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
     }
-    let key = Bytes::from([&name[..], format!("/{lease:x}").as_bytes()].concat());
-    let oldest = Range {
-        content: Content::Keys,
-        ..first_of(&name, None)
-    };
-    // The same contender keeps its place. Its key gets a new revision, so an earlier attempt cannot withdraw it.
-    let enter = Txn(vec![
-        put(key.clone(), value, lease),
-        Operation::Range(oldest),
-    ]);
-    let (reply, _) = call.run(enter, Consistency::Linearizable).await?;
-    let (written, [previous, oldest]) = (reply.revision, &reply.answers[..]) else {
-        return Err(mismatch());
-    };
-    let created = previous
-        .pairs()
-        .first()
-        .map_or(written, |it| it.create_revision);
-    let has_won = oldest.pairs().first().is_some_and(|it| it.key == key);
-    let own = LeaderKey {
-        // The name must not keep the buffer of the request.
-        name: key.slice(..name.len()),
-        key,
-        rev: created.cast_signed(),
-        lease,
-    };
-    drop((name, reply, upload));
-    // A holder that asks again must not lose the lock if this call fails later.
-    if has_won {
-        return Ok((own, written));
+    let place = enter(&call, request, &has_left).await?;
+    drop(upload);
+    if place.is_first && !has_left.is_cancelled() {
+        return Ok((place.own, place.written));
     }
-    let failure = match has_left.run_until_cancelled(await_turn(&call, &own)).await {
-        Some(Ok(revision)) => return Ok((own, revision)),
+    let failure = match has_left
+        .run_until_cancelled(await_turn(&call, &place.own))
+        .await
+    {
+        Some(Ok(revision)) => return Ok((place.own, revision)),
         Some(Err(failure)) => failure,
         None => status::TIMEOUT,
     };
-    // If this fails, the key ends with its lease.
-    let unchanged = (own.key.clone(), Field::Revision, written.cast_signed());
-    let _ = run_if(&call, unchanged, delete(own.key)).await;
+    withdraw(&call, place).await;
     Err(failure)
 }
 
