@@ -90,7 +90,7 @@ impl Client {
                 Ok(Outcome::History(reply)) => history = reply,
                 Ok(_) => {}
                 Err(Error::UpgradeRequired { .. }) if part.ends_history() => {}
-                Err(cause) if !is_partial && parts.len() > 1 => {
+                Err(cause) if !is_partial && position + 1 < parts.len() as u128 => {
                     return Err(of_first_part(cause).into());
                 }
                 Err(cause) => return Err(ConfigureError { cause, is_partial }),
@@ -118,7 +118,7 @@ impl Client {
     async fn check_parts(&self, change: &Configure) -> Result<(), Error> {
         match self.preview_settings(change).await {
             // The first part gets the same rejection, unless it is a retry.
-            Ok(_) | Err(Error::Rejected(_) | Error::ReadOnly { .. }) => Ok(()),
+            Ok(_) | Err(Error::Rejected(_)) => Ok(()),
             Err(error @ Error::UpgradeRequired { .. }) => {
                 match self.describe_at_once(change.name(), Linearizable).await {
                     Ok(None) => Ok(()),
@@ -140,7 +140,7 @@ impl Client {
     }
 }
 
-/// Converts the error of the first of several parts. If that part was applied, the others are still missing.
+/// Converts the error of the first part that changes something. If it was applied, the later parts are still missing.
 fn of_first_part(mut error: Error) -> Error {
     if let Error::OutcomeUnknown { reason } = &mut error {
         reason.push_str(", so the remaining settings were not sent");

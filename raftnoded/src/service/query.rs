@@ -265,13 +265,14 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
 
 /// Fails if the cluster has no room for the command of a dry run. Only the leader knows that.
 fn admit_dry_run(reading: &Reading<'_>, command: &Command) -> Result<(), Error> {
+    // Until an upgrade is finished, the leader may run a release without dry runs.
+    if !reading.replica.consensus.has(Feature::AtomicSettings) {
+        return Ok(());
+    }
     match reading.source {
         Source::Leader => admission::check(reading.replica, command),
-        // Below this level, the leader may run a release without dry runs.
-        Source::Follower { .. } if reading.replica.consensus.has(Feature::AtomicSettings) => {
-            Err(ASK_LEADER)
-        }
-        Source::Follower { .. } | Source::Stale { .. } => Ok(()),
+        Source::Follower { .. } => Err(ASK_LEADER),
+        Source::Stale { .. } => Ok(()),
     }
 }
 
