@@ -1,4 +1,4 @@
-//! An attempt to take an etcd lock reaches the leader after the retry of its client.
+//! An attempt to take or release an etcd lock reaches the leader after the retry of its client.
 
 use std::time::Duration;
 
@@ -92,3 +92,24 @@ async fn a_late_attempt_keeps_no_lock_for_a_client_that_has_left() {
 }
 
 simulated!(a_late_attempt_keeps_no_lock_for_a_client_that_has_left);
+
+async fn a_late_unlock_leaves_the_next_lock_of_its_client() {
+    let (cluster, leader, follower) = start().await;
+    let (client, hasty) = (
+        cluster.grpc(leader),
+        cluster.grpc(follower).with_timeout(SETTLE),
+    );
+    let unlock = || Unlock {
+        key: format!("l/{HOLDER:x}").into(),
+    };
+    lock(&client, HOLDER).await;
+    hasty.call(unlock()).await.unwrap_err();
+    client.call(unlock()).await.unwrap();
+    assert_eq!(contenders(&client).await, 0);
+    lock(&client, HOLDER).await;
+    heal();
+    sleep(10 * SETTLE).await;
+    assert_eq!(contenders(&client).await, 1);
+}
+
+simulated!(a_late_unlock_leaves_the_next_lock_of_its_client);

@@ -6,10 +6,11 @@
 //! # Retries
 //!
 //! A client retries with the same lease, often at another member, and keeps its place. So several attempts share one
-//! key, and their writes reach the leader in any order. Three rules keep them from harming each other:
+//! key, and their writes reach the leader in any order. These rules keep a granted lock safe:
 //!
 //! - Only the attempt that has written the key last may withdraw it.
-//! - An attempt writes only the key that it has seen, so a delayed write cannot take it from a retry.
+//! - An attempt writes or deletes the key only if it is unchanged since the attempt read it. So a delayed write
+//!   cannot undo a retry.
 //! - No attempt withdraws a shared key that is the oldest, because another one may have granted the lock.
 
 use std::time::Duration;
@@ -164,7 +165,7 @@ async fn await_turn(call: &Call, own: &LeaderKey) -> Result<Revision, Status> {
     }
 }
 
-/// The place of a contender, as one attempt has entered it.
+/// The key of a contender, just after an attempt has written it.
 struct Place {
     own: LeaderKey,
     /// The revision at which this attempt wrote the key.
@@ -223,7 +224,7 @@ async fn enter(
                 });
             }
             _ if has_left.is_cancelled() => return Err(status::TIMEOUT),
-            // No attempt withdraws the shared key of a holder, so their order does not matter.
+            // No attempt withdraws the shared key of a holder, so any attempt may write it last.
             Some(pair) if is_first => (Field::CreateRevision, pair.create_revision),
             found => (Field::Revision, found.map_or(0, |pair| pair.revision)),
         };
@@ -302,13 +303,34 @@ pub(super) async fn lock(call: Call, body: Incoming) -> Result<Response, Status>
     Ok(call.reply(&LockResponse { header, key }))
 }
 
+/// Deletes the key of a contender, but no later key with the same name. Returns a revision at which it is gone.
+async fn release(call: &Call, key: Bytes) -> Result<Revision, Status> {
+    let mut first_created = None;
+    loop {
+        let read = Range {
+            keys: Keys::one(key.clone()),
+            content: Content::Keys,
+            ..Range::default()
+        };
+        let (revision, found, _) = run(call, Operation::Range(read).into()).await?;
+        let pair = found.pairs().first();
+        let (created, seen) = pair.map_or((0, 0), |pair| (pair.create_revision, pair.revision));
+        if *first_created.get_or_insert(created) != created {
+            return Ok(revision);
+        }
+        let unchanged = (key.clone(), Field::Revision, seen.cast_signed());
+        if let (revision, true) = run_if(call, unchanged, delete(key.clone())).await? {
+            return Ok(revision);
+        }
+    }
+}
+
 pub(super) async fn unlock(call: Call, body: Incoming) -> Result<Response, Status> {
     let (UnlockRequest { key }, _upload) = call.receive_plain(body).await?;
     if key.is_empty() {
         return Err(status::EMPTY_KEY);
     }
-    let (revision, ..) = run(&call, delete(key).into()).await?;
-    let header = call.header(revision);
+    let header = call.header(release(&call, key).await?);
     Ok(call.reply(&Done { header }))
 }
 
