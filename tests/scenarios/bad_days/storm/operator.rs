@@ -86,8 +86,10 @@ impl Storm {
     /// Removes the new members, and waits until the founders are the only ones, and all vote.
     pub(super) async fn settle_members(&mut self) {
         self.requests.abort_all();
-        let (client, founders, began) = (self.client(), self.plan.members, Instant::now());
+        let (founders, began) = (self.plan.members, Instant::now());
         loop {
+            // While the first founder waits to join, a client gets its local token, which a restart replaces.
+            let client = self.client();
             self.tend().await;
             remove_newcomers(client.clone(), founders).await;
             let members = members(&client).await;
