@@ -6,11 +6,11 @@ use simulator::Link;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    time::timeout,
+    time::{sleep, timeout},
 };
 
 use crate::harness::{
-    cluster::Cluster,
+    cluster::{Cluster, FAST_ELECTIONS},
     simulation::{self, change_link},
 };
 
@@ -63,5 +63,32 @@ fn a_leader_with_distant_followers_serves_redis_clients() {
         reading.await.expect("the worker gets its job").unwrap();
         assert_eq!(String::from_utf8_lossy(&popped), expected);
         assert_eq!(cluster.leader().await, leader);
+    });
+}
+
+#[test]
+fn a_leader_whose_heartbeats_time_out_is_replaced() {
+    simulation::run(async || {
+        let cluster = Cluster::start(&FAST_ELECTIONS).await;
+        // Each round trip is longer than the election timeout, but short enough to connect.
+        for delay in (160..=240).step_by(20).map(Duration::from_millis) {
+            change_all_links(&cluster, |link| link.delay = Duration::ZERO);
+            cluster.settled().await;
+            let (leader, members) = (cluster.leader().await, cluster.members());
+            let others = [1, 2].map(|step| (leader + step) % 3);
+            for other in others {
+                change_link(&members[leader], &members[other], |link| link.delay = delay);
+                change_link(&members[other], &members[leader], |link| link.delay = delay);
+            }
+            // The replies to a write would count in place of those to heartbeats.
+            sleep(Duration::from_secs(2)).await;
+            let space = cluster
+                .client_of(others[0])
+                .await
+                .with_timeout(Duration::from_secs(5))
+                .namespace("default");
+            let written = space.put("k", "v").await;
+            assert!(written.is_ok(), "{delay:?}: {written:?}");
+        }
     });
 }

@@ -349,6 +349,23 @@ pub(crate) struct Network {
     patience: Patience,
 }
 
+impl Network {
+    /// Opens the append connection for a request that waits.
+    ///
+    /// A leader without a majority pauses its heartbeats, so that the others can elect a new one. A heartbeat that has
+    /// waited long for its connection could arrive in each pause. So it fails, and the next one gets the connection.
+    async fn reconnect(&mut self) -> io::Result<AppendConnection> {
+        let deadline = Instant::now() + self.patience.with(std::iter::empty());
+        let connection = self.link.connect(Channel::Append).await;
+        self.patience.is_link_slow &= connection.is_ok();
+        if Instant::now() > deadline && self.link.context.leadership.has_lost_quorum() {
+            self.connection = Some(connection?);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        connection
+    }
+}
+
 impl RaftNetworkV2<TypeConfig> for Network {
     type SnapshotData = SnapshotData;
 
@@ -378,12 +395,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
     {
         Box::pin(async move {
             let connection = match self.connection.take() {
-                Some(connection) => Ok(connection),
-                None => self.link.connect(Channel::Append).await,
+                Some(connection) => connection,
+                None => self
+                    .reconnect()
+                    .await
+                    .map_err(|error| unreachable(&error))?,
             };
-            self.patience.is_link_slow &= connection.is_ok();
             let pipeline = Pipeline {
-                connection: Some(connection.map_err(|error| unreachable(&error))?),
+                connection: Some(connection),
                 home: &mut self.connection,
                 link: &self.link,
                 requests: Requests {
