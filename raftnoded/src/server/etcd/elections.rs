@@ -9,8 +9,8 @@
 //! key, and their writes reach the leader in any order. These rules keep a granted lock safe:
 //!
 //! - Only the attempt that has written the key last may withdraw it.
-//! - An attempt writes or deletes the key only if it is unchanged since the attempt read it. So a delayed write
-//!   cannot undo a retry.
+//! - An attempt deletes a key, or takes over that of a waiter, only if the key is unchanged since the attempt saw it.
+//!   So a delayed write cannot remove the key of a retry.
 //! - No attempt withdraws a shared key that is the oldest, because another one may have granted the lock.
 
 use std::time::Duration;

@@ -68,7 +68,7 @@ pub(crate) fn parts_id(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
 }
 
 impl Found {
-    /// Reads an entry, even if it has expired. A call would copy the large result once more.
+    /// Reads an entry, even if it has expired. It is always inlined, to avoid a copy of the large result.
     #[inline(always)]
     pub(crate) fn get(reader: &dyn Reader, key: Key<'_>) -> Result<Option<Self>, EngineError> {
         let Some(stored) = reader.get(&key.encode())? else {
