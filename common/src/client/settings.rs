@@ -18,7 +18,10 @@ impl Client {
     #[doc(hidden)]
     pub async fn configure(&self, change: &Configure) -> Result<Configured, ConfigureError> {
         match self.request(Box::new(change.clone())).await {
-            Err(Error::UpgradeRequired { .. }) => self.configure_in_parts(change).await,
+            // No older cluster has a policy.
+            Err(Error::UpgradeRequired { .. }) if change.evict_policy.is_none() => {
+                self.configure_in_parts(change).await
+            }
             reply => Ok(Configured {
                 space: *reply?,
                 is_complete: true,
@@ -50,15 +53,13 @@ impl Client {
             Err(Error::UpgradeRequired { .. }) => None,
             histories => histories?.pop(),
         };
-        let mut caches = self.caches(consistency).await?.into_iter();
+        let mut caches = self.caches(consistency).await?;
         let tenants = self.etcd_tenants(consistency).await?;
         Ok(Description {
             history,
             // This read needs a leader, and a stale read must work without one.
             large_hashes: !consistency.is_stale() && self.has_large_hashes(&info.name).await?,
-            evicted: caches
-                .find(|cache| cache.namespace == info.name)
-                .map(|cache| cache.evicted),
+            cache: caches.remove(&info.name),
             is_etcd: tenants.namespaces.contains(&info.name),
             info,
         })
@@ -107,7 +108,7 @@ impl Client {
                 info,
                 history,
                 large_hashes: change.large_hashes == Some(true),
-                evicted: (change.evict == Some(true)).then_some(0),
+                cache: change.evicts().then(Default::default),
                 is_etcd: change.recipient == Recipient::NewForEtcd,
             },
         };

@@ -112,6 +112,8 @@ features! {
         Comparisons,
         /// One command changes all settings of a namespace. One query reads them, and another is the dry run.
         AtomicSettings,
+        /// A cache evicts the keys that were used least recently, has a policy, and counts its hits and misses.
+        LruCaches,
     }
 }
 

@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Command, SetEviction, SetHistory, SetLargeHashes, etcd};
+use super::{
+    CacheInfo, Command, EvictionPolicy, SetEviction, SetEvictionPolicy, SetHistory, SetLargeHashes,
+    etcd,
+};
 use crate::{
     error::{Error, ErrorCode},
     types::{Change, CreateNamespace, HistoryInfo, NamespaceInfo, NamespaceSettings, SetNamespace},
@@ -22,6 +25,8 @@ pub struct Configure {
     pub history_bytes: Change<u64>,
     pub large_hashes: Option<bool>,
     pub evict: Option<bool>,
+    /// It turns eviction on.
+    pub evict_policy: Option<EvictionPolicy>,
 }
 
 /// The namespace that gets the settings.
@@ -42,6 +47,11 @@ impl Configure {
         self.recipient != Recipient::Existing
     }
 
+    /// Returns whether it turns eviction on.
+    pub fn evicts(&self) -> bool {
+        self.evict == Some(true) || self.evict_policy.is_some()
+    }
+
     /// Returns whether it names a setting of the history.
     pub fn names_history(&self) -> bool {
         (self.history_age, self.history_bytes) != (Change::Keep, Change::Keep)
@@ -49,7 +59,7 @@ impl Configure {
 
     /// Returns whether it turns the history off. A new cache has none by default: it would keep evicted values.
     pub fn ends_history(&self) -> bool {
-        let is_new_cache = self.creates() && self.evict == Some(true);
+        let is_new_cache = self.creates() && self.evicts();
         self.history_age == Change::Clear || (is_new_cache && !self.names_history())
     }
 
@@ -75,6 +85,10 @@ impl Configure {
             let namespace = name();
             Command::SetEviction(SetEviction { namespace, is_on })
         };
+        let policy = self.evict_policy.map(|policy| {
+            let namespace = name();
+            Command::SetEvictionPolicy(SetEvictionPolicy { namespace, policy })
+        });
         let (exists, ends_history) = (!self.creates(), self.ends_history());
         let parts = [
             self.creation(),
@@ -84,7 +98,7 @@ impl Configure {
                 .filter(|is_on| exists || *is_on)
                 .map(hashes),
             exists.then(|| Command::SetNamespace(self.limits.clone())),
-            (self.evict == Some(true)).then(|| eviction(true)),
+            policy.or_else(|| self.evicts().then(|| eviction(true))),
             ends_history.then(|| history(Change::Clear)),
         ];
         parts.into_iter().flatten().collect()
@@ -170,8 +184,7 @@ pub struct Description {
     pub info: NamespaceInfo,
     pub history: Option<HistoryInfo>,
     pub large_hashes: bool,
-    /// The number of keys that it has evicted, if it is a cache.
-    pub evicted: Option<u64>,
+    pub cache: Option<CacheInfo>,
     pub is_etcd: bool,
 }
 

@@ -19,15 +19,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, Configure, Dated, DescribeSettings,
-    Description, Effects, Fault,
+    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, Configure, Dated,
+    DescribeCaches, DescribeSettings, Description, Effects, Fault,
     Feature::*,
-    HasLargeHashes, ListCaches, Lookup, Message, Mutation, OnCollection, PreviewSettings,
-    PurgeHistory, ReadGroups, ReadSteps, Requeue,
+    HasLargeHashes, ListCaches, Lookup, Message, Mutation, NoteReads, OnCollection,
+    PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
-    Revert, Run, RunReply, Script, Scrub, SetEviction, SetHistory, SetLargeHashes,
-    SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage, TypedPut, Undo,
-    etcd,
+    Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory,
+    SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
+    TypedPut, Undo, etcd,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -80,6 +80,8 @@ requests! {
         SetEviction(SetEviction)           -> Done,                       Caches, NeedsTag;
         SetNotifications(SetNotifications) -> Done,                       Notifications, NeedsTag;
         Configure(Box<Configure>)          -> Configured(Box<Description>), AtomicSettings, NeedsTag;
+        SetEvictionPolicy(SetEvictionPolicy) -> Done,                     LruCaches, NeedsTag;
+        NoteReads(Box<NoteReads>)          -> Done,                       LruCaches, NeedsTag;
     }
 }
 
@@ -223,6 +225,7 @@ requests! {
         Caches(ListCaches)                   -> Caches(Vec<Cache>),             Caches, OnlyReads;
         Settings(DescribeSettings)           -> Settings(Box<Description>),     AtomicSettings, OnlyReads;
         PreviewSettings(PreviewSettings)     -> SettingsPreview(Box<SettingsPreview>), AtomicSettings, OnlyReads;
+        DescribeCaches(DescribeCaches)       -> CacheInfos(CacheInfos),         LruCaches, OnlyReads;
     }
 }
 
@@ -256,6 +259,7 @@ replies! {
         Caches(Vec<Cache>),
         Settings(Box<Description>),
         SettingsPreview(Box<SettingsPreview>),
+        CacheInfos(CacheInfos),
     }
 }
 

@@ -223,10 +223,12 @@ pub(crate) fn used_percent(disk: Disk) -> u64 {
     u64::try_from(percent).unwrap_or(100)
 }
 
-/// Returns the number of keys that a namespace has evicted, if it is among the caches. They are ordered by name.
-pub(crate) fn evicted(caches: &[common::protocol::Cache], namespace: &str) -> Option<u64> {
-    let found = caches.binary_search_by_key(&namespace, |it| &it.namespace);
-    found.ok().map(|at| caches[at].evicted)
+/// Says that a cache has evicted keys during a large write.
+pub(crate) fn evictions(namespace: &str, count: u64) -> String {
+    format!(
+        "namespace {namespace:?} is a full cache, and has evicted {} meanwhile",
+        counted(count, "key")
+    )
 }
 
 /// Returns what a change of settings removes, such as "evicts 2 keys with 9 B", if it removes anything.

@@ -99,6 +99,11 @@ impl Node {
         self.tasks.extend([
             restarting("memory pools", &self.service, Service::resize_pools),
             restarting("large changes", &self.service, Service::run_large_changes),
+            restarting(
+                "reads of caches",
+                &self.service,
+                Service::report_cache_reads,
+            ),
             restarting("judging fitness", &self.service, Service::judge_regularly),
         ]);
         systemd::status(&systemd::describe(&consensus));

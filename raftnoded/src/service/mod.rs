@@ -19,6 +19,7 @@ mod admission;
 mod api;
 mod backup;
 pub mod budget;
+mod cache_reads;
 mod census;
 mod compat;
 mod data;
@@ -75,6 +76,7 @@ use crate::{
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups};
 use budget::{Account, Budget, pool::Pool};
+use cache_reads::CacheReads;
 use census::Census;
 use fitness::Fitness;
 use follower::FollowerReads;
@@ -220,6 +222,7 @@ pub struct Service {
     backups: Pool<Arc<Mutex<Stream>>>,
     usage: LatestUsage,
     counts: Counts,
+    cache_reads: CacheReads,
     slow: SlowRequests,
     errors: Errors,
     clients: Clients,
@@ -261,6 +264,7 @@ impl Service {
             backups: backups(),
             usage: LatestUsage::default(),
             counts: Counts::default(),
+            cache_reads: CacheReads::default(),
             slow: SlowRequests::default(),
             errors: Errors::default(),
             clients: Clients::default(),

@@ -4,7 +4,7 @@
 
 use common::{
     Client, Error,
-    protocol::{Command, Feature, Query, QueryReply, etcd::Tenants},
+    protocol::{Cache, CacheInfo, CacheInfos, Command, Feature, Query, QueryReply, etcd::Tenants},
     types::{
         Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
         VIEW_IDLE,
@@ -68,6 +68,10 @@ impl Read for Query {
         if let Plan::Key(_) | Plan::Keys | Plan::Elements = self.rules().plan() {
             let reply = read_keys(reading, self).await?;
             if reading.is_stale() || !may_show_expired(reading, &reply)? {
+                reading
+                    .service
+                    .cache_reads
+                    .note_query(reading.replica, self, &reply);
                 return Ok(reply);
             }
             // A follower cannot log the time, so a second read here could show another expired key.
@@ -170,10 +174,11 @@ impl Read for Query {
                 QueryReply::Elements(Box::new(state_machine::read_groups(state, read, now)?))
             }
             Query::Caches(_) => {
-                let mut all = state_machine::caches(state)?;
-                all.retain(|cache| permit.shows(&cache.namespace));
-                QueryReply::Caches(all)
+                let all = shown_caches(state, permit)?.into_iter();
+                let brief = |(namespace, CacheInfo { evicted, .. })| Cache { namespace, evicted };
+                QueryReply::Caches(all.map(brief).collect())
             }
+            Query::DescribeCaches(_) => QueryReply::CacheInfos(shown_caches(state, permit)?),
             Query::Settings(describe) => {
                 let described = state_machine::describe_settings(state, &describe.namespace)?;
                 QueryReply::Settings(Box::new(described))
@@ -210,13 +215,24 @@ impl Read for Query {
     }
 }
 
+fn shown_caches(state: &dyn Reader, permit: &Permit) -> Result<CacheInfos, StoreError> {
+    let mut all = state_machine::caches(state)?;
+    all.retain(|name, _| permit.shows(name));
+    Ok(all)
+}
+
 /// Runs a query on a state that hides all expired keys.
 async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
     let views = &reading.service.views;
     match query.rules().plan() {
         Plan::Key(_) | Plan::Keys | Plan::Elements => {
             reading.hide_expired().await?;
-            read_keys(reading, query).await
+            let reply = read_keys(reading, query).await?;
+            reading
+                .service
+                .cache_reads
+                .note_query(reading.replica, query, &reply);
+            Ok(reply)
         }
         // Members catch up with this query, so it waits for no thread and no write.
         Plan::Revision if reading.source == Source::Leader => {

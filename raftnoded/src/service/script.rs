@@ -65,8 +65,9 @@ impl Supervisor for Checks {
         self.service
             .check_permit(&self.permit, &Need::Steps(std::slice::from_ref(step)))?;
         let cost = rules::of_step(step).cost(&mut |_| {});
-        let space = self.service.replica()?.consensus.free_space();
-        self.admission.add(space, cost)
+        let replica = self.service.replica()?;
+        self.service.cache_reads.note_scripted(replica, step);
+        self.admission.add(replica.consensus.free_space(), cost)
     }
 
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {

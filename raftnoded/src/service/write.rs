@@ -106,6 +106,11 @@ impl Service {
                 Ok(reply) => reply.map_err(Error::from),
                 Err(error) => Err(error),
             };
+            if let Ok(outcome) = &result
+                && uses.returned > 0
+            {
+                self.cache_reads.note_command(replica, command, outcome);
+            }
             self.audit_write(call.sender, line, &result);
             return result;
         };

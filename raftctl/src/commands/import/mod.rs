@@ -17,6 +17,7 @@ use common::{
 use self::{source::Source, write::Import};
 use super::Invocation;
 use crate::{
+    cluster,
     connection::typo,
     formats::read::Format,
     output::{Exit, Failure, Record, Value},
@@ -129,6 +130,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             other => other,
         });
     }
+    let evictions = client
+        .with_timeout(invocation.timeout)
+        .count_evictions(&args.namespace)
+        .await;
     let mut signals = Signals::listen()?;
     let mut import = Import::new(&client, args, reader.unit);
     let ended = tokio::select! {
@@ -194,6 +199,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("revision", import.revision.map(Value::Id));
     output.done(&record)?;
     output.flush()?;
+    if let Some(count) = evictions.count().await {
+        output.shortfall(&cluster::evictions(&args.namespace, count));
+    }
     if let Some(offer) = offer.await {
         offer.print(output);
     }

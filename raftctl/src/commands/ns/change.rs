@@ -2,11 +2,14 @@
 
 use common::{
     Client, Error, ErrorCode,
-    protocol::{Configure, ConfigureError, Configured, Description, Recipient, SettingsPreview},
+    protocol::{
+        Configure, ConfigureError, Configured, Description, EvictionPolicy, Recipient,
+        SettingsPreview,
+    },
     types::{Change, DEFAULT_MAX_VALUE_BYTES, SetNamespace},
 };
 
-use super::{Invocation, SettingsArgs, history, in_full};
+use super::{Invocation, SettingsArgs, history, in_full, policy};
 use crate::{
     cluster::{losses, quota},
     output::{
@@ -47,6 +50,7 @@ impl SettingsArgs {
             history_bytes: self.history.history_bytes.unwrap_or_default(),
             large_hashes: self.large_hashes,
             evict: self.evict,
+            evict_policy: self.evict_policy,
         })
     }
 }
@@ -97,7 +101,7 @@ pub(super) async fn create(
     output.flush()?;
     if !is_complete {
         output.note(UNREAD);
-    } else if space.history.is_none() && space.evicted.is_none() {
+    } else if space.history.is_none() && space.cache.is_none() {
         let off = "keeps no history, so its changes cannot be undone";
         output.remark(
             &if info.settings.default_ttl.is_some() && !change.names_history() {
@@ -156,7 +160,7 @@ fn failure(error: ConfigureError, done: &str, resume: &str) -> Failure {
 }
 
 fn is_over_limits(space: &Description) -> bool {
-    space.evicted.is_none() && quota(&space.info).is_some_and(|(used, _)| used > 100)
+    space.cache.is_none() && quota(&space.info).is_some_and(|(used, _)| used > 100)
 }
 
 fn print_preview(
@@ -197,7 +201,7 @@ async fn confirm(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let (name, output, prompt) = (change.name(), &invocation.output, invocation.prompt);
-    let (ends_history, evicts) = (change.ends_history(), change.evict == Some(true));
+    let (ends_history, evicts) = (change.ends_history(), change.evicts());
     let mut risks = Vec::new();
     if (ends_history || evicts) && !prompt.assumes_yes() {
         let before = client.describe_settings(name, Default::default()).await?;
@@ -206,7 +210,19 @@ async fn confirm(
                 "this permanently erases the history of namespace {name:?}"
             ));
         }
-        if evicts && before.evicted.is_none() && before.info.keys > 0 {
+        let is_volatile = change.evict_policy == Some(EvictionPolicy::Volatile);
+        if let Some(cache) = before.cache {
+            if cache.kept_keys > 0 && change.evict_policy == Some(EvictionPolicy::AllKeys) {
+                let keys = counted(cache.kept_keys, "key");
+                risks.push(format!(
+                    "the cache {name:?} may then drop its {keys} without a TTL, too"
+                ));
+            }
+        } else if is_volatile && before.info.keys > 0 {
+            risks.push(format!(
+                "namespace {name:?} becomes a cache, which may drop its keys with a TTL at any time"
+            ));
+        } else if evicts && before.info.keys > 0 {
             let keys = counted(before.info.keys, "key");
             risks.push(format!(
                 "namespace {name:?} becomes a cache, which may drop its {keys} at any time"
@@ -251,11 +267,14 @@ fn summary(change: &Configure, after: &Description) -> String {
     words.push(history::limits(after.history.as_ref()));
     for (option, is_on, named) in [
         ("large-hashes", after.large_hashes, change.large_hashes),
-        ("evict", after.evicted.is_some(), change.evict),
+        ("evict", after.cache.is_some(), change.evict),
     ] {
         if is_on || named.is_some() {
             words.push(format!("{option} {}", if is_on { "on" } else { "off" }));
         }
+    }
+    if let Some(policy) = policy(after.cache).filter(|_| change.evict_policy.is_some()) {
+        words.push(format!("evict-policy {policy}"));
     }
     words.join("  ")
 }

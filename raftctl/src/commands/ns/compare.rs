@@ -64,7 +64,14 @@ pub(super) async fn warn(
         differences.compare("large-hashes", switch(space.large_hashes), switch(wanted));
     }
     if let Some(wanted) = args.evict {
-        differences.compare("evict", switch(space.evicted.is_some()), switch(wanted));
+        differences.compare("evict", switch(space.cache.is_some()), switch(wanted));
+    }
+    if let Some(wanted) = args.evict_policy {
+        differences.compare(
+            "evict-policy",
+            super::policy(space.cache).unwrap_or("none"),
+            wanted.as_str(),
+        );
     }
     let (program, options) = (&invocation.program, &differences.options);
     let advice = format!("to change them: {program} ns set {}{options}", word(name));

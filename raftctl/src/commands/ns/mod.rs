@@ -10,7 +10,7 @@ use bytesize::ByteSize;
 use common::{
     Error,
     json::time::parse_ttl,
-    protocol::Description,
+    protocol::{CacheInfo, Description, EvictionPolicy},
     types::{Change, DeleteNamespace, DescribeNamespace, ListNamespaces, NamespaceInfo},
 };
 
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     cli::args::ReadArgs,
-    cluster::{evicted, quota},
+    cluster::quota,
     output::{
         Failure, Record, Tone, Value,
         text::{counted, escape},
@@ -36,7 +36,8 @@ A new namespace keeps a history of 24 hours and at most 64 MiB, unless it has a 
 is a cache.
 
 With --evict, the namespace is a cache: it drops keys when its limits or the memory are reached. \
-Those nearest to expiry go first, then those written longest ago.
+The least recently used key goes first. With --evict-policy volatile-lru, only keys with a TTL \
+go, and writes fail once the others fill the cache.
 
 Programs for etcd use the namespace `etcd`, or the one that their token names. It must be created \
 with --etcd. It then has only plain values, and a history of 1 GiB that cannot be turned off.";
@@ -65,7 +66,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         settings: SettingsArgs,
         /// Serve etcd's API from this namespace; this cannot be changed later
-        #[arg(long, conflicts_with_all = ["default_ttl", "large_hashes", "evict"])]
+        #[arg(long, conflicts_with_all = ["default_ttl", "large_hashes", "evict", "evict_policy"])]
         etcd: bool,
         #[command(flatten)]
         existing: IfNotExists,
@@ -74,7 +75,7 @@ pub(crate) enum Command {
     ///
     /// The column USED appears if a namespace has a limit. It shows the share of the key or byte
     /// limit in use, whichever is greater. HISTORY shows how far back the history reaches. EVICTED
-    /// counts the keys that a cache has dropped.
+    /// counts the keys that a cache has dropped, and HITS and MISSES its reads.
     ///
     /// Plain output of all commands for namespaces: NAME, ID, KEYS, BYTES, CREATE_REVISION, MAX_KEYS,
     /// MAX_BYTES, MAX_VALUE_BYTES, DEFAULT_TTL_MS, HISTORY_SINCE, HISTORY_OLDEST (a revision),
@@ -98,7 +99,7 @@ pub(crate) enum Command {
         group = clap::ArgGroup::new("change")
             .required(true)
             .multiple(true)
-            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes", "large_hashes", "evict"])
+            .args(["max_keys", "max_bytes", "max_value", "default_ttl", "history", "history_bytes", "large_hashes", "evict", "evict_policy"])
     )]
     Set {
         /// Namespace
@@ -148,6 +149,16 @@ pub(crate) struct SettingsArgs {
     /// Drop keys instead of refusing writes, when a limit or the memory is reached: on or off
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = parse_switch)]
     evict: Option<bool>,
+    /// Turn --evict on, for any key (allkeys-lru) or only for keys with a TTL (volatile-lru)
+    #[arg(long, value_name = "POLICY", value_parser = parse_policy)]
+    evict_policy: Option<EvictionPolicy>,
+}
+
+fn parse_policy(text: &str) -> Result<EvictionPolicy, &'static str> {
+    let found = EvictionPolicy::ALL
+        .into_iter()
+        .find(|it| it.as_str() == text);
+    found.ok_or("use allkeys-lru or volatile-lru")
 }
 
 fn parse_switch(text: &str) -> Result<bool, &'static str> {
@@ -236,7 +247,7 @@ async fn list(read: &ReadArgs, invocation: &Invocation) -> Result<(), Failure> {
     let caches = client.caches(consistency).await?;
     invocation.output.table(namespaces.iter().map(|info| {
         let history = history::record(by_name.get(&info.name).copied(), histories.is_some());
-        namespace(info, history, evicted(&caches, &info.name))
+        namespace(info, history, caches.get(&info.name).copied())
     }))
 }
 
@@ -289,15 +300,21 @@ fn switch(name: &'static str, is_on: bool) -> Record {
         .json(name, is_on.then_some(serde_json::Value::Bool(true)))
 }
 
+fn policy(cache: Option<CacheInfo>) -> Option<&'static str> {
+    cache?.policy.map(EvictionPolicy::as_str)
+}
+
 /// Returns the record of a namespace with all its settings.
 fn in_full(space: &Description) -> Record {
     let history = history::record(space.history.as_ref(), true);
-    namespace(&space.info, history, space.evicted)
+    namespace(&space.info, history, space.cache)
+        .table("evict_policy", policy(space.cache))
         .extend(switch("large_hashes", space.large_hashes))
         .extend(switch("etcd", space.is_etcd))
 }
 
-fn namespace(info: &NamespaceInfo, history: Record, evicted: Option<u64>) -> Record {
+fn namespace(info: &NamespaceInfo, history: Record, cache: Option<CacheInfo>) -> Record {
+    let evicted = cache.map(|it| it.evicted);
     let settings = &info.settings;
     let used = quota(info).map(|(used, _)| used);
     let tone = match used.filter(|_| evicted.is_none()) {
@@ -325,6 +342,13 @@ fn namespace(info: &NamespaceInfo, history: Record, evicted: Option<u64>) -> Rec
         .table("evicted", evicted.map(Value::Count))
         .json("evict", evicted.map(|_| serde_json::Value::Bool(true)))
         .json("evicted_keys", evicted.map(Value::Count))
+        .json("evict_policy", policy(cache))
+        .table("hits", cache.map(|it| Value::Count(it.hits)))
+        .rank(1)
+        .json("hits", cache.map(|it| Value::Count(it.hits)))
+        .table("misses", cache.map(|it| Value::Count(it.misses)))
+        .rank(1)
+        .json("misses", cache.map(|it| Value::Count(it.misses)))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use common::{
 use super::Invocation;
 use crate::{
     cli::args::{bytes, parse_state},
+    cluster,
     connection::{
         creation,
         folder::{self, Takes},
@@ -393,12 +394,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         is_undo: true,
         keys,
     };
+    let evictions = client.count_evictions(&args.namespace).await;
     let reply = change.run(undo.request(&client), output).await;
     let reply = undo.explain(reply, invocation).await?;
     undo.require_effect(&reply, output)?;
     undo.print(&reply, output)?;
     if output.format() != Format::Json && reply.skipped != shown_skips {
         report::warn_of_skips(&reply);
+    }
+    if let Some(count) = evictions.count().await {
+        output.shortfall(&cluster::evictions(&args.namespace, count));
     }
     if changed(&reply) > 0 {
         let (scope, prefix) = (undo.scope.clone(), prefix.clone());

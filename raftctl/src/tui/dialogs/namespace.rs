@@ -229,7 +229,7 @@ fn effect_of_settings(it: &Dashboard, dialog: &Dialog, edited: &Edited) -> Previ
         let preview = edited.preview(it, difference(&before.name, &before.settings, &new));
         let outcome = match preview
             .as_ref()
-            .map(|preview| (preview.after.evicted, losses(preview)))
+            .map(|preview| (preview.after.cache, losses(preview)))
         {
             Some((None, _)) => "Its keys stay, but it cannot grow".to_owned(),
             Some((_, Some(lost))) => format!("This {lost}"),

@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    protocol::Cache,
+    protocol::{CacheInfo, CacheInfos},
     types::{
         Grant, HistoryInfo, ListNamespaces, NamespaceInfo, NamespaceSettings, Revision, Scope,
     },
@@ -16,7 +16,7 @@ use ratatui::{buffer::Buffer, layout::Rect};
 
 use super::View;
 use crate::{
-    cluster::{evicted, quota},
+    cluster::quota,
     tui::{
         Shared,
         bindings::{Binding, Run, keys},
@@ -49,8 +49,10 @@ const COLUMNS: &[Column] = &[
     Column::number("reads/s", 7).spare(3).sorts(),
     Column::number("default ttl", 11).spare(4).sorts(),
     Column::number("history", 9).spare(5).sorts(),
-    // It is shown only if there is a cache.
+    // These are shown only if there is a cache.
     Column::number("evicted", 10).spare(1).sorts(),
+    Column::number("hits", 11).spare(2).sorts(),
+    Column::number("misses", 11).spare(2).sorts(),
 ];
 
 /// The width of the quota bar.
@@ -74,7 +76,7 @@ pub(crate) struct Namespaces {
     /// Namespaces that were created up to this revision have no history unless it is in `histories`.
     described: Option<Revision>,
     histories_requested: Option<Instant>,
-    pub(crate) caches: Vec<Cache>,
+    pub(crate) caches: CacheInfos,
 }
 
 impl Namespaces {
@@ -183,7 +185,9 @@ impl View for Namespaces {
                 5 => rate(traffic(it).1),
                 6 => it.settings.default_ttl.map_or(u64::MAX, |it| it.as_secs()),
                 7 => self.reach(shared, it).unwrap_or(0),
-                8 => evicted(&self.caches, &it.name).unwrap_or(0),
+                8 => self.caches.get(&it.name).map_or(0, |it| it.evicted),
+                9 => self.caches.get(&it.name).map_or(0, |it| it.hits),
+                10 => self.caches.get(&it.name).map_or(0, |it| it.misses),
                 _ => 0,
             };
             Row {
@@ -226,10 +230,10 @@ impl View for Namespaces {
         let histories: Vec<Cell> = listed.iter().map(|it| self.history(shared, it)).collect();
         let cells = |row: &Row| {
             let it = listed[row.item];
-            let evicted = evicted(&self.caches, &it.name);
-            cells(shared, it, histories[row.item].clone(), evicted)
+            let cache = self.caches.get(&it.name);
+            cells(shared, it, histories[row.item].clone(), cache)
         };
-        let columns = &COLUMNS[..COLUMNS.len() - usize::from(self.caches.is_empty())];
+        let columns = &COLUMNS[..COLUMNS.len() - 3 * usize::from(self.caches.is_empty())];
         self.table.draw(buffer, inner, columns, &rows, true, cells);
     }
 }
@@ -251,7 +255,12 @@ pub(crate) fn with_granted(mut listed: Vec<NamespaceInfo>, rights: &Rights) -> V
     listed
 }
 
-fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell, evicted: Option<u64>) -> Vec<Cell> {
+fn cells(
+    shared: &Shared,
+    it: &NamespaceInfo,
+    history: Cell,
+    cache: Option<&CacheInfo>,
+) -> Vec<Cell> {
     let none = || ("-".to_owned(), theme::DIM);
     if shared.rights.cannot_describe(&it.name) {
         let prefix = text::escape(shared.rights.prefix(&it.name));
@@ -271,21 +280,16 @@ fn cells(shared: &Shared, it: &NamespaceInfo, history: Cell, evicted: Option<u64
         (grouped(it.keys), theme::PLAIN),
         (size(it.bytes), theme::PLAIN),
         // A cache is meant to be full.
-        (
-            used,
-            if evicted.is_some() {
-                theme::PLAIN
-            } else {
-                style
-            },
-        ),
+        (used, if cache.is_some() { theme::PLAIN } else { style }),
         rate(writes),
         rate(reads),
         it.settings
             .default_ttl
             .map_or_else(none, |ttl| (rounded(ttl), theme::PLAIN)),
         history,
-        evicted.map_or_else(none, |count| (grouped(count), theme::PLAIN)),
+        cache.map_or_else(none, |it| (grouped(it.evicted), theme::PLAIN)),
+        cache.map_or_else(none, |it| (grouped(it.hits), theme::PLAIN)),
+        cache.map_or_else(none, |it| (grouped(it.misses), theme::PLAIN)),
     ]
 }
 

@@ -70,6 +70,9 @@ impl Default for Scale {
 /// The maximum number of operations, keys, fields and items in a request.
 pub const MAX_PARTS: usize = 250_000;
 
+/// The maximum number of keys in a report of the reads of a cache.
+pub const MAX_NOTED_KEYS: usize = 1000;
+
 /// The maximum number of grants that a command gives.
 pub const MAX_GRANTS: usize = 1000;
 

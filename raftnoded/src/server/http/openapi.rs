@@ -80,10 +80,13 @@ const TRANSACTION: &str = include_str!("transaction.schema.json");
 
 /// The names, types and descriptions of the plain fields that `namespaces::Described` adds to a namespace.
 #[rustfmt::skip]
-const NAMESPACE_FIELDS: [(&str, &str, &str); 8] = [
+const NAMESPACE_FIELDS: [(&str, &str, &str); 11] = [
     ("large_hashes", "boolean", "Whether large hashes become collections; absent if not, and in lists."),
     ("evict", "boolean", "Whether it is a cache; absent if not."),
     ("evicted_keys", "integer", "The number of keys that the cache has evicted; absent if it is none."),
+    ("evict_policy", "string", "The policy of the cache: `allkeys-lru` or `volatile-lru`."),
+    ("hits", "integer", "The number of reads that have found their key in the cache."),
+    ("misses", "integer", "The number of reads that have not."),
     ("dry_run", "boolean", "Whether this is the result of a dry run; absent if not."),
     ("evicts_keys", "integer", "In a dry run: the number of keys that the change evicts."),
     ("evicts_bytes", "integer", "In a dry run: the size of those keys and their values."),

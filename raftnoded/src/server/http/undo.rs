@@ -72,7 +72,8 @@ impl Options {
 
 #[derive(Serialize)]
 enum Reply {
-    Effects(UndoReply),
+    /// It has the number of keys that a cache has evicted meanwhile.
+    Effects(UndoReply, Option<u64>),
     Preview(UndoPreview),
 }
 
@@ -108,17 +109,24 @@ pub(super) async fn undo(
     }
     let _result = reserve(&account, Purpose::Results, MAX_REPLY).await?;
     let reply = match dry_run {
-        false => Reply::Effects(request.await?),
+        false => {
+            let evictions = steps.main().count_evictions(&namespace).await;
+            Reply::Effects(request.await?, evictions.count().await)
+        }
         true => match request.preview().await {
             // An older cluster reports only the effects.
-            Err(Error::UpgradeRequired { .. }) => Reply::Effects(request.dry_run().await?),
+            Err(Error::UpgradeRequired { .. }) => Reply::Effects(request.dry_run().await?, None),
             preview => Reply::Preview(preview?),
         },
     };
     let size = size::encoded(&reply);
     let encode = move || {
         let undone = match &reply {
-            Reply::Effects(effects) => json::Undone::new(&namespace, effects, dry_run),
+            Reply::Effects(effects, evicted) => {
+                let mut undone = json::Undone::new(&namespace, effects, dry_run);
+                undone.evicted = *evicted;
+                undone
+            }
             Reply::Preview(preview) => json::Undone::of_preview(&namespace, preview),
         };
         Json(undone).into_response()

@@ -55,6 +55,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Typed(typed) => typed.page.entries.len(),
         QueryReply::Namespaces(all) => all.len(),
         QueryReply::Caches(all) => all.len(),
+        QueryReply::CacheInfos(all) => all.len(),
         QueryReply::Leases(page) => page.leases.len(),
         QueryReply::Access(list) => list.grantees.len() + list.tokens.len(),
         QueryReply::Steps(reply) => reply.results.len(),

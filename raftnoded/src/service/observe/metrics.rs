@@ -10,6 +10,7 @@ use std::{
 
 use common::{
     Error, ErrorCode,
+    protocol::CacheInfo,
     types::{Grant, MemberStatus, NamespaceInfo, Role, ScheduleInfo},
 };
 use strum::VariantArray;
@@ -105,13 +106,27 @@ impl Service {
                 .binary_search_by_key(&name, |it| &it.name)
                 .is_ok()
         };
-        let mut evicted = metrics.counter(
+        let mut count = |name, help, value: fn(&CacheInfo) -> u64| {
+            let mut metric = metrics.counter(name, help);
+            for (namespace, cache) in caches.iter().filter(|it| is_shown(it.0)) {
+                metric.add(&[("namespace", namespace)], value(cache));
+            }
+        };
+        count(
             "raftnode_namespace_evicted_keys_total",
             "Keys that the cache has evicted.",
+            |it| it.evicted,
         );
-        for cache in caches.iter().filter(|it| is_shown(&it.namespace)) {
-            evicted.add(&[("namespace", &cache.namespace)], cache.evicted);
-        }
+        count(
+            "raftnode_namespace_cache_hits_total",
+            "Reads that have found their key in the cache, on all members.",
+            |it| it.hits,
+        );
+        count(
+            "raftnode_namespace_cache_misses_total",
+            "Reads that have not found their key in the cache, on all members.",
+            |it| it.misses,
+        );
         let mut requests = metrics.counter(
             "raftnode_namespace_requests_total",
             "Requests that this member ran.",
@@ -364,7 +379,11 @@ impl Service {
         });
         samples!(metrics.counter {
             /// Keys that the present caches have evicted.
-            raftnode_evicted_keys_total = usage.evicted;
+            raftnode_evicted_keys_total = usage.caches.evicted;
+            /// Reads that have found their key in the present caches, on all members.
+            raftnode_cache_hits_total = usage.caches.hits;
+            /// Reads that have not found their key in the present caches, on all members.
+            raftnode_cache_misses_total = usage.caches.misses;
         });
     }
 

@@ -10,6 +10,7 @@ use std::{
 
 use common::{
     json::time::rounded,
+    protocol::CacheInfo,
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo, NamespaceInfo, TokenInfo},
 };
 use parking_lot::Mutex;
@@ -50,8 +51,8 @@ pub(crate) struct Usage {
     pub(crate) keys: u64,
     /// The size of all keys and values.
     pub(crate) bytes: u64,
-    /// The number of keys that the present caches have evicted.
-    pub(crate) evicted: u64,
+    /// The counts of all present caches together.
+    pub(crate) caches: CacheInfo,
     /// The number of quotas that are almost used up.
     pub(crate) near_limit: usize,
     /// The notices about namespaces that are almost full.
@@ -92,15 +93,18 @@ impl Service {
 fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> {
     let (all, access) = (namespaces(view)?, access_list(view, now)?);
     let [leases, sessions] = count_leases_and_sessions(view);
-    // A cache is meant to be full.
     let caches = caches(view)?;
-    let refuses = |it: &&NamespaceInfo| {
-        caches
-            .binary_search_by_key(&&it.name, |it| &it.namespace)
-            .is_err()
-    };
-    let limited = all.iter().filter(refuses);
-    let (notices, near_limit) = first(limited.flat_map(notices), "quotas are almost used up");
+    let nearly_full = all.iter().flat_map(|space| match caches.get(&space.name) {
+        // A cache is meant to be full, but not of keys that it cannot evict.
+        Some(cache) if cache.kept_keys == 0 => Vec::new(),
+        Some(cache) => notices(&NamespaceInfo {
+            keys: cache.kept_keys,
+            bytes: cache.kept_bytes,
+            ..space.clone()
+        }),
+        None => notices(space),
+    });
+    let (notices, near_limit) = first(nearly_full, "quotas are almost used up");
     let (mut alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
     let mut short = Vec::new();
     for name in etcd::namespaces(view)? {
@@ -114,7 +118,7 @@ fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> 
         sessions,
         keys: all.iter().map(|namespace| namespace.keys).sum(),
         bytes: all.iter().map(|namespace| namespace.bytes).sum(),
-        evicted: caches.iter().map(|cache| cache.evicted).sum(),
+        caches: CacheInfo::total(caches.values()),
         near_limit,
         notices,
         alarms,

@@ -1,6 +1,9 @@
 //! What Redis clients can ask about a member and a database. It comes from the state of this member, and needs no right.
 
-use common::{Error, protocol::Notified};
+use common::{
+    Error,
+    protocol::{CacheInfo, Notified},
+};
 
 use crate::{
     service::{Protocol, Service},
@@ -11,8 +14,10 @@ use crate::{
 pub(crate) struct Summary {
     pub(crate) connections: usize,
     pub(crate) peak_memory: u64,
-    /// The number of keys that the database has evicted, if it is a cache.
-    pub(crate) evicted: Option<u64>,
+    /// The database, if it is a cache.
+    pub(crate) cache: Option<CacheInfo>,
+    /// The counts of all caches together.
+    pub(crate) caches: CacheInfo,
     pub(crate) notified: Notified,
 }
 
@@ -21,12 +26,13 @@ impl Service {
         let mut summary = Summary {
             connections: self.clients.count(Protocol::Redis),
             peak_memory: 0,
-            evicted: None,
+            cache: None,
+            caches: self.usage.get().caches,
             notified: Notified::default(),
         };
         if let Some(replica) = self.replica.get() {
             summary.peak_memory = replica.consensus.free_space().memory().peak();
-            summary.evicted = state_machine::evicted(&*replica.engine, namespace)?;
+            summary.cache = state_machine::describe_cache(&*replica.engine, namespace)?;
             summary.notified = state_machine::notified(&*replica.engine, namespace)?;
         }
         Ok(summary)

@@ -16,6 +16,7 @@
 mod access;
 mod any;
 mod bloom;
+mod cache;
 mod collection;
 pub(super) mod control;
 mod cost;

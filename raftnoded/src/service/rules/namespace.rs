@@ -1,7 +1,7 @@
 //! Namespaces and their settings.
 
 use common::{
-    protocol::{ListCaches, SetEviction, SetNotifications},
+    protocol::SetNotifications,
     types::{
         Change, CreateNamespace, DeleteNamespace, DescribeNamespace, ListNamespaces, OperationKind,
         SetNamespace,
@@ -53,19 +53,6 @@ impl CommandPayload for SetNamespace {
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.name)),
         activity: |set| Label::write("set namespace", Place::Namespace(&set.name)),
-    };
-}
-
-impl CommandPayload for SetEviction {
-    const RULES: CommandRules<Self> = CommandRules {
-        limits: |set, _| check_name(&set.namespace).map(|()| 0),
-        rights: |set, user| user.manage(&set.namespace),
-        // It can be what makes room in a full cluster.
-        cost: |_, _| Cost::NO_GROWTH,
-        shape: |_| Shape::Plain,
-        prerequisite: |_| None,
-        audit: |set| Some(Audit::before("change namespace", &set.namespace)),
-        activity: |set| Label::write("set eviction", Place::Namespace(&set.namespace)),
     };
 }
 
@@ -123,10 +110,5 @@ impl QueryPayload for DescribeNamespace {
 
 impl QueryPayload for ListNamespaces {
     // The reply has only the namespaces that the user may describe.
-    const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Scan);
-}
-
-impl QueryPayload for ListCaches {
-    // The reply has only the caches that the user may describe.
     const RULES: QueryRules<Self> = QueryRules::of_cluster(|_, _| Ok(()), |_| Plan::Scan);
 }

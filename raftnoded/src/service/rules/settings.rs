@@ -14,6 +14,11 @@ use crate::service::limits::{check_key_ttl, check_name, invalid};
 
 fn check(change: &Configure) -> Result<(), Error> {
     check_name(change.name())?;
+    if change.evict == Some(false) && change.evicts() {
+        return Err(invalid(
+            "a policy turns eviction on; omit it to turn eviction off",
+        ));
+    }
     if let Change::Set(ttl) = change.limits.default_ttl {
         if change.recipient == Recipient::NewForEtcd {
             return Err(invalid("an etcd namespace has no default TTL"));

@@ -116,7 +116,7 @@ pub use common::{
 };
 pub use context::date::{due_jump, is_date_outdated};
 pub use context::locks::{require_unlocked, respecting_locks};
-pub use derived::cache::{caches, evicted};
+pub use derived::cache::{caches, describe_cache};
 pub use derived::class::Class;
 pub use derived::erasure::{Erasure, due_sweep};
 pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge};
@@ -140,7 +140,7 @@ pub use layout::user::Author;
 pub use range::KeyRange;
 pub use reads::browse::browse;
 pub use reads::filter::read_blocks;
-pub use reads::kv::{count, get, get_live, get_many, list_typed};
+pub use reads::kv::{count, get, get_live, get_many, has_key, list_typed};
 pub use reads::past::{
     Past,
     changes::{events, list_changes},

@@ -171,18 +171,28 @@ fn send(it: &mut Dashboard, plan: Plan, own: Option<Action>) -> u64 {
     it.undoable.begin(&subject.namespace);
     let requests = &mut it.shared.requests;
     let client = requests.client.clone();
-    let undo = async move { plan.run(&client).await };
+    let undo = async move {
+        let evictions = client.count_evictions(&plan.subject.namespace).await;
+        Ok((plan.run(&client).await?, evictions.count().await))
+    };
     let id = requests.run_with_id(undo, move |it, id, result| {
         match (&result, own) {
             (Err(_), _) => {}
             (Ok(_), Some(action)) => it.undoable.undone(&action),
-            (Ok(reply), None) => {
+            (Ok((reply, _)), None) => {
                 let name = wording::name(changes, reply);
                 let action = Action::new(name, &subject.namespace, subject.target);
                 it.undoable.push(action.at(reply.revision));
             }
         }
-        it.on_changed(id, result.map(|reply| wording::result(changes, &reply)));
+        let text = |(reply, evicted)| match (wording::result(changes, &reply), evicted) {
+            (text, Some(count)) => format!(
+                "{text} (the cache evicted {})",
+                crate::output::text::counted(count, "key")
+            ),
+            (text, None) => text,
+        };
+        it.on_changed(id, result.map(text));
     });
     it.shared.progress.undo = Some(id);
     id

@@ -11,7 +11,9 @@ use axum::{
 };
 use common::{
     Client, Error, ErrorCode, json,
-    protocol::{Configure, ConfigureError, Description, Losses, Recipient},
+    protocol::{
+        CacheInfo, Configure, ConfigureError, Description, EvictionPolicy, Losses, Recipient,
+    },
     types::{Consistency, DeleteNamespace, HistoryInfo, ListNamespaces, NamespaceInfo},
 };
 use serde::{Deserialize, Serialize};
@@ -42,6 +44,12 @@ struct Described<'a> {
     evict: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     evicted_keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evict_policy: Option<EvictionPolicy>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hits: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    misses: Option<u64>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
     #[serde(flatten)]
@@ -49,13 +57,20 @@ struct Described<'a> {
 }
 
 impl<'a> Described<'a> {
-    fn new(info: &'a NamespaceInfo, history: Option<&HistoryInfo>, evicted: Option<u64>) -> Self {
+    fn new(
+        info: &'a NamespaceInfo,
+        history: Option<&HistoryInfo>,
+        cache: Option<CacheInfo>,
+    ) -> Self {
         Self {
             namespace: info.into(),
             history: history.map(Into::into),
             large_hashes: false,
-            evict: evicted.is_some(),
-            evicted_keys: evicted,
+            evict: cache.is_some(),
+            evicted_keys: cache.map(|it| it.evicted),
+            evict_policy: cache.and_then(|it| it.policy),
+            hits: cache.map(|it| it.hits),
+            misses: cache.map(|it| it.misses),
             dry_run: false,
             losses: None,
         }
@@ -68,7 +83,7 @@ fn in_full(space: &Description, losses: Option<Losses>) -> Response {
         large_hashes: space.large_hashes,
         dry_run: losses.is_some(),
         losses,
-        ..Described::new(&space.info, space.history.as_ref(), space.evicted)
+        ..Described::new(&space.info, space.history.as_ref(), space.cache)
     };
     Json(described).into_response()
 }
@@ -109,16 +124,12 @@ pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
     });
     read.encode(found.await?, |(spaces, histories, caches)| {
         let histories: HashMap<_, _> = histories.iter().map(|it| (&it.namespace, it)).collect();
-        let evicted: HashMap<_, _> = caches
-            .iter()
-            .map(|it| (&it.namespace, it.evicted))
-            .collect();
         let namespaces = spaces.iter().map(|info| {
             let name = &info.name;
             Described::new(
                 info,
                 histories.get(name).copied(),
-                evicted.get(name).copied(),
+                caches.get(name).copied(),
             )
         });
         let namespaces = namespaces.collect();

@@ -5,7 +5,7 @@ use std::{fmt::Display, time::Duration};
 use bytesize::ByteSize;
 use common::{
     json::time::{parse_duration, parse_ttl},
-    protocol::{Configure, Recipient},
+    protocol::{Configure, EvictionPolicy, Recipient},
     types::{Change, SetNamespace},
 };
 use serde::{Deserialize, Deserializer, de::Error as _};
@@ -101,6 +101,10 @@ pub(in crate::server::http) struct Settings {
     large_hashes: Option<bool>,
     /// Whether the namespace is a cache, which evicts keys when it is full. A new cache has no history by default.
     evict: Option<bool>,
+    /// The keys that the cache may evict: any with `allkeys-lru`, or those with a TTL with `volatile-lru`. It turns
+    /// eviction on.
+    #[param(value_type = Option<String>)]
+    evict_policy: Option<EvictionPolicy>,
     /// Change nothing, and return what would be evicted or erased.
     #[serde(default)]
     pub(super) dry_run: bool,
@@ -123,6 +127,7 @@ impl Settings {
             history_bytes: change(self.history_bytes.map(|bytes| bytes.0)),
             large_hashes: self.large_hashes,
             evict: self.evict,
+            evict_policy: self.evict_policy,
         }
     }
 }

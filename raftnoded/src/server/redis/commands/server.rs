@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::{
-    protocol::{Notified, SetNotifications},
+    protocol::{CacheInfo, EvictionPolicy, Notified, SetNotifications},
     types::NamespaceInfo,
 };
 
@@ -55,9 +55,11 @@ fn ignoring_case(pattern: &[u8]) -> Pattern {
     Pattern::new(pattern.to_ascii_lowercase().into())
 }
 
-/// Returns the policy of a database, given the number of its evicted keys. Redis has no name for that of a cache.
-fn policy(evicted: Option<u64>) -> &'static str {
-    evicted.map_or("noeviction", |_| "allkeys-ttl")
+/// Returns the policy of a database. Redis has no name for that of a cache at feature level 2.
+fn policy(cache: Option<CacheInfo>) -> &'static str {
+    cache.map_or("noeviction", |it| {
+        it.policy.map_or("allkeys-ttl", EvictionPolicy::as_str)
+    })
 }
 
 /// Plans CONFIG SET. Returns `None` for other subcommands and settings.
@@ -112,7 +114,7 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
         ("appendonly", "yes"),
         ("databases", "16"),
         ("maxmemory", &max_memory),
-        ("maxmemory-policy", policy(summary.evicted)),
+        ("maxmemory-policy", policy(summary.cache)),
         (NOTIFICATIONS, &summary.notified.to_string()),
         ("proto-max-bulk-len", &max_value_bytes),
         ("save", ""),
@@ -200,7 +202,7 @@ pub(in crate::server::redis) fn info(
     ] {
         memory += &format!("{name}:{bytes}\r\n{name}_human:{}\r\n", human(bytes));
     }
-    memory += &format!("maxmemory_policy:{}\r\n", policy(summary.evicted));
+    memory += &format!("maxmemory_policy:{}\r\n", policy(summary.cache));
     let mut keyspace = String::new();
     for (number, name) in session.databases.all().iter().enumerate() {
         let found = all.iter().find(|space| space.name == *name);
@@ -208,6 +210,13 @@ pub(in crate::server::redis) fn info(
             keyspace += &format!("db{number}:keys={},expires=0,avg_ttl=0\r\n", space.keys);
         }
     }
+    // Monitoring tools stay in database 0.
+    let CacheInfo {
+        evicted,
+        hits,
+        misses,
+        ..
+    } = summary.cache.unwrap_or(summary.caches);
     let texts = [
         ("Server", &*server),
         (
@@ -221,7 +230,9 @@ pub(in crate::server::redis) fn info(
         ("Persistence", "loading:0\r\naof_enabled:1\r\n"),
         (
             "Stats",
-            &format!("evicted_keys:{}\r\n", summary.evicted.unwrap_or(0)),
+            &format!(
+                "evicted_keys:{evicted}\r\nkeyspace_hits:{hits}\r\nkeyspace_misses:{misses}\r\n"
+            ),
         ),
         ("Replication", "role:master\r\nconnected_slaves:0\r\n"),
         ("Keyspace", &keyspace),

@@ -208,7 +208,7 @@ fn replace_namespace(
     new.cache = old
         .cache
         .as_ref()
-        .map(|it| cache::clear(store, it))
+        .map(|it| cache::new_index(store, Some(it)))
         .transpose()?;
     store.batch.delete(Key::Name(old.id).encode());
     namespace::store_dropped(&mut store.batch, old.id, None);

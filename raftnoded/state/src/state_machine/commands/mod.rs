@@ -96,6 +96,11 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::CreateEtcdToken(create) => Outcome::Access(etcd::create_token(store, create)?),
         Command::Etcd(write) => etcd::run(store, write)?,
         Command::SetEviction(set) => namespace::set_eviction(store, set).map(|()| Outcome::Done)?,
+        Command::SetEvictionPolicy(set) => {
+            namespace::set_policy(store, &set.namespace, Some(set.policy))
+                .map(|()| Outcome::Done)?
+        }
+        Command::NoteReads(reads) => namespace::note_reads(store, reads).map(|()| Outcome::Done)?,
         Command::Configure(change) => {
             Outcome::Configured(Box::new(settings::configure(store, change)?))
         }

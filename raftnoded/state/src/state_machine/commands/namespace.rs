@@ -4,9 +4,8 @@
 //! namespace removes its name and marks its id as dropped, in constant time. The leader then proposes
 //! [`Upkeep::Reclaim`](crate::state_machine::Upkeep::Reclaim) until all entries are removed.
 
-use bytes::Bytes;
 use common::{
-    protocol::{Feature, Notified, SetEviction, SetNotifications},
+    protocol::{EvictionPolicy, Feature, NoteReads, Notified, SetEviction, SetNotifications},
     types::{
         Change, CreateNamespace, DeleteNamespace, DeleteReply, EventKind, NamespaceInfo, Rejection,
         SetNamespace,
@@ -19,7 +18,7 @@ use crate::state_machine::derived::quota::{self, Hidden};
 use crate::state_machine::derived::{cache, erasure};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, CacheRecord};
+use crate::state_machine::layout::record;
 use crate::state_machine::reads::usage;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write};
@@ -108,24 +107,47 @@ pub(crate) fn set_notifications(store: &mut Store<'_>, set: &SetNotifications) {
 }
 
 pub(crate) fn set_eviction(store: &mut Store<'_>, set: &SetEviction) -> Result<(), StoreError> {
-    let name = &set.namespace;
+    if set.is_on
+        == namespace::require(&store.batch, &set.namespace)?
+            .cache
+            .is_some()
+    {
+        return Ok(());
+    }
+    set_policy(
+        store,
+        &set.namespace,
+        set.is_on.then_some(EvictionPolicy::AllKeys),
+    )
+}
+
+/// Makes a namespace a cache with a policy, or no cache.
+pub(crate) fn set_policy(
+    store: &mut Store<'_>,
+    name: &str,
+    policy: Option<EvictionPolicy>,
+) -> Result<(), StoreError> {
     let mut space = namespace::require(&store.batch, name)?;
-    if set.is_on == space.cache.is_some() {
+    if policy.is_some() && policy == cache::describe(&space).and_then(|it| it.policy) {
         return Ok(());
     }
     store.refuse_in_etcd(name, space.id, "it cannot evict keys")?;
     store.locks.require_none(space.id)?;
-    cache::forget(store, name, &space);
-    space.cache = None;
-    if set.is_on {
-        space.cache = Some(CacheRecord {
-            unindexed: Some(Bytes::new()),
-            ..cache::new_index(store, 0)?
-        });
+    if let Some(policy) = policy {
+        cache::start_index(store, &mut space, policy)?;
         store.batch.put(Key::Cache(name).encode(), &[][..]);
-        cache::fill_index(store, &mut space)?;
         store.caches.note_growth(&space);
+    } else {
+        cache::forget(store, name, &space);
+        space.cache = None;
     }
     store.store_namespace(name, &space);
+    Ok(())
+}
+
+pub(crate) fn note_reads(store: &mut Store<'_>, reads: &NoteReads) -> Result<(), StoreError> {
+    let mut space = namespace::require(&store.batch, &reads.namespace)?;
+    cache::note_reads(store, &mut space, reads)?;
+    store.store_namespace(&reads.namespace, &space);
     Ok(())
 }

@@ -28,7 +28,7 @@ pub fn describe_settings(reader: &dyn Reader, name: &str) -> Result<Description,
         info: usage::describe(reader, name)?,
         history: describe_histories(reader, Some(name))?.pop(),
         large_hashes: hash::has_large_hashes(reader, name)?,
-        evicted: cache::evicted(reader, name)?,
+        cache: cache::describe_cache(reader, name)?,
         is_etcd: reader.get(&Key::Etcd(name).encode())?.is_some(),
     })
 }
@@ -68,6 +68,9 @@ fn apply_part(store: &mut Store<'_>, part: &Command) -> Result<(), StoreError> {
         Command::CreateEtcdNamespace(create) => etcd::create(store, create).map(drop),
         Command::SetNamespace(set) => commands::namespace::set(store, set).map(drop),
         Command::SetEviction(set) => commands::namespace::set_eviction(store, set),
+        Command::SetEvictionPolicy(set) => {
+            commands::namespace::set_policy(store, &set.namespace, Some(set.policy))
+        }
         Command::SetLargeHashes(set) => hash::set_large(store, set),
         Command::SetHistory(set) => commands::history::set(store, set).map(drop),
         _ => Err(Fault::Unsupported.into()),
@@ -121,9 +124,7 @@ pub fn preview_settings(
     }
     let before = usage::describe(&store.batch, name)?;
     let mut after = evict_and_describe(&mut store, name)?;
-    if after.evicted.is_some() {
-        losses.is_estimate |= evict_rest(&mut after);
-    }
+    losses.is_estimate |= evict_rest(&mut after);
     losses.evicts_keys = before.keys.saturating_sub(after.info.keys);
     losses.evicts_bytes = before.bytes.saturating_sub(after.info.bytes);
     Ok(SettingsPreview { after, losses })
@@ -160,19 +161,22 @@ fn excess(history: &HistoryInfo, date: u64) -> u64 {
 
 /// Removes the keys that upkeep would evict from the description of a cache, as if all had the same size. Returns
 /// whether there are any.
-fn evict_rest(cache: &mut Description) -> bool {
-    let info = &mut cache.info;
+fn evict_rest(Description { info, cache, .. }: &mut Description) -> bool {
+    let Some(cache) = cache else {
+        return false;
+    };
     let fitting = info.settings.max_bytes.filter(|limit| *limit < info.bytes);
     let fitting = fitting.map(|limit| share(info.keys, limit, info.bytes));
     let Some(kept) = fitting
         .into_iter()
         .chain(info.settings.max_keys)
         .min()
+        .map(|kept| kept.max(cache.kept_keys))
         .filter(|kept| *kept < info.keys)
     else {
         return false;
     };
-    cache.evicted = cache.evicted.map(|evicted| evicted + info.keys - kept);
+    cache.evicted += info.keys - kept;
     (info.keys, info.bytes) = (kept, share(info.bytes, kept, info.keys));
     true
 }

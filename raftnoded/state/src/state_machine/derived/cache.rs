@@ -1,14 +1,22 @@
 //! Caches: namespaces that evict keys instead of refusing writes.
 //!
-//! An index has the keys of a cache in the order of their eviction. Reads do not change it, so they stay out of the log.
+//! An index has the keys that a cache may evict, in the order of their last use. The time of a use is a log index. Each
+//! member [reports](note_reads) the keys that it has served now and then, so a read never waits for the log.
 //!
 //! ```text
-//! 24 <id> 05 <end: u64> <key>        a key with a TTL
-//! 24 <id> 06 <date: u64> <key>       a key that expires at a date
-//! 24 <id> 07 <revision: u64> <key>   any other key
+//! 24 <id> 07 <time: u64> <key>   nothing
+//! 24 <id> 08 <key>               its time, if that is later than its revision
 //! ```
 //!
-//! Its records are [`parts`], so dropping the index takes constant time.
+//! The index of feature level 2 knows no reads, and has the keys that expire in two more sections. The leader replaces
+//! it after an upgrade.
+//!
+//! ```text
+//! 24 <id> 05 <end: u64> <key>    a key with a TTL
+//! 24 <id> 06 <date: u64> <key>   a key that expires at a date
+//! ```
+//!
+//! All these records are [`parts`], so dropping the index takes constant time.
 //!
 //! A log entry may exceed the quota of a cache, and evicts at its end. So no key vanishes within a transaction or a script,
 //! and a refusal evicts nothing. Members differ in their memory, so the leader proposes
@@ -16,7 +24,7 @@
 //!
 //! # Invariants
 //!
-//! - The index has exactly the stored keys, except that it may lack some from [`CacheRecord::unindexed`] on.
+//! - The index has exactly the keys that the policy evicts, but may lack some from [`CacheRecord::unindexed`] on.
 //! - A cache has a [`Key::Cache`], so that finding all caches reads no other namespace.
 //!
 //! # Caveats
@@ -27,16 +35,17 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use bytes::Bytes;
-use common::protocol::Cache;
+use common::protocol::{CacheInfo, CacheInfos, EvictionPolicy, Feature, NoteReads};
 
 use super::parts;
 use crate::engine::{Batch, EngineError, RawKey, Reader};
 use crate::limits::{CACHED_KEY_BYTES, MAX_CHANGED, PIECE_KEYS};
 use crate::state_machine::context::Context;
+use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{
-    self, CacheRecord, EntryHead, Life, NamespaceRecord, scan,
+    self, CacheRecord, EntryHead, Life, LruRecord, NamespaceRecord, scan,
 };
 use crate::state_machine::range::KeyRange;
 
@@ -50,25 +59,67 @@ pub(crate) const BY_DATE: usize = 1;
 
 pub(crate) const BY_AGE: usize = 2;
 
-/// Returns the section of an entry in the index, and its time.
-pub(crate) fn rank(head: &EntryHead) -> (usize, u64) {
-    match head.life {
-        Life::Until(end) => (BY_END, end),
-        Life::Date(date) => (BY_DATE, date),
-        Life::Forever | Life::Lease(_) | Life::EtcdLease { .. } => (BY_AGE, head.revision),
+/// The section with the times of reads.
+pub(crate) const USES: u8 = 8;
+
+/// Returns the section and the time of an entry that was not used since its revision, unless it is never evicted.
+pub(crate) fn rank(cache: &CacheRecord, head: &EntryHead) -> Option<(usize, u64)> {
+    match (cache.lru.map(|it| it.policy), head.life) {
+        (None, Life::Until(end)) => Some((BY_END, end)),
+        (None, Life::Date(date)) => Some((BY_DATE, date)),
+        (Some(EvictionPolicy::Volatile), Life::Forever | Life::Lease(_)) => None,
+        _ => Some((BY_AGE, head.revision)),
     }
 }
 
-/// Returns a cache with an empty index.
-pub(crate) fn new_index(cx: &mut Context<'_>, evicted: u64) -> Result<CacheRecord, EngineError> {
+/// Returns the time of the last use of a key, if that was no write.
+pub(crate) fn last_use(
+    cache: &CacheRecord,
+    reader: &dyn Reader,
+    key: &[u8],
+) -> Result<Option<u64>, EngineError> {
+    match cache.lru {
+        Some(_) => record::find(reader, Key::Element(cache.index, USES, key)),
+        None => Ok(None),
+    }
+}
+
+/// Returns a cache with an empty index, and the counts of the `old` one. The old index is dropped.
+pub(crate) fn new_index(
+    cx: &mut Context<'_>,
+    old: Option<&CacheRecord>,
+) -> Result<Box<CacheRecord>, EngineError> {
+    if let Some(old) = old {
+        parts::store_dropped(cx, old.index, None);
+    }
     let index = parts::next_id(&cx.batch)?;
     parts::take_id(cx, index);
-    Ok(CacheRecord {
+    Ok(Box::new(CacheRecord {
         index,
         floors: [u64::MAX; 3],
-        evicted,
+        evicted: old.map_or(0, |old| old.evicted),
         unindexed: None,
-    })
+        lru: cx.has(Feature::LruCaches).then(|| LruRecord {
+            kept_keys: 0,
+            kept_bytes: 0,
+            ..old.and_then(|old| old.lru).unwrap_or_default()
+        }),
+    }))
+}
+
+/// Starts to index the keys of a namespace for a policy. The caller stores the record of the namespace.
+pub(crate) fn start_index(
+    cx: &mut Context<'_>,
+    space: &mut NamespaceRecord,
+    policy: EvictionPolicy,
+) -> Result<(), EngineError> {
+    let mut cache = new_index(cx, space.cache.as_deref())?;
+    cache.unindexed = Some(Bytes::new());
+    if let Some(lru) = &mut cache.lru {
+        lru.policy = policy;
+    }
+    space.cache = Some(cache);
+    fill_index(cx, space)
 }
 
 pub(crate) fn place(cache: &CacheRecord, (section, time): (usize, u64), key: &[u8]) -> RawKey {
@@ -79,6 +130,85 @@ pub(crate) fn place(cache: &CacheRecord, (section, time): (usize, u64), key: &[u
 fn add(cache: &mut CacheRecord, batch: &mut Batch<'_>, rank: (usize, u64), key: &[u8]) {
     batch.put(place(cache, rank, key), &[][..]);
     cache.floors[rank.0] = cache.floors[rank.0].min(rank.1);
+}
+
+/// The head of an entry, and the size of its value.
+pub(crate) type Measured<'a> = (&'a EntryHead, u64);
+
+/// Adds a key that is never evicted to the counts, or subtracts it with a `sign` of -1.
+fn count_kept(cache: &mut CacheRecord, key: &[u8], size: u64, sign: i64) {
+    let is_counted = cache.unindexed.as_ref().is_none_or(|next| key < &next[..]);
+    if let Some(lru) = cache.lru.as_mut().filter(|_| is_counted) {
+        let size = (key.len() as u64 + size).cast_signed();
+        lru.kept_keys = lru.kept_keys.saturating_add_signed(sign);
+        lru.kept_bytes = lru.kept_bytes.saturating_add_signed(sign * size);
+    }
+}
+
+/// Updates the index for a key that the current log entry uses or removes.
+fn update(
+    cx: &mut Context<'_>,
+    cache: &mut CacheRecord,
+    key: &[u8],
+    [old, new]: [Option<Measured<'_>>; 2],
+) -> Result<(), EngineError> {
+    let [mut from, mut to] = [(old, -1), (new, 1)].map(|(entry, sign)| {
+        let (head, size) = entry?;
+        let rank = rank(cache, head);
+        if rank.is_none() {
+            count_kept(cache, key, size, sign);
+        }
+        rank
+    });
+    let used = Key::Element(cache.index, USES, key);
+    if let Some((_, time)) = &mut from
+        && let Some(later) = last_use(cache, &cx.batch, key)?
+    {
+        *time = later;
+        cx.batch.delete(used.encode());
+    }
+    if let Some((_, time)) = &mut to
+        && cache.lru.is_some()
+        && *time != cx.index
+    {
+        *time = cx.index;
+        record::put(&mut cx.batch, used, time);
+    }
+    if from != to {
+        if let Some(from) = from {
+            cx.batch.delete(place(cache, from, key));
+        }
+        if let Some(to) = to {
+            add(cache, &mut cx.batch, to, key);
+        }
+    }
+    Ok(())
+}
+
+/// Makes keys the most recently used ones, and counts reads. The caller stores the record of the namespace.
+pub(crate) fn note_reads(
+    cx: &mut Context<'_>,
+    space: &mut NamespaceRecord,
+    reads: &NoteReads,
+) -> Result<(), EngineError> {
+    let Some(cache) = &mut space.cache else {
+        return Ok(());
+    };
+    let Some(lru) = &mut cache.lru else {
+        return Ok(());
+    };
+    lru.hits = lru.hits.saturating_add(reads.hits);
+    lru.misses = lru.misses.saturating_add(reads.misses);
+    let mut bytes = 0;
+    for key in &reads.keys {
+        if bytes < MAX_CHANGED
+            && let Some(found) = Found::get(&cx.batch, Key::Entry(space.id, key))?
+        {
+            bytes += found.stored.len() as u64;
+            update(cx, cache, key, [Some((&found.head, found.size())); 2])?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the times and the keys of a section, in order.
@@ -107,24 +237,18 @@ impl Caches {
     #[inline]
     pub fn reindex(
         &mut self,
-        batch: &mut Batch<'_>,
+        cx: &mut Context<'_>,
         space: &mut NamespaceRecord,
         key: &[u8],
-        [old, new]: [Option<&EntryHead>; 2],
-    ) {
+        [old, new]: [Option<Measured<'_>>; 2],
+    ) -> Result<(), EngineError> {
         let Some(cache) = &mut space.cache else {
-            return;
+            return Ok(());
         };
-        let (old, new) = (old.map(rank), new.map(rank));
-        if let Some(old) = old.filter(|old| Some(*old) != new) {
-            batch.delete(place(cache, old, key));
-        }
-        if let Some(new) = new.filter(|new| Some(*new) != old) {
-            add(cache, batch, new, key);
-        }
         if new.is_some() {
             self.0.insert(space.id);
         }
+        update(cx, cache, key, [old, new])
     }
 
     /// Notes that a namespace may exceed its quotas, if it is a cache.
@@ -146,12 +270,6 @@ pub(crate) fn forget(cx: &mut Context<'_>, name: &str, space: &NamespaceRecord) 
     }
 }
 
-/// Drops the index of a cache whose keys are all gone, and returns its new record.
-pub(crate) fn clear(cx: &mut Context<'_>, old: &CacheRecord) -> Result<CacheRecord, EngineError> {
-    parts::store_dropped(cx, old.index, None);
-    new_index(cx, old.evicted)
-}
-
 /// Adds some of the keys that the index may lack.
 pub(crate) fn fill_index(
     cx: &mut Context<'_>,
@@ -164,22 +282,25 @@ pub(crate) fn fill_index(
         return Ok(());
     };
     let range = KeyRange::ALL.within(Bound::Included(&first), Bound::Unbounded);
-    let (mut ranks, mut bytes) = (Vec::new(), 0);
+    let (mut entries, mut bytes) = (Vec::new(), 0);
     for found in scan(&cx.batch, keys::entries(space.id, range), false) {
         let (place, stored) = found?;
         let key = Bytes::copy_from_slice(namespace::entry_key(&place)?.1);
-        if ranks.len() >= PIECE_KEYS as usize || bytes >= MAX_CHANGED {
+        if entries.len() >= PIECE_KEYS as usize || bytes >= MAX_CHANGED {
             cache.unindexed = Some(key);
             break;
         }
         bytes += stored.len() as u64;
-        ranks.push((
-            rank(&record::decode_entry(Key::Entry(space.id, &key), &stored)?.0),
-            key,
-        ));
+        let (head, value) = record::decode_entry(Key::Entry(space.id, &key), &stored)?;
+        entries.push((rank(cache, &head), head.size(value), key));
     }
-    for (rank, key) in ranks {
-        add(cache, &mut cx.batch, rank, &key);
+    for (rank, size, key) in entries {
+        match rank {
+            None => count_kept(cache, &key, size, 1),
+            // Its use has added it.
+            Some(_) if last_use(cache, &cx.batch, &key)?.is_some() => {}
+            Some(rank) => add(cache, &mut cx.batch, rank, &key),
+        }
     }
     Ok(())
 }
@@ -200,6 +321,14 @@ impl Amount {
             keys: over(space.keys, space.settings.max_keys),
             bytes: over(space.bytes, space.settings.max_bytes),
         }
+    }
+
+    /// Returns what a namespace may evict.
+    pub(crate) fn evictable(space: &NamespaceRecord) -> Self {
+        describe(space).map_or_else(Self::default, |cache| Self {
+            keys: space.keys.saturating_sub(cache.kept_keys),
+            bytes: space.bytes.saturating_sub(cache.kept_bytes),
+        })
     }
 
     pub(crate) fn covers(self, other: Self) -> bool {
@@ -225,18 +354,32 @@ pub(crate) fn all(
     caches.filter_map(Result::transpose)
 }
 
-/// Returns all caches, by name.
-pub fn caches(reader: &dyn Reader) -> Result<Vec<Cache>, EngineError> {
-    let describe = |(namespace, space): (_, NamespaceRecord)| Cache {
-        namespace,
-        evicted: space.cache.map_or(0, |it| it.evicted),
-    };
-    all(reader).map(|found| found.map(describe)).collect()
+/// Describes a namespace if it is a cache.
+pub(crate) fn describe(space: &NamespaceRecord) -> Option<CacheInfo> {
+    let cache = space.cache.as_ref()?;
+    let lru = cache.lru.unwrap_or_default();
+    Some(CacheInfo {
+        policy: cache.lru.map(|it| it.policy),
+        evicted: cache.evicted,
+        hits: lru.hits,
+        misses: lru.misses,
+        kept_keys: lru.kept_keys,
+        kept_bytes: lru.kept_bytes,
+    })
 }
 
-/// Returns the number of keys that a namespace has evicted, if it is a cache.
-pub fn evicted(reader: &dyn Reader, name: &str) -> Result<Option<u64>, EngineError> {
-    Ok(namespace::find(reader, name)?
-        .and_then(|it| it.cache)
-        .map(|it| it.evicted))
+/// Returns whether a namespace is a cache that may evict any key, and so always has room.
+pub(crate) fn evicts_all(space: &NamespaceRecord) -> bool {
+    describe(space).is_some_and(|it| it.policy != Some(EvictionPolicy::Volatile))
+}
+
+/// Describes all caches.
+pub fn caches(reader: &dyn Reader) -> Result<CacheInfos, EngineError> {
+    let named = |(name, space)| (name, describe(&space).unwrap_or_default());
+    all(reader).map(|found| found.map(named)).collect()
+}
+
+/// Describes a namespace if it exists, and is a cache.
+pub fn describe_cache(reader: &dyn Reader, name: &str) -> Result<Option<CacheInfo>, EngineError> {
+    Ok(namespace::find(reader, name)?.as_ref().and_then(describe))
 }

@@ -19,7 +19,10 @@ use common::{
     types::{NamespaceSettings, Put, Quota, Rejection},
 };
 
-use super::class::Class;
+use super::{
+    cache::{self, Amount},
+    class::Class,
+};
 use crate::engine::{EngineError, Reader};
 use crate::limits::{
     INDEX_WORK, MIN_QUOTA_OVERDRAFT_BYTES, MIN_QUOTA_OVERDRAFT_KEYS, OVERDRAFT_DIVISOR,
@@ -63,7 +66,7 @@ pub(crate) fn check_value(
     }
 }
 
-/// Rejects a usage that exceeds the quota on keys or on bytes. A [`cache`](super::cache) makes room instead.
+/// Rejects a usage that exceeds the quota on keys or on bytes. What a [`cache`] may evict does not count.
 pub(crate) fn check_usage(
     cx: &Context<'_>,
     name: &str,
@@ -87,10 +90,18 @@ pub(crate) fn check_usage(
         check_one(Quota::Bytes, wanted.bytes, hidden.bytes, limit, least)
     };
     // Most writes are within the quota even if expired entries count.
-    if space.cache.is_some() || check_both(Hidden::default()).is_ok() {
+    if check_both(Hidden::default()).is_ok() || cache::evicts_all(space) {
         return Ok(());
     }
-    let hidden = hidden(&cx.batch, space.id, cx.clock, QUOTA_LOOKUPS)?;
+    let Amount { keys, bytes } = Amount::evictable(space);
+    let hidden = match space.cache {
+        Some(_) => Hidden {
+            keys,
+            bytes,
+            lookups: 0,
+        },
+        None => hidden(&cx.batch, space.id, cx.clock, QUOTA_LOOKUPS)?,
+    };
     cx.charge(hidden.lookups as u64 * INDEX_WORK)?;
     check_both(hidden).map_err(|(quota, used, limit)| exceeded(name, quota, used, limit))
 }
@@ -277,18 +288,19 @@ impl Quotas {
         (length, largest): (u64, u64),
         space: &NamespaceRecord,
         found: Option<&Found>,
-        class: impl FnOnce() -> Class,
+        class: impl Fn() -> Class,
     ) -> Result<(), StoreError> {
         let (name, key) = (&put.namespace, &put.key);
         check_value(name, space, largest)?;
-        if space.cache.is_some() {
-            if found.is_none_or(|found| length > found.size()) {
-                let is_collection = found.is_some_and(|it| it.collection().is_some());
-                let leaves_room = is_collection && class() == Class::Data;
-                let size = key.len() as u64 + length;
-                check_fits(name, &space.settings, size, leaves_room)?;
-            }
-            return Ok(());
+        if space.cache.is_some() && found.is_none_or(|found| length > found.size()) {
+            let is_collection = found.is_some_and(|it| it.collection().is_some());
+            let leaves_room = is_collection && class() == Class::Data;
+            check_fits(
+                name,
+                &space.settings,
+                key.len() as u64 + length,
+                leaves_room,
+            )?;
         }
         let settings = &space.settings;
         if self.is_deferred || settings.max_keys.or(settings.max_bytes).is_none() {

@@ -105,6 +105,14 @@ pub fn get_many(
     Ok(entries)
 }
 
+/// Returns whether a key is stored. It may have expired.
+pub fn has_key(reader: &dyn Reader, namespace: &str, key: &[u8]) -> Result<bool, EngineError> {
+    match namespace::find(reader, namespace)? {
+        Some(space) => Ok(reader.get(&Key::Entry(space.id, key).encode())?.is_some()),
+        None => Ok(false),
+    }
+}
+
 fn find(reader: &dyn Reader, get: &Get) -> Result<Option<Found>, StoreError> {
     let id = namespace::require(reader, &get.namespace)?.id;
     Ok(Found::get(reader, Key::Entry(id, &get.key))?)

@@ -322,9 +322,9 @@ fn update_indexes(
     old: Option<&Found>,
     new: Option<(&EntryHead, u64)>,
 ) -> Result<(), EngineError> {
-    let heads = [old.map(|old| &old.head), new.map(|new| new.0)];
+    let entries = [old.map(|old| (&old.head, old.size())), new];
     let cx = &mut store.cx;
-    store.caches.reindex(&mut cx.batch, space, key, heads);
+    store.caches.reindex(cx, space, key, entries)?;
     if let Some(old) = old {
         quota::subtract_usage(space, key, old)?;
     }

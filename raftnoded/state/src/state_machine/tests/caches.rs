@@ -1,6 +1,6 @@
 //! Namespaces that evict keys.
 
-use common::protocol::SetEviction;
+use common::protocol::{CacheInfo, EvictionPolicy, NoteReads, SetEviction, SetEvictionPolicy};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
@@ -12,6 +12,31 @@ fn set_eviction(is_on: bool) -> Work {
         namespace: CACHE.into(),
         is_on,
     }))
+}
+
+fn set_policy(policy: EvictionPolicy) -> Work {
+    let namespace = CACHE.into();
+    work(Command::SetEvictionPolicy(SetEvictionPolicy {
+        namespace,
+        policy,
+    }))
+}
+
+fn read(key: impl Into<Bytes>) -> Work {
+    work(Command::NoteReads(Box::new(NoteReads {
+        namespace: CACHE.into(),
+        keys: vec![key.into()],
+        hits: 2,
+        misses: 1,
+    })))
+}
+
+fn expiring(key: &[u8], time: u64) -> Work {
+    put_for(CACHE, key, Lifetime::Ttl(ms(time)))
+}
+
+fn info(store: &Store) -> CacheInfo {
+    describe_cache(&**store.engine(), CACHE).unwrap().unwrap()
 }
 
 fn limit(max_keys: Change<u64>, max_bytes: Change<u64>) -> Work {
@@ -38,9 +63,74 @@ fn keep_up(store: &mut Store, shortage: CacheShortage) {
 }
 
 #[test]
-fn keys_near_their_expiry_go_first_and_then_the_oldest() {
+fn the_least_recently_used_key_goes_first_whatever_its_ttl() {
     let mut store = Store::new(TestEngine::memory());
-    let expiring = |key, time| put_for(CACHE, key, Lifetime::Ttl(ms(time)));
+    // The cache is older than the feature.
+    store.apply(&[
+        raise(2),
+        create(CACHE),
+        limit(Change::Set(3), Change::Keep),
+        set_eviction(true),
+    ]);
+    store.apply(&[
+        put(CACHE, b"a", b""),
+        put(CACHE, b"b", b""),
+        expiring(b"c", 1000),
+        raise(3),
+    ]);
+    keep_up(&mut store, CacheShortage::default());
+    let touch = work(Touch {
+        namespace: CACHE.into(),
+        key: "c".into(),
+        lifetime: Lifetime::Ttl(ms(500)),
+        ..Touch::default()
+    });
+    for (uses, new, left) in [
+        (vec![read("a"), read("missing")], b"d", "a c d"),
+        (vec![touch], b"e", "c d e"),
+        (vec![read("d"), read("c"), read("d")], b"f", "c d f"),
+        (vec![], b"g", "d f g"),
+    ] {
+        store.apply(&uses);
+        store.apply(&[expiring(new, 100)]);
+        assert_eq!(keys(&store), left);
+        invariants::check(&**store.engine());
+    }
+    assert_eq!((info(&store).hits, info(&store).misses), (10, 5));
+}
+
+#[test]
+fn a_volatile_cache_keeps_keys_without_a_ttl() {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[
+        raise(3),
+        put(CACHE, b"a", b""),
+        expiring(b"x", 9),
+        expiring(b"y", 9),
+    ]);
+    store.apply(&[
+        limit(Change::Set(3), Change::Keep),
+        set_policy(EvictionPolicy::Volatile),
+    ]);
+    for (write, is_stored, left) in [
+        (set_eviction(true), true, "a x y"),
+        (expiring(b"z", 9), true, "a y z"),
+        (put(CACHE, b"b", b""), true, "a b z"),
+        (put(CACHE, b"c", b""), true, "a b c"),
+        (put(CACHE, b"d", b""), false, "a b c"),
+        (expiring(b"x", 9), false, "a b c"),
+        (limit(Change::Set(1), Change::Keep), true, "a b c"),
+        (set_policy(EvictionPolicy::AllKeys), true, "c"),
+    ] {
+        assert_eq!(store.apply(&[write])[0].is_ok(), is_stored);
+        keep_up(&mut store, CacheShortage::default());
+        assert_eq!(keys(&store), left);
+    }
+}
+
+#[test]
+fn at_level_2_keys_near_their_expiry_go_first_and_then_the_oldest() {
+    let mut store = Store::new(TestEngine::memory());
     store.apply(&[
         raise(2),
         create(CACHE),
@@ -65,7 +155,7 @@ fn keys_near_their_expiry_go_first_and_then_the_oldest() {
         assert!(store.apply(&[write])[0].is_ok());
         assert_eq!(keys(&store), left);
     }
-    assert_eq!(evicted(&**store.engine(), CACHE).unwrap(), Some(6));
+    assert_eq!(info(&store).evicted, 6);
     assert_eq!(
         store
             .events
@@ -137,11 +227,22 @@ fn the_history_of_a_cache_yields_before_its_keys() {
 fn a_large_namespace_becomes_a_cache_in_steps() {
     let mut store = Store::new(TestEngine::memory());
     let count = crate::limits::PIECE_KEYS * 2 + 5;
-    store.apply(&[raise(2)]);
+    store.apply(&[raise(3)]);
     store.apply(&Vec::from_iter(
         (0..count).map(|key| put(CACHE, key.to_string().as_bytes(), b"")),
     ));
-    store.apply(&[set_eviction(true), put(CACHE, b"999", b"again")]);
+    store.apply(&[
+        set_policy(EvictionPolicy::Volatile),
+        put(CACHE, b"999", b"again"),
+        expiring(b"0", 9),
+    ]);
+    keep_up(&mut store, CacheShortage::default());
+    invariants::check(&**store.engine());
+    store.apply(&[
+        set_policy(EvictionPolicy::AllKeys),
+        read("998"),
+        put(CACHE, b"999", b"again"),
+    ]);
     invariants::check(&**store.engine());
     keep_up(&mut store, CacheShortage::default());
     store.apply(&[limit(Change::Set(1), Change::Keep)]);
@@ -167,7 +268,7 @@ fn reading_ahead_in_a_large_cache_keeps_the_order() {
         let writes = some.iter().map(|name| put(CACHE, name.as_bytes(), b""));
         store.apply(&Vec::from_iter(writes));
     }
-    let gone = evicted(&**store.engine(), CACHE).unwrap().unwrap() as usize;
+    let gone = info(&store).evicted as usize;
     assert!((1000..1100).contains(&gone), "{gone}");
     let mut youngest = names[gone..].to_vec();
     youngest.sort();
@@ -207,6 +308,8 @@ fn a_cache_stays_within_its_quota_with_any_batches() {
                 namespace: 2,
                 bytes: 500,
             }),
+            43..55 => read(key),
+            55 => set_policy(EvictionPolicy::ALL[random.random_range(0..2)]),
             size => work(Put {
                 lifetime,
                 ..Put::new(CACHE, key, vec![0; size])
@@ -215,7 +318,7 @@ fn a_cache_stays_within_its_quota_with_any_batches() {
     };
     let (mut stores, mut single) = (Store::on_every_engine(), Store::new(TestEngine::memory()));
     let mut batch = vec![
-        raise(2),
+        raise(3),
         create(CACHE),
         limit(Change::Set(20), Change::Set(1400)),
         set_eviction(true),
@@ -235,5 +338,5 @@ fn a_cache_stays_within_its_quota_with_any_batches() {
         }
         batch = Vec::from_iter((0..6).map(|_| change()));
     }
-    assert!(evicted(&**single.engine(), CACHE).unwrap() > Some(20));
+    assert!(info(&single).evicted > 20);
 }

@@ -100,7 +100,7 @@ pub(super) fn check(reader: &dyn Reader) {
     check_tenants(&walk);
     check_sessions(&walk);
     check_parts(&walk);
-    check_caches(&walk);
+    check_caches(&walk, reader);
     check_histories(&walk);
     check_counts(&walk, reader);
 }
@@ -505,7 +505,7 @@ fn check_collection(walk: &Walk, record: &Record) {
 }
 
 /// Checks that the index of each cache has its keys.
-fn check_caches(walk: &Walk) {
+fn check_caches(walk: &Walk, reader: &dyn Reader) {
     let caches = walk
         .namespaces
         .iter()
@@ -516,8 +516,19 @@ fn check_caches(walk: &Walk) {
             .rows
             .range((cache.index, cache::SECTION)..(cache.index + 1, 0));
         let mut stored = BTreeSet::from_iter(sections.flat_map(|(_, places)| places.clone()));
-        for ((_, key), (head, _)) in walk.entries.iter().filter(|it| it.0.0 == id) {
-            let rank = cache::rank(head);
+        let mut kept = (0, 0);
+        for ((_, key), (head, value)) in walk.entries.iter().filter(|it| it.0.0 == id) {
+            let Some(mut rank) = cache::rank(cache, head) else {
+                if cache.unindexed.as_ref().is_none_or(|next| next > key) {
+                    kept = (kept.0 + 1, kept.1 + key.len() as u64 + head.size(value));
+                }
+                continue;
+            };
+            if let Some(time) = cache::last_use(cache, reader, key).unwrap() {
+                assert!(time > head.revision);
+                stored.remove(&Key::Element(cache.index, cache::USES, key).encode()[..]);
+                rank.1 = time;
+            }
             match stored.remove(&cache::place(cache, rank, key)[..]) {
                 true => assert!(cache.floors[rank.0] <= rank.1, "{key:?} is passed over"),
                 false => assert!(
@@ -527,6 +538,8 @@ fn check_caches(walk: &Walk) {
             }
         }
         assert_eq!(stored, BTreeSet::new());
+        let lru = cache.lru.unwrap_or_default();
+        assert_eq!(kept, (lru.kept_keys, lru.kept_bytes));
     }
 }
 

@@ -59,7 +59,10 @@ fn a_cache_evicts_only_by_the_result_of_a_change() {
     assert_eq!(described(&store).history, None);
     for (max_keys, evict, left) in [(10, false, 100), (60, true, 60)] {
         let after = configure(&mut store, &change(Change::Set(max_keys), Some(evict))).unwrap();
-        assert_eq!((after.info.keys, after.evicted.is_some()), (left, evict));
+        assert_eq!(
+            (after.info.keys, after.cache.map(|it| it.evicted).is_some()),
+            (left, evict)
+        );
         assert_eq!(after, described(&store));
     }
 }
@@ -70,7 +73,11 @@ fn settings_that_a_change_does_not_name_stay() {
     let mut all = change(Change::Set(5), None);
     (all.history_age, all.large_hashes) = (Change::Set(ms(5000)), Some(true));
     let mut expected = configure(&mut store, &all).unwrap();
-    assert!(expected.large_hashes && expected.history.is_some() && expected.evicted.is_some());
+    assert!(
+        expected.large_hashes
+            && expected.history.is_some()
+            && expected.cache.map(|it| it.evicted).is_some()
+    );
     expected.info.settings.max_keys = None;
     assert_eq!(
         configure(&mut store, &change(Change::Clear, None)),
@@ -168,6 +175,9 @@ fn a_dry_run_extrapolates_what_one_log_entry_cannot_evict() {
     let store = filled(Recipient::New, None, 2500);
     let SettingsPreview { after, losses } =
         preview(&store, &change(Change::Set(10), Some(true))).unwrap();
-    assert_eq!((after.info.keys, after.evicted), (10, Some(2490)));
+    assert_eq!(
+        (after.info.keys, after.cache.map(|it| it.evicted)),
+        (10, Some(2490))
+    );
     assert_eq!((losses.evicts_keys, losses.is_estimate), (2490, true));
 }

@@ -1,5 +1,10 @@
 //! Evicts the keys of a [cache] that no command has made room for.
 
+use common::{
+    protocol::{EvictionPolicy, Feature},
+    types::FeatureLevel,
+};
+
 use super::reclaim;
 use crate::engine::{EngineError, Reader};
 use crate::limits::MAX_EVICTED;
@@ -8,9 +13,9 @@ use crate::state_machine::derived::cache::{self, Amount};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::NamespaceId;
 use crate::state_machine::layout::large_change::large_changes;
-use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::layout::record::NamespaceRecord;
+use crate::state_machine::layout::{globals, namespace};
 use crate::state_machine::store::Store;
 
 /// Applies [`Upkeep::Evict`].
@@ -26,14 +31,20 @@ pub(crate) fn keep_up(
     let Some((name, mut space)) = namespace::by_id(&store.batch, id)? else {
         return Ok(());
     };
-    cache::fill_index(store, &mut space)?;
+    match has_old_index(&space, store.level) {
+        true => cache::start_index(store, &mut space, EvictionPolicy::AllKeys)?,
+        false => cache::fill_index(store, &mut space)?,
+    }
     store.store_namespace(&name, &space);
     eviction::evict(store, (name, space), memory)
 }
 
+fn has_old_index(space: &NamespaceRecord, level: FeatureLevel) -> bool {
+    Feature::LruCaches.at_level(level) && space.cache.as_ref().is_some_and(|it| it.lru.is_none())
+}
+
 fn memory_of(space: &NamespaceRecord) -> u64 {
-    let (keys, bytes) = (space.keys, space.bytes);
-    Amount { keys, bytes }.memory()
+    Amount::evictable(space).memory()
 }
 
 /// Returns whether the keys of all caches take more memory than this.
@@ -72,7 +83,7 @@ pub fn due_evictions(
     spaces.retain(|space| running.iter().all(|large| large.id != space.id));
     let largest = spaces
         .iter()
-        .filter(|it| it.keys > 0)
+        .filter(|it| memory_of(it) > 0)
         .max_by_key(|it| memory_of(it))
         .map(|it| it.id);
     let mut due = Vec::new();
@@ -87,7 +98,8 @@ pub fn due_evictions(
             bytes = bytes.saturating_sub(kept);
         }
         let is_due = bytes > 0
-            || Amount::excess(space, |limit| limit) != Amount::default()
+            || (memory_of(space) > 0 && Amount::excess(space, |limit| limit) != Amount::default())
+            || has_old_index(space, globals::level(reader)?)
             || space
                 .cache
                 .as_ref()

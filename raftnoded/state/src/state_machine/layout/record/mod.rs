@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
-    protocol::etcd::LeaseId,
+    protocol::{EvictionPolicy, etcd::LeaseId},
     token::TokenHash,
     types::{Grant, NamespaceSettings, ValueType},
 };
@@ -44,7 +44,7 @@ pub struct NamespaceRecord {
     pub settings: NamespaceSettings,
     /// Its eviction, if it is a cache.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
-    pub cache: Option<CacheRecord>,
+    pub cache: Option<Box<CacheRecord>>,
 }
 
 /// The fields of an entry before its value.
@@ -410,6 +410,21 @@ pub struct CacheRecord {
     pub evicted: u64,
     /// The key at which indexing resumes. The leader indexes the keys that existed before the namespace became a cache.
     pub unindexed: Option<Bytes>,
+    /// `None` while it has the index of feature level 2.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "appended")]
+    pub lru: Option<LruRecord>,
+}
+
+/// The part of a cache that came with [`Feature::LruCaches`](common::protocol::Feature::LruCaches).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LruRecord {
+    pub policy: EvictionPolicy,
+    pub hits: u64,
+    pub misses: u64,
+    /// The number of keys before [`CacheRecord::unindexed`] that the policy never evicts.
+    pub kept_keys: u64,
+    /// The size of those keys and their values.
+    pub kept_bytes: u64,
 }
 
 #[cfg(test)]
