@@ -114,6 +114,9 @@ features! {
         AtomicSettings,
         /// A cache evicts the keys that were used least recently, has a policy, and counts its hits and misses.
         LruCaches,
+        /// A history notes when it ends before its limits, and a shortage only stops its growth. That of an etcd
+        /// namespace ages only as far as its clients have compacted it.
+        LastingHistories,
     }
 }
 

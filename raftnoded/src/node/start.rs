@@ -104,6 +104,7 @@ impl Node {
                 &self.service,
                 Service::report_cache_reads,
             ),
+            restarting("resuming watches", &self.service, Service::sift_histories),
             restarting("judging fitness", &self.service, Service::judge_regularly),
         ]);
         systemd::status(&systemd::describe(&consensus));

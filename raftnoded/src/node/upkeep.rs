@@ -1,5 +1,5 @@
 //! Upkeep by the leader, in small steps: it removes the entries of deleted namespaces, everything that has
-//! expired, old changes in histories, and the keys for which caches have no room.
+//! expired, old changes in histories, and the keys for which caches have no room. It also takes back space that is short.
 //!
 //! Each step is a log entry, so all members remove the same entries at the same index. A new leader continues where the
 //! old one stopped, because the state has what is left. Each [`Duty`] has a task, so a slow search delays no other.
@@ -13,10 +13,10 @@ use tokio::{task::spawn_blocking, time::sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
-    engine::Engine,
-    process::tasks::restarting,
+    engine::{Engine, EngineError},
+    process::{connections::LogLimit, tasks::restarting},
     raft::Consensus,
-    state_machine::{self, Upkeep},
+    state_machine::{self, Shortage, Upkeep},
 };
 
 /// The maximum number of entries that one step removes: about a millisecond of work.
@@ -31,16 +31,22 @@ const IDLE: Duration = Duration::from_secs(1);
 /// The pause after a search of all histories or caches, as a multiple of its duration.
 const SEARCH_PAUSE: u32 = 50;
 
+/// The pause after the steps for a lack of space, in which its voter measures again.
+const LACK_PAUSE: Duration = Duration::from_secs(3);
+
+/// The space that one step can free in most caches and histories.
+const STEP_BYTES: u64 = 2 << 20;
+
 #[derive(Clone, Copy)]
 enum Duty {
     /// Removes the entries of deleted namespaces and filters, and expired replies.
     Reclaim,
     /// Removes what has expired, and writes the ticks of the cluster's clock.
     Expire,
-    /// Keeps histories within their limits, and within the free space.
+    /// Keeps histories within their limits.
     Trim,
-    /// Keeps caches within their quotas, and within the memory.
-    Evict,
+    /// Keeps caches within their quotas, and both caches and histories within the memory and the disks.
+    MakeRoom,
 }
 
 /// The pause after a search that has found no step, or whose step has failed.
@@ -59,23 +65,24 @@ pub(super) fn start(consensus: &Consensus, engine: &Arc<dyn Engine>) -> [AbortOn
         ("reclaiming space", Duty::Reclaim),
         ("expiry", Duty::Expire),
         ("trimming histories", Duty::Trim),
-        ("eviction", Duty::Evict),
+        ("making room", Duty::MakeRoom),
     ]
     .map(|(name, duty)| restarting(name, &member, move |member| drive(duty, member)))
 }
 
 /// Proposes the steps of a duty while this member leads.
 async fn drive(duty: Duty, (consensus, engine): (Consensus, Arc<dyn Engine>)) {
+    let mut relief = Relief::default();
     loop {
         let seen = consensus.applied();
         let mut pause = match duty {
             Duty::Trim => Pause::Exactly(IDLE),
-            Duty::Reclaim | Duty::Expire | Duty::Evict => Pause::AtMost(IDLE),
+            Duty::Reclaim | Duty::Expire | Duty::MakeRoom => Pause::AtMost(IDLE),
         };
         let mut is_busy = true;
         while is_busy
             && consensus.leads()
-            && let Some((steps, next)) = search(duty, &consensus, &engine).await
+            && let Some((steps, next)) = search(duty, &consensus, &engine, &mut relief).await
         {
             (is_busy, pause) = (!steps.is_empty(), next);
             for step in steps {
@@ -101,8 +108,8 @@ async fn search(
     duty: Duty,
     consensus: &Consensus,
     engine: &Arc<dyn Engine>,
+    relief: &mut Relief,
 ) -> Option<(Vec<Upkeep>, Pause)> {
-    let space = consensus.free_space();
     Some(match duty {
         Duty::Reclaim => match state_machine::has_dropped(&**engine) {
             Ok(true) => (vec![Upkeep::Reclaim { limit: STEP }], Pause::AtMost(BUSY)),
@@ -113,25 +120,88 @@ async fn search(
             left => (Vec::new(), Pause::AtMost(IDLE.min(left))),
         },
         Duty::Trim => {
-            let (view, shortage) = (engine.snapshot(), space.shortage());
-            let (began, date) = (Instant::now(), consensus.date().millis());
-            let search = move || state_machine::due_trims(&*view, date, shortage);
+            let (view, began, date) =
+                (engine.snapshot(), Instant::now(), consensus.date().millis());
+            let search = move || state_machine::due_trims(&*view, date);
             let steps = spawn_blocking(search).await.ok()?.ok()?;
-            // A spared revision must go before writes fill the memory or the disk.
-            let is_short = shortage.bytes > 0 || space.is_low_after(0);
-            let least = if is_short { BUSY } else { IDLE };
-            let pause = least.max(began.elapsed() * SEARCH_PAUSE);
-            (steps, Pause::Exactly(pause))
+            (
+                steps,
+                Pause::Exactly(IDLE.max(began.elapsed() * SEARCH_PAUSE)),
+            )
         }
-        Duty::Evict => {
+        Duty::MakeRoom => {
             // Without a view, which would make the writes of the memory store copy its nodes.
-            let (state, shortage) = (Arc::clone(engine), space.memory().cache_shortage());
+            let (consensus, state, mut moved) = (
+                consensus.clone(),
+                Arc::clone(engine),
+                std::mem::take(relief),
+            );
             let search = move || {
                 let began = Instant::now();
-                state_machine::due_evictions(&*state, shortage).map(|due| (due, began.elapsed()))
+                (moved.search(&consensus, &*state), began.elapsed(), moved)
             };
-            let (steps, took) = spawn_blocking(search).await.ok()?.ok()?;
-            (steps, Pause::AtLeast(IDLE.min(took * SEARCH_PAUSE)))
+            let (steps, took);
+            (steps, took, *relief) = spawn_blocking(search).await.ok()?;
+            (steps.ok()?, Pause::AtLeast(IDLE.min(took * SEARCH_PAUSE)))
         }
     })
+}
+
+/// What the leader has done about shortages.
+#[derive(Default)]
+struct Relief {
+    /// Whether the last search has returned the steps for a lack.
+    is_running: bool,
+    /// When such steps have last ended, and the applied index at that time.
+    ended: Option<(Instant, u64)>,
+    warnings: LogLimit,
+}
+
+impl Relief {
+    /// Returns the steps of [`Duty::MakeRoom`]. Blocks.
+    fn search(
+        &mut self,
+        consensus: &Consensus,
+        state: &dyn Engine,
+    ) -> Result<Vec<Upkeep>, EngineError> {
+        if std::mem::take(&mut self.is_running) {
+            self.ended = Some((Instant::now(), consensus.applied()));
+        }
+        let shortage = consensus.memory_shortage()?;
+        let mut steps = state_machine::plan_relief(state, shortage)?;
+        // A cache is meant to fill the memory.
+        if steps.iter().any(|it| matches!(it, Upkeep::Trim { .. })) && self.warnings.is_due() {
+            tracing::warn!(bytes = shortage.bytes, "memory is short: histories shrink");
+        }
+        if steps.is_empty()
+            && self.ended.is_none_or(|(at, _)| at.elapsed() >= LACK_PAUSE)
+            && let Some((member, lack)) =
+                consensus.lack(self.ended.map_or(0, |(_, index)| index))?
+        {
+            let planned =
+                state_machine::plan_relief(state, Shortage::new(lack.bytes, lack.is_urgent))?;
+            steps.extend(planned.into_iter().flat_map(in_parts));
+            self.is_running = !steps.is_empty();
+            if self.is_running && self.warnings.is_due() {
+                let resource = if lack.is_disk { "disk space" } else { "memory" };
+                tracing::warn!(
+                    member,
+                    bytes = lack.bytes,
+                    "{resource} is short: caches and histories shrink"
+                );
+            }
+        }
+        steps.extend(state_machine::due_evictions(state)?);
+        Ok(steps)
+    }
+}
+
+/// Divides a step into those that free its space together. No search follows that could see what is left.
+fn in_parts(mut step: Upkeep) -> impl Iterator<Item = Upkeep> {
+    let mut count = 1;
+    if let Upkeep::Trim { bytes, .. } | Upkeep::Evict { bytes, .. } = &mut step {
+        count = bytes.div_ceil(STEP_BYTES).max(1);
+        *bytes = bytes.div_ceil(count);
+    }
+    std::iter::repeat_n(step, count as usize)
 }

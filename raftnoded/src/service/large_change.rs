@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     limits::PIECE_KEYS,
-    state_machine::{self, Decision, KeyRange, LargeChange, Shortage, Upkeep},
+    state_machine::{self, Decision, KeyRange, LargeChange, Upkeep},
 };
 
 /// How often a member looks for the large changes of an earlier leader, and retries a step.
@@ -60,15 +60,18 @@ async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
         let step = match current.unplanned() {
             // A delete copies its values to the history faster than compactions free them.
             None if may_copy && !space.can_keep(current.removed_bytes(), 0) => {
-                let Some(step) = stop_recording(replica, revision) else {
+                if !state_machine::is_recorded_delete(&*replica.engine, &current).unwrap_or(false) {
                     may_copy = false;
                     continue;
-                };
+                }
                 tracing::warn!(
                     revision,
                     "no space to keep a large delete: its history ends"
                 );
-                step
+                Upkeep::Unspare {
+                    namespace: current.id,
+                    revision,
+                }
             }
             None => Upkeep::Advance {
                 revision,
@@ -93,19 +96,6 @@ async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
         }
     }
     revision
-}
-
-/// Returns the step after which the history keeps no values of a delete, unless it keeps none already.
-fn stop_recording(replica: &Replica, delete: u64) -> Option<Upkeep> {
-    let shortage = Shortage {
-        bytes: 0,
-        is_urgent: true,
-    };
-    let date = replica.consensus.date().millis();
-    let mut steps = state_machine::due_trims(&*replica.engine, date, shortage)
-        .ok()?
-        .into_iter();
-    steps.find(|step| matches!(step, Upkeep::Unspare { revision, .. } if *revision == delete))
 }
 
 /// Plans an undo, and admits it when it is its turn.

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     hub::{Bounds, Compacted, Found, Hub, Selection},
-    state_machine::{self, Event, KeyRange},
+    state_machine::{self, Event, KeyRange, Sieve},
 };
 
 /// The limits of a reply.
@@ -37,6 +37,11 @@ pub(super) trait Watched: Clone + Send + Sync + 'static {
     const HISTORY_PAGE: usize;
 
     fn selection(&self) -> Selection<'_>;
+
+    /// Returns where a history has its events, if it knows that.
+    fn sieve(&self) -> Option<&Sieve> {
+        None
+    }
 
     /// Whether an event no longer has a value that the watcher wants.
     fn lacks_values(&self, event: &Event) -> bool;
@@ -164,7 +169,14 @@ impl Service {
             let (view, request) = (replica.engine.snapshot(), request.clone());
             move || {
                 let Selection { namespace, keys } = request.selection();
-                state_machine::events(&*view, namespace, keys, from, W::HISTORY_PAGE)
+                state_machine::events(
+                    &*view,
+                    namespace,
+                    keys,
+                    from,
+                    request.sieve(),
+                    W::HISTORY_PAGE,
+                )
             }
         });
         let compacted = |other: u64| Error::Compacted {

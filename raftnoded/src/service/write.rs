@@ -22,7 +22,7 @@ use super::{
     rules::{self, Cost, Prerequisite, Shape},
 };
 use crate::{
-    limits::Scale,
+    limits::{Scale, max_run},
     raft::{LateAnswer, ProposeError},
     state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
@@ -130,7 +130,7 @@ impl Service {
             max_value_bytes: bounds.max_value_bytes as u64,
             room: consensus.has(Feature::Histories).then(room),
             scale: if consensus.has(Feature::ScaledLimits) {
-                bounds.scale
+                consensus.free_space().scale()
             } else {
                 Scale::SMALL
             },
@@ -175,7 +175,10 @@ impl Service {
     fn check_entry(&self, replica: &Replica, command: &Command, size: usize) -> Result<(), Error> {
         let mut limit = self.node.bounds.max_request_bytes();
         if size > limit && matches!(rules::of_command(command).shape(), Shape::Run { .. }) {
-            limit = self.node.bounds.max_run_bytes();
+            limit = max_run(
+                self.node.bounds.max_value_bytes,
+                replica.consensus.free_space().scale(),
+            );
         }
         check_size("request", size, limit)?;
         self.check_log_segment(replica, size)

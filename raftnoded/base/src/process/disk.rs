@@ -80,7 +80,7 @@ impl Level {
         let spare = free.saturating_sub(store_room);
         let below = |level: Self, bytes: u64, bound: u64| {
             let bound = if self >= level {
-                bound.saturating_add(MARGIN.min(bound / 4))
+                with_margin(bound)
             } else {
                 bound
             };
@@ -96,6 +96,10 @@ impl Level {
             Self::Ok
         }
     }
+}
+
+fn with_margin(bound: u64) -> u64 {
+    bound.saturating_add(MARGIN.min(bound / 4))
 }
 
 fn floor(reserve: u64) -> u64 {
@@ -181,6 +185,18 @@ impl Disk {
     /// Returns the free space beyond the room for the store.
     pub fn spare(&self) -> u64 {
         self.free().saturating_sub(self.store_room())
+    }
+
+    /// Returns the space that must be freed to leave the level, if that is low or full.
+    pub fn lacking(&self) -> Option<u64> {
+        let bound = match self.level() {
+            Level::Ok | Level::Exhausted => return None,
+            Level::Low => self.reserve.saturating_mul(2),
+            Level::Full => self.reserve,
+        };
+        with_margin(bound)
+            .saturating_add(self.store_room())
+            .checked_sub(self.free())
     }
 
     /// Checks now whether this many more bytes fit.

@@ -4,6 +4,7 @@
 //! - [`ranges`]: ranges, and transactions that only read.
 //! - [`leases`]: the state of leases.
 //! - [`watches`]: the watches of one stream.
+//! - [`sifting`]: the scans that the watches of all streams share.
 //!
 //! # Invariants
 //!
@@ -13,6 +14,7 @@
 
 mod leases;
 mod ranges;
+mod sifting;
 mod watches;
 
 use std::{
@@ -47,6 +49,7 @@ pub(super) struct Shared {
     /// The highest revision in a reply.
     announced: AtomicU64,
     counts: Arc<Counts>,
+    sifting: sifting::Sifting,
 }
 
 /// The fields that each reply has.

@@ -3,6 +3,7 @@
 //! They work in rounds. A round notes the published revision, its *target*. It then gives each watch that has been woken
 //! one page of its events up to the target, and ends with the progress that is due. A watch without events is parked
 //! in the [hub](crate::hub), and costs a round nothing. A page from the history takes long, so a round reads only one.
+//! Before its first such page, a watch waits for a [shared scan](super::sifting).
 //!
 //! # Invariants
 //!
@@ -21,15 +22,16 @@ use common::{
     protocol::etcd::Keys,
     types::{Cursor, EventKind, Revision},
 };
+use futures::FutureExt;
 use tokio::{
-    sync::mpsc,
+    sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::may_be_behind;
 use crate::{
-    hub::{Found, Parked, Selection, Woken},
+    hub::{Compacted, Found, Parked, Selection, Woken},
     limits::MAX_ETCD_EVENTS,
     service::{
         Call, Identity, Replica, Service,
@@ -37,7 +39,7 @@ use crate::{
         budget::{Account, Purpose, Reserved},
         watch::{BOUNDS, Watched},
     },
-    state_machine::{self, Event, KeyRange, etcd},
+    state_machine::{self, Event, KeyRange, Sieve, etcd},
 };
 
 /// The size of a page from a history. Each page scans the rest of the history, so it is large.
@@ -92,6 +94,8 @@ pub(crate) enum Update {
 struct Subject {
     namespace: Arc<str>,
     options: Arc<WatchOptions>,
+    /// It is kept until the watch has caught up.
+    sieve: Option<Arc<Sieve>>,
 }
 
 impl Watched for Subject {
@@ -102,6 +106,10 @@ impl Watched for Subject {
             namespace: &self.namespace,
             keys: KeyRange::from(&self.options.keys),
         }
+    }
+
+    fn sieve(&self) -> Option<&Sieve> {
+        self.sieve.as_deref()
     }
 
     fn lacks_values(&self, event: &Event) -> bool {
@@ -118,6 +126,10 @@ struct Watch {
     parked: Option<Parked>,
     /// Whether it has had no event since progress was last due.
     is_quiet: bool,
+    /// Whether it has named its start, and has got no page yet.
+    is_resuming: bool,
+    /// The sieve that it waits for.
+    sifted: Option<oneshot::Receiver<Sieve>>,
     _counted: TaskTrackerToken,
 }
 
@@ -206,6 +218,7 @@ impl Watches {
         let subject = Subject {
             namespace: Arc::clone(&self.namespace),
             options: Arc::new(options),
+            sieve: None,
         };
         self.check_rights(&subject).await?;
         if subject.options.start > 0 {
@@ -237,6 +250,8 @@ impl Watches {
             found => found?,
         };
         let watch = Watch {
+            is_resuming: subject.options.start > 0,
+            sifted: None,
             subject,
             start,
             from: start,
@@ -274,9 +289,11 @@ impl Watches {
             Some(_) | None => self.next_tick,
         };
         let is_answerable = self.requested.is_some() && until <= Instant::now();
-        if self.is_idle() && !is_answerable {
+        if self.due.is_empty() && !is_answerable {
+            let first = self.behind.front().map(|id| self.all.get_mut(id));
             tokio::select! {
                 biased;
+                () = sifted(first) => tokio::task::coop::consume_budget().await,
                 Some(woken) = self.woken.recv() => self.wake(woken),
                 () = sleep_until(until) => {}
             }
@@ -288,7 +305,10 @@ impl Watches {
         while let Ok(woken) = self.woken.try_recv() {
             self.wake(woken);
         }
-        self.scanning = self.behind.pop_front();
+        let first = self.behind.front().map(|id| self.all.get_mut(id));
+        self.scanning = sifted(first)
+            .now_or_never()
+            .and_then(|()| self.behind.pop_front());
         self.due.extend(self.scanning);
         self.round = Some(std::mem::take(&mut self.due));
     }
@@ -393,19 +413,32 @@ impl Watches {
                 Some(found) => (found, None),
                 None if self.scanning == Some(id) => reader.scan(watch, &self.account).await?,
                 None => {
+                    let Subject {
+                        namespace,
+                        options,
+                        sieve,
+                    } = &watch.subject;
+                    let request = || {
+                        self.service
+                            .etcd
+                            .sifting
+                            .request(namespace, options, watch.from)
+                    };
+                    watch.sifted = sieve.is_none().then(request);
                     self.behind.push_back(id);
                     return Ok(None);
                 }
             };
-        watch.from = next.revision;
+        (watch.from, watch.is_resuming) = (next.revision, false);
         let due = events.partition_point(|it| it.revision <= self.target);
         if let Some(later) = events.get(due) {
             watch.from = later.revision;
             events.truncate(due);
             unpark(&self.replica, watch);
         }
-        if watch.parked.is_none() {
-            self.due.push_back(id);
+        match watch.parked {
+            None => self.due.push_back(id),
+            Some(_) => watch.subject.sieve = None,
         }
         if let Some(end) = events
             .iter()
@@ -445,6 +478,19 @@ impl Drop for Watches {
     fn drop(&mut self) {
         let replica = &self.replica;
         self.all.values_mut().for_each(|it| unpark(replica, it));
+    }
+}
+
+/// Waits until the first watch that needs the history has its sieve, or is gone. Dropping the future loses nothing.
+async fn sifted(first: Option<Option<&mut Watch>>) {
+    let Some(first) = first else {
+        return std::future::pending().await;
+    };
+    if let Some(watch) = first
+        && let Some(sieve) = &mut watch.sifted
+    {
+        watch.subject.sieve = Some(Arc::new(sieve.await.unwrap_or_default()));
+        watch.sifted = None;
     }
 }
 
@@ -496,9 +542,16 @@ impl PageReader<'_> {
         let (mut events, mut next, mut bytes) = (Vec::new(), Cursor::at(watch.from), 0);
         loop {
             let selection = subject.selection();
-            let found = hub
-                .search_or_park(&selection, next, BOUNDS, self.name)
-                .await;
+            // Thousands of searches of the hub would take longer than one scan of the history.
+            let found = match watch.is_resuming && hub.is_far(next.revision) {
+                true => Err(Compacted {
+                    oldest: hub.published() + 1,
+                }),
+                false => {
+                    hub.search_or_park(&selection, next, BOUNDS, self.name)
+                        .await
+                }
+            };
             watch.parked = found.as_ref().ok().and_then(|(_, parked)| *parked);
             let found = match subject.usable(hub, found.map(|(found, _)| found)) {
                 Ok(found) => found,

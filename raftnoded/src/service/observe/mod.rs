@@ -2,6 +2,7 @@
 
 pub(super) mod activity;
 pub(super) mod clients;
+mod histories;
 pub(super) mod metrics;
 pub(super) mod quota;
 pub(super) mod status;

@@ -1,5 +1,5 @@
 //! The size of all namespaces, notices about those that are almost full, and alarms for tokens that expire
-//! soon and for etcd namespaces whose history is too short.
+//! soon. It also checks the [`histories`].
 //!
 //! The check reads all namespaces, tokens, leases and sessions, so it runs in the background.
 
@@ -11,17 +11,15 @@ use std::{
 use common::{
     json::time::rounded,
     protocol::CacheInfo,
-    types::{DEFAULT_HISTORY_BYTES, HistoryInfo, NamespaceInfo, TokenInfo},
+    types::{NamespaceInfo, TokenInfo},
 };
 use parking_lot::Mutex;
 
+use super::histories;
 use crate::{
     engine::Reader,
     service::Service,
-    state_machine::{
-        StoreError, access_list, caches, count_leases_and_sessions, describe_histories, etcd,
-        namespaces,
-    },
+    state_machine::{StoreError, access_list, caches, count_leases_and_sessions, namespaces},
 };
 
 /// The interval between two checks.
@@ -35,9 +33,6 @@ const THRESHOLD: u128 = 80;
 
 /// A token causes an alarm for this time before it expires, unless it was created for a shorter time.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
-
-/// etcd clients need this much of their history. Kubernetes pages through a listing, and resumes its watches in it.
-const NEEDED_HISTORY: Duration = Duration::from_secs(10 * 60);
 
 /// The maximum number of notices, and of alarms. Each status and each readiness check copies them.
 const MAX_MESSAGES: usize = 100;
@@ -55,7 +50,7 @@ pub(crate) struct Usage {
     pub(crate) caches: CacheInfo,
     /// The number of quotas that are almost used up.
     pub(crate) near_limit: usize,
-    /// The notices about namespaces that are almost full.
+    /// The notices about namespaces that are almost full, and about histories.
     pub(crate) notices: Vec<String>,
     /// The alarms for tokens and histories.
     pub(crate) alarms: Vec<String>,
@@ -74,6 +69,7 @@ impl LatestUsage {
 impl Service {
     /// Checks the quotas regularly. Never returns.
     pub(crate) async fn measure_quotas(self: Arc<Self>) {
+        let mut logged = histories::Logged::default();
         loop {
             let began = Instant::now();
             if let Some(replica) = self.replica.get() {
@@ -81,7 +77,8 @@ impl Service {
                 let date = replica.consensus.date().millis();
                 let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
                 // If the state cannot be read, the member stops elsewhere.
-                if let Ok(Ok(usage)) = checked.await {
+                if let Ok(Ok((usage, cuts))) = checked.await {
+                    logged.log(cuts);
                     *self.usage.0.lock() = usage;
                 }
             }
@@ -90,7 +87,11 @@ impl Service {
     }
 }
 
-fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> {
+fn measure(
+    view: &dyn Reader,
+    now: u64,
+    date: u64,
+) -> Result<(Usage, Vec<histories::Cut>), StoreError> {
     let (all, access) = (namespaces(view)?, access_list(view, now)?);
     let [leases, sessions] = count_leases_and_sessions(view);
     let caches = caches(view)?;
@@ -104,15 +105,12 @@ fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> 
         }),
         None => notices(space),
     });
-    let (notices, near_limit) = first(nearly_full, "quotas are almost used up");
+    let (mut notices, near_limit) = first(nearly_full, "quotas are almost used up");
     let (mut alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
-    let mut short = Vec::new();
-    for name in etcd::namespaces(view)? {
-        let histories = describe_histories(view, Some(&name))?;
-        short.extend(histories.iter().filter_map(|it| short_history(it, date)));
-    }
-    alarms.extend(first(short.into_iter(), "histories are too short").0);
-    Ok(Usage {
+    let found = histories::check(view, date)?;
+    alarms.extend(first(found.alarms.into_iter(), "histories are too short").0);
+    notices.extend(first(found.notices.into_iter(), "histories end early").0);
+    let usage = Usage {
         namespaces: all.len(),
         leases,
         sessions,
@@ -122,7 +120,8 @@ fn measure(view: &dyn Reader, now: u64, date: u64) -> Result<Usage, StoreError> 
         near_limit,
         notices,
         alarms,
-    })
+    };
+    Ok((usage, found.cuts))
 }
 
 /// Returns the first [`MAX_MESSAGES`] with a summary of the others, and the number of all.
@@ -154,20 +153,6 @@ fn notices(namespace: &NamespaceInfo) -> Vec<String> {
     .collect()
 }
 
-/// Returns an alarm if the history of an etcd namespace is full, and is too short at a date.
-fn short_history(history: &HistoryInfo, date: u64) -> Option<String> {
-    let limit = history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES);
-    let reach = Duration::from_millis(date.saturating_sub(history.since_ms));
-    (history.bytes >= limit / 8 * 7 && reach < NEEDED_HISTORY.min(history.max_age)).then(|| {
-        format!(
-            "the history of the etcd namespace {} is full and reaches back only {}, so listings and watches may fail; \
-             raise its limit with `raftctl ns set NS --history-bytes SIZE`",
-            history.namespace,
-            rounded(reach)
-        )
-    })
-}
-
 fn alarm(token: &TokenInfo) -> Option<String> {
     let (user, left) = (token.user.as_ref()?, token.remaining?);
     (left <= EXPIRES_SOON && token.ttl > Some(EXPIRES_SOON)).then(|| {
@@ -193,18 +178,6 @@ mod tests {
         let (shown, all) = messages(MAX_MESSAGES + 7);
         assert_eq!(all, MAX_MESSAGES + 7);
         assert_eq!(shown[MAX_MESSAGES..], ["7 more are left"]);
-    }
-
-    #[test]
-    fn only_a_history_that_is_full_and_short_causes_an_alarm() {
-        let has_alarm = |bytes, seconds: u64| {
-            let mut history = HistoryInfo::default();
-            (history.max_age, history.max_bytes) = (Duration::from_secs(3600), Some(1000));
-            history.bytes = bytes;
-            short_history(&history, seconds * 1000).is_some()
-        };
-        assert!(has_alarm(990, 599));
-        assert!(!has_alarm(990, 600) && !has_alarm(500, 1));
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl History {
         self.events.capacity()
     }
 
+    /// Returns the number of kept events from a revision on.
+    pub(super) fn count_from(&self, revision: u64) -> usize {
+        self.events.len() - self.events.partition_point(|it| it.revision < revision)
+    }
+
     pub(super) fn push(&mut self, events: Vec<Event>) {
         for event in events {
             if event.revision <= self.floor {

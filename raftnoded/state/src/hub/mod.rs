@@ -163,6 +163,11 @@ impl Hub {
         self.state().history.budget()
     }
 
+    /// Returns whether a search from a revision on would pass many events.
+    pub fn is_far(&self, revision: u64) -> bool {
+        self.state().history.count_from(revision) > PIECE
+    }
+
     /// Publishes the events up to the index `applied`, and the progress of large changes.
     pub fn publish(&self, applied: u64, events: Vec<Event>, large: LargeChangeEvents) {
         let mut state = self.state();

@@ -85,9 +85,10 @@ pub use apply::applier::Applier;
 pub use apply::rehearsal::{Halt, Interpreter, Rehearsal, Stage};
 pub use apply::retry::has_reply;
 pub use apply::upkeep::{
-    evict::{CacheShortage, caches_exceed, due_evictions},
+    evict::due_evictions,
     outcome::large_change_outcome,
     reclaim::has_dropped,
+    relief::{Holdings, caches_exceed, holdings, plan_relief},
 };
 pub use commands::access::{
     Account, access_list, access_revision, account, etcd_tokens, has_token,
@@ -121,7 +122,8 @@ pub use derived::class::Class;
 pub use derived::erasure::{Erasure, due_sweep};
 pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge};
 pub use derived::history::{
-    describe_histories,
+    cut_histories, describe_histories,
+    large::is_recorded_delete,
     limits::{Shortage, due_trims},
 };
 pub use derived::notifications::notified;
@@ -145,6 +147,7 @@ pub use reads::past::{
     Past,
     changes::{events, list_changes},
     diff::diff,
+    sieve::{Sieve, sift},
 };
 pub use reads::preview::preview_delete;
 pub use reads::usage::{describe, namespaces};

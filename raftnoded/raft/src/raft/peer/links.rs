@@ -1,4 +1,5 @@
-//! Checks that each member can connect to each voter, and reads the voter's [date](crate::raft::date).
+//! Checks that each member can connect to each voter, and reads the voter's [date](crate::raft::date) and
+//! [capacity](crate::raft::space::voters).
 //!
 //! Only the links of the leader are in use, and those only in one direction. A firewall that blocks another link would
 //! go unnoticed until the next election fails. A member needs both ports: it forwards requests to the client port.
@@ -26,7 +27,7 @@ const FAILURES: u32 = 3;
 #[derive(Clone, Default)]
 pub(super) struct Checks {
     /// How many have failed in a row.
-    failures: u32,
+    pub failures: u32,
     /// The address at which the last one failed.
     address: String,
     /// The voters to which that voter could not connect.
@@ -85,16 +86,40 @@ impl Consensus {
             .peers
             .address(to)
             .unwrap_or_else(|| info.peer_address.clone());
-        let (cluster, asked) = (self.id.cluster, Instant::now());
-        let (expected, request) = (Expected::member(info), Request::Check { cluster, to });
-        let called = protocol::call(self.keys(), &address, expected, request, INTERVAL).await;
-        let (peer, date, reported) =
-            match called.map(|(connection, reply)| (connection.get_ref().peer(), reply)) {
-                Ok((peer, Reply::Checked { date, unreachable })) => (peer, Some(date), unreachable),
-                // It runs an earlier release.
-                Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new()),
-                Ok(_) | Err(_) => return Err(address),
-            };
+        let (cluster, mut asked) = (self.id.cluster, Instant::now());
+        let call = async |request| {
+            let called = protocol::call(
+                self.keys(),
+                &address,
+                Expected::member(info),
+                request,
+                INTERVAL,
+            )
+            .await;
+            called.map(|(connection, reply)| (connection.get_ref().peer(), reply))
+        };
+        let mut called = call(Request::Measure { cluster, to }).await;
+        // An earlier release refuses what it does not know.
+        if let Ok((_, Reply::Refused { .. })) = called {
+            asked = Instant::now();
+            called = call(Request::Check { cluster, to }).await;
+        }
+        let (peer, date, reported, capacity) = match called {
+            Ok((
+                peer,
+                Reply::Measured {
+                    date,
+                    unreachable,
+                    capacity,
+                },
+            )) => (peer, Some(date), unreachable, Some(capacity)),
+            Ok((peer, Reply::Checked { date, unreachable })) => {
+                (peer, Some(date), unreachable, None)
+            }
+            Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new(), None),
+            Ok(_) | Err(_) => return Err(address),
+        };
+        self.peers.set_capacity(to, capacity);
         let has_other_ca = peer
             .zip(self.keys())
             .is_some_and(|(peer, keys)| peer.ca_certificate(keys.ca()).is_none());
@@ -109,10 +134,18 @@ impl Consensus {
         }
     }
 
-    pub(super) fn answer_check(&self) -> Reply {
-        Reply::Checked {
-            unreachable: self.unreachable_voters().iter().map(|it| it.0).collect(),
-            date: wall_clock(),
+    pub(super) fn answer_check(&self, request: &Request) -> Reply {
+        let (date, unreachable) = (
+            wall_clock(),
+            self.unreachable_voters().iter().map(|it| it.0).collect(),
+        );
+        match request {
+            Request::Measure { .. } => Reply::Measured {
+                date,
+                unreachable,
+                capacity: self.capacity(),
+            },
+            _ => Reply::Checked { date, unreachable },
         }
     }
 

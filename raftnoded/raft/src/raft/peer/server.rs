@@ -241,10 +241,11 @@ impl PeerServer {
                     }
                 }
             }
-            (Request::Check { cluster, to }, Phase::Member(consensus))
-                if (cluster, to) == (consensus.id.cluster, consensus.id.node) =>
-            {
-                consensus.answer_check()
+            (
+                request @ (Request::Check { cluster, to } | Request::Measure { cluster, to }),
+                Phase::Member(consensus),
+            ) if (cluster, to) == (consensus.id.cluster, consensus.id.node) => {
+                consensus.answer_check(&request)
             }
             (Request::Compare { to, question }, Phase::Member(consensus)) if to == consensus.id => {
                 Reply::Compared(consensus.answer_question(question).await)
@@ -352,7 +353,9 @@ impl PeerServer {
         let is_allowed = match request {
             // The reply to `Open` says if the caller was removed.
             Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
-            Request::Identify | Request::Check { .. } => keys.credentials().belongs(&peer),
+            Request::Identify | Request::Check { .. } | Request::Measure { .. } => {
+                keys.credentials().belongs(&peer)
+            }
             Request::Admit(_) => peer.is_certified_by(keys.ca()),
             Request::UpdateAddresses(update) => is_member(update.member.node),
             Request::Dismiss(_)

@@ -19,6 +19,7 @@ use crate::{
     process::{connections::LogLimit, disk::Level},
     raft::{
         RaftHandle,
+        space::voters::Capacity,
         types::{LogId, StoredMembership},
     },
 };
@@ -55,6 +56,7 @@ struct Peer {
     catch_up: CatchUp,
     unreachable: bool,
     checks: Checks,
+    capacity: Option<Capacity>,
     rejections: LogLimit,
 }
 
@@ -125,6 +127,20 @@ impl Peers {
 
     pub(super) fn checks(&self, id: u64) -> Checks {
         self.read(id, |peer| peer.checks.clone())
+    }
+
+    pub(super) fn set_capacity(&self, id: u64, capacity: Option<Capacity>) {
+        self.update(id, |peer| peer.capacity = capacity);
+    }
+
+    /// Returns the capacity that a member has last reported.
+    pub(crate) fn capacity(&self, id: u64) -> Option<Capacity> {
+        self.read(id, |peer| peer.capacity.clone())
+    }
+
+    /// Returns whether that report is from the latest check.
+    pub(crate) fn is_measured(&self, id: u64) -> bool {
+        self.read(id, |peer| peer.checks.failures == 0)
     }
 
     /// Notes a reply to this member as the leader.

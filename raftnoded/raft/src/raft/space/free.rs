@@ -37,8 +37,9 @@ use common::{Error, protocol::Command, types::Lag};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
-use super::memory::Reservation;
+use super::{memory::Reservation, voters::Pressure};
 use crate::{
+    limits::Scale,
     process::{
         disk::{Disk, Level},
         tasks,
@@ -106,6 +107,9 @@ pub struct FreeSpace {
     follower_lacks_room: AtomicBool,
     /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
     futile_snapshot: AtomicU64,
+    /// The scale of the smallest voter.
+    pub(super) scale: AtomicU64,
+    pub(super) pressure: Mutex<Pressure>,
 }
 
 impl FreeSpace {
@@ -116,6 +120,8 @@ impl FreeSpace {
         adds_data: fn(&Command) -> bool,
     ) -> Arc<Self> {
         Arc::new(Self {
+            scale: AtomicU64::new(memory.scale().get()),
+            pressure: Mutex::default(),
             disk,
             log,
             memory,
@@ -166,19 +172,20 @@ impl FreeSpace {
     }
 
     /// Returns whether the disk would be low after this many more bytes.
-    pub fn is_low_after(&self, bytes: u64) -> bool {
+    fn is_low_after(&self, bytes: u64) -> bool {
         self.disk.spare() < bytes.saturating_add(self.disk.reserve().saturating_mul(2))
     }
 
-    /// Returns the bytes that histories should give up, so that they make no write fail.
+    /// Returns the largest scale that all voters can afford.
+    pub fn scale(&self) -> Scale {
+        Scale::new(self.scale.load(Relaxed))
+    }
+
+    /// Returns the most that histories may have to give up soon.
     pub fn shortage(&self) -> state_machine::Shortage {
-        if self.is_full() {
-            state_machine::Shortage {
-                bytes: u64::MAX,
-                is_urgent: true,
-            }
-        } else {
-            self.memory.shortage()
+        match self.is_full() {
+            true => state_machine::Shortage::new(u64::MAX, true),
+            false => self.memory.shortage(),
         }
     }
 
@@ -448,6 +455,7 @@ impl Consensus {
                 self.space.futile_snapshot.store(u64::MAX, Relaxed);
             }
             self.space.memory.check();
+            self.note_capacity();
             if self.space.memory.level() < Level::Full {
                 had_memory = Instant::now();
             }

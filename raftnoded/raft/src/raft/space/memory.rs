@@ -4,13 +4,16 @@
 //! while.
 //!
 //! ```text
-//! data >  65 % of --max-memory           the leader evicts from caches, down to a tenth of the limit
-//! data >  70 % of --max-memory           the leader trims histories, except for recent large changes
+//! data >  65 % of the budget             the leader evicts from caches, down to a tenth of the budget
+//! data >  70 % of the budget             the leader trims histories, except for recent large changes
+//! data >  75 % of the budget             writes wait for the evictions
 //! data >= 80 % of --max-memory    low    an alarm
-//! data >  90 % of --max-memory           the leader trims those, too, and empties the caches
+//! data >  90 % of the budget             the leader empties the caches, and trims large changes, too
 //! data >= --max-memory            full   as a leader, it accepts no new data
 //! data >  the ceiling             full   as a follower, it stores only deletes, too
 //! ```
+//!
+//! The *budget* is the `--max-memory` of the [smallest voter](super::voters).
 //!
 //! A full leader still accepts the writes whose [`Class`] has an overdraft. It starts where the data stood when
 //! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
@@ -36,9 +39,9 @@ use tokio::time::Instant;
 
 use crate::{
     engine::Engine,
-    limits::{MIN_MEMORY_OVERDRAFT, MIN_OVERSHOOT, OVERDRAFT_DIVISOR},
+    limits::{MIN_MEMORY_OVERDRAFT, MIN_OVERSHOOT, OVERDRAFT_DIVISOR, Scale},
     process::{disk::Level, memory},
-    state_machine::{CacheShortage, Class, Shortage, UndoNeeds},
+    state_machine::{Class, Shortage, UndoNeeds},
 };
 
 /// When a client should retry if earlier writes may fill the memory.
@@ -58,6 +61,8 @@ pub struct MemorySpace {
     engine: Arc<dyn Engine>,
     /// `--max-memory`.
     limit: u64,
+    /// The memory into which caches and histories must fit. It is at most the limit.
+    budget: AtomicU64,
     /// See [`memory::available`].
     available: u64,
     /// The memory of the process at the last check.
@@ -68,7 +73,7 @@ pub struct MemorySpace {
     full_at: Mutex<Option<u64>>,
     /// The most memory that the data took at a check.
     peak: AtomicU64,
-    /// When the data was last seen above [`urgent_at`](Self::urgent_at).
+    /// When the data was last seen [crowded](Self::is_crowded).
     crowded: Mutex<Option<Instant>>,
     /// The index of the last uncommitted entry that did not fit, and when it first arrived.
     waiting: Mutex<Option<(u64, Instant)>>,
@@ -91,6 +96,7 @@ impl MemorySpace {
         Self {
             engine,
             limit,
+            budget: AtomicU64::new(limit),
             available,
             resident: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
@@ -159,38 +165,52 @@ impl MemorySpace {
         (self.available / 10 * 9).saturating_sub(self.resident.load(Relaxed))
     }
 
+    /// Returns the size of the data and its limit, unless the data is on disk.
+    pub(super) fn usage(&self) -> Option<(u64, u64)> {
+        (!self.engine.may_block()).then(|| (self.used(), self.limit))
+    }
+
+    /// Returns the scale that this member can afford.
+    pub(super) fn scale(&self) -> Scale {
+        Scale::new(memory::factor(self.available, self.limit))
+    }
+
+    /// Returns the memory that a full process must free, if less data would help it.
+    pub(super) fn lacking(&self) -> Option<u64> {
+        let is_full = self.usage().is_some() && self.process_level() == Level::Full;
+        is_full.then(|| {
+            self.resident
+                .load(Relaxed)
+                .saturating_sub(self.available / 20 * 17)
+        })
+    }
+
+    pub(super) fn set_budget(&self, bytes: u64) {
+        self.budget.store(bytes.min(self.limit), Relaxed);
+    }
+
+    /// Returns a percentage of the budget.
+    fn percent(&self, percent: u64) -> u64 {
+        self.budget.load(Relaxed) / 100 * percent
+    }
+
     /// Returns the memory that histories may take without causing an alarm.
     pub(super) fn room(&self) -> u64 {
-        let data = (self.limit / 5 * 4).saturating_sub(self.used());
+        let data = self.percent(80).saturating_sub(self.used());
         // An engine on disk copies each write several times.
         data.min(self.free()) / if self.engine.may_block() { 4 } else { 1 }
     }
 
-    /// Returns the memory that histories should give up.
-    pub(super) fn shortage(&self) -> Shortage {
-        Shortage {
-            bytes: self.used().saturating_sub(self.limit / 10 * 7),
-            is_urgent: self.used() > self.urgent_at(),
-        }
+    /// Returns the memory that caches and histories should give up. On disk, they take none.
+    pub fn shortage(&self) -> Shortage {
+        self.is_crowded();
+        let shortage = |(used, _)| shortage(used, self.budget.load(Relaxed));
+        self.usage().map(shortage).unwrap_or_default()
     }
 
-    /// Returns the memory that caches should give up. They yield before histories, and cause no alarm.
-    pub fn cache_shortage(&self) -> CacheShortage {
-        let excess = self.used().checked_sub(self.limit / 20 * 13);
-        CacheShortage {
-            // Some more, so that few log entries are needed.
-            bytes: excess.map_or(0, |bytes| bytes + self.limit / 256),
-            spared: if self.is_crowded() {
-                0
-            } else {
-                self.limit / 10
-            },
-        }
-    }
-
-    /// Returns whether the data is so near its limit that the next writes could reach it.
+    /// Returns whether the data is so near the budget that the next writes could reach it, and notes when it was.
     fn is_crowded(&self) -> bool {
-        let is_crowded = self.used() > self.urgent_at();
+        let is_crowded = self.used() > self.percent(90);
         if is_crowded {
             *self.crowded.lock() = Some(Instant::now());
         }
@@ -208,12 +228,11 @@ impl MemorySpace {
         };
         match is_refused {
             true => was_crowded().then_some(0),
-            false => is_crowded.then_some(self.limit / 100),
+            false if is_crowded => Some(self.percent(1)),
+            // Caches must not take the room of histories.
+            false => (self.used() > self.percent(75)).then(|| self.percent(11)),
         }
-    }
-
-    fn urgent_at(&self) -> u64 {
-        self.limit / 10 * 9
+        .filter(|_| !self.engine.may_block())
     }
 
     /// Checks that a large undo fits. Returns whether its changes fit in the history, too.
@@ -229,7 +248,7 @@ impl MemorySpace {
         let needed = memory(needs.recreated, (needs.recreated + needs.keys) * each)
             .saturating_sub(memory(needs.deleted, needs.deleted * each));
         let fits = |bytes: u64, limit: u64| self.used().saturating_add(bytes) <= limit;
-        let advice = if fits(needed, self.urgent_at()) {
+        let advice = if fits(needed, self.limit / 10 * 9) {
             return Ok(true);
         } else if needs.is_partial {
             "the history would lose the rest of the change, so undo all of it at once, or raise --max-memory"
@@ -341,6 +360,19 @@ impl MemorySpace {
         }
         let (used, limit) = (ByteSize(self.used()), ByteSize(self.limit));
         format!("the data takes {used} of {limit} (--max-memory)")
+    }
+}
+
+/// Returns what caches and histories should give up, if the data takes this much of a budget.
+pub(super) fn shortage(used: u64, budget: u64) -> Shortage {
+    let above = |percent: u64| used.checked_sub(budget / 100 * percent);
+    let is_urgent = above(90).is_some();
+    Shortage {
+        bytes: above(70).unwrap_or(0),
+        // Some more, so that few log entries are needed.
+        cache_bytes: above(65).map_or(0, |bytes| bytes + budget / 256),
+        cache_floor: if is_urgent { 0 } else { budget / 10 },
+        is_urgent,
     }
 }
 

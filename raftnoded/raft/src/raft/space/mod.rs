@@ -3,3 +3,4 @@
 pub(super) mod free;
 pub(super) mod memory;
 mod reclaim;
+pub(super) mod voters;

@@ -132,14 +132,26 @@ impl Consensus {
             // A whole snapshot is worth a try if it barely fits, because nothing else frees space.
             let margin = u64::from(self.settings.compaction.incremental) * MIN_GAIN;
             if !may_gain || self.space.disk().free() < size + margin {
+                // The room for a whole snapshot shrinks with the data, but tables need a compaction.
+                let is_settled = !may_gain || !self.settings.compaction.incremental;
+                let known = &mut self.space.pressure.lock().reclaimed;
+                *known = known.filter(|_| !is_settled).or(Some(applied));
                 continue;
             }
             let began = Instant::now();
             took = Duration::ZERO;
             match self.reclaim(applied).await {
-                Ok(()) => (reclaimed, took) = (Some((applied, size)), began.elapsed()),
+                Ok(()) => {
+                    (reclaimed, took) = (Some((applied, size)), began.elapsed());
+                    sleep(CHECK_EVERY).await;
+                    // The log is purged by now, and the disk is measured again.
+                    self.space.pressure.lock().reclaimed = Some(applied);
+                }
                 // The alarm for the disk stays, and a fault of the store stops the member at its next write.
-                Err(error) => tracing::debug!(%error, "disk space not reclaimed"),
+                Err(error) => {
+                    tracing::debug!(%error, "disk space not reclaimed");
+                    self.space.pressure.lock().reclaimed.get_or_insert(applied);
+                }
             }
             ended = Instant::now();
         }
@@ -164,7 +176,10 @@ impl Consensus {
         let bytes = self.progress.offered_bytes(&*self.engine);
         *largest = bytes.max(*largest);
         let purged = self.log.purged().map(|it| it.index);
-        if stuck.iter().any(|lag| lag.matched >= purged)
+        // A new leader may not know where a follower stands.
+        if stuck
+            .iter()
+            .any(|lag| lag.matched.is_none() || lag.matched >= purged)
             && has_shrunk(bytes, *largest, self.settings.compaction.incremental)
             && self.space.disk().spare() > 0
             && self

@@ -90,7 +90,7 @@ pub struct LargeChange {
     pub revision: u64,
     pub(crate) date: u64,
     pub(crate) user: u64,
-    pub(crate) id: NamespaceId,
+    pub id: NamespaceId,
     pub(crate) namespace: String,
     pub(crate) target: WatchTarget,
     pub(crate) task: Task,

@@ -55,9 +55,22 @@ fn keys(store: &Store) -> String {
     Vec::from_iter(all.map(|(_, key)| String::from_utf8(key.into()).unwrap())).join(" ")
 }
 
+fn shortage(cache_bytes: u64, cache_floor: u64) -> Shortage {
+    Shortage {
+        cache_bytes,
+        cache_floor,
+        ..Shortage::default()
+    }
+}
+
 /// Applies upkeep until none is due.
-fn keep_up(store: &mut Store, shortage: CacheShortage) {
-    while let due @ [_, ..] = &due_evictions(&**store.engine(), shortage).unwrap()[..] {
+fn keep_up(store: &mut Store, shortage: Shortage) {
+    let due = |state: &dyn Reader| {
+        [due_evictions(state), plan_relief(state, shortage)]
+            .map(Result::unwrap)
+            .concat()
+    };
+    while let due @ [_, ..] = &due(&**store.engine())[..] {
         store.apply(&Vec::from_iter(due.iter().cloned().map(Work::Upkeep)));
     }
 }
@@ -78,7 +91,7 @@ fn the_least_recently_used_key_goes_first_whatever_its_ttl() {
         expiring(b"c", 1000),
         raise(3),
     ]);
-    keep_up(&mut store, CacheShortage::default());
+    keep_up(&mut store, Shortage::default());
     let touch = work(Touch {
         namespace: CACHE.into(),
         key: "c".into(),
@@ -123,7 +136,7 @@ fn a_volatile_cache_keeps_keys_without_a_ttl() {
         (set_policy(EvictionPolicy::AllKeys), true, "c"),
     ] {
         assert_eq!(store.apply(&[write])[0].is_ok(), is_stored);
-        keep_up(&mut store, CacheShortage::default());
+        keep_up(&mut store, Shortage::default());
         assert_eq!(keys(&store), left);
     }
 }
@@ -187,22 +200,10 @@ fn a_shortage_of_memory_takes_only_keys_of_caches() {
     ));
     store.apply(&[set_eviction(true)]);
     let count = |store: &Store, name| describe(&**store.engine(), name).unwrap().keys;
-    keep_up(
-        &mut store,
-        CacheShortage {
-            bytes: u64::MAX,
-            spared: 3200,
-        },
-    );
+    keep_up(&mut store, shortage(u64::MAX, 3200));
     assert_eq!([count(&store, "safe"), count(&store, CACHE)], [50, 10]);
     assert!(caches_exceed(&**store.engine(), 3000).unwrap());
-    keep_up(
-        &mut store,
-        CacheShortage {
-            bytes: 1,
-            spared: 0,
-        },
-    );
+    keep_up(&mut store, shortage(1, 0));
     assert_eq!([count(&store, "safe"), count(&store, CACHE)], [50, 0]);
 }
 
@@ -212,11 +213,8 @@ fn the_history_of_a_cache_yields_before_its_keys() {
     let writes = (0..200u8).map(|turn| put(CACHE, &[b'a' + turn % 5], &[turn; 1000]));
     store.apply(&Vec::from_iter([raise(2)].into_iter().chain(writes)));
     store.apply(&[set_eviction(true)]);
-    let shortage = CacheShortage {
-        bytes: 3000,
-        spared: 0,
-    };
-    let due = due_evictions(&**store.engine(), shortage).unwrap();
+    let shortage = shortage(3000, 0);
+    let due = plan_relief(&**store.engine(), shortage).unwrap();
     assert!(
         matches!(due[..], [Upkeep::Trim { bytes: 3000, .. }]),
         "{due:?}"
@@ -236,7 +234,7 @@ fn a_large_namespace_becomes_a_cache_in_steps() {
         put(CACHE, b"999", b"again"),
         expiring(b"0", 9),
     ]);
-    keep_up(&mut store, CacheShortage::default());
+    keep_up(&mut store, Shortage::default());
     invariants::check(&**store.engine());
     store.apply(&[
         set_policy(EvictionPolicy::AllKeys),
@@ -244,9 +242,9 @@ fn a_large_namespace_becomes_a_cache_in_steps() {
         put(CACHE, b"999", b"again"),
     ]);
     invariants::check(&**store.engine());
-    keep_up(&mut store, CacheShortage::default());
+    keep_up(&mut store, Shortage::default());
     store.apply(&[limit(Change::Set(1), Change::Keep)]);
-    keep_up(&mut store, CacheShortage::default());
+    keep_up(&mut store, Shortage::default());
     assert_eq!(keys(&store), "999");
     invariants::check(&**store.engine());
 }

@@ -69,11 +69,8 @@ impl Store {
     /// Applies the steps that a leader would propose.
     fn trim(&mut self, needed: u64) {
         for _ in 0..1000 {
-            let shortage = Shortage {
-                bytes: needed,
-                is_urgent: false,
-            };
-            let due = due_trims(&**self.engine(), self.now + self.epoch, shortage).unwrap();
+            let mut due = due_trims(&**self.engine(), self.now + self.epoch).unwrap();
+            due.extend(plan_relief(&**self.engine(), Shortage::new(needed, false)).unwrap());
             if due.is_empty() {
                 return;
             }

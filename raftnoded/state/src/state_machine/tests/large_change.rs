@@ -125,12 +125,10 @@ impl Store {
     }
 
     fn relieve(&mut self, is_urgent: bool) {
-        let shortage = Shortage {
-            bytes: u64::MAX,
-            is_urgent,
-        };
+        let shortage = Shortage::new(u64::MAX, is_urgent);
         for _ in 0..100 {
-            let due = due_trims(&**self.engine(), self.now, shortage).unwrap();
+            let mut due = due_trims(&**self.engine(), self.now).unwrap();
+            due.extend(plan_relief(&**self.engine(), shortage).unwrap());
             if due.is_empty() {
                 return;
             }
@@ -163,7 +161,7 @@ fn nothing_shows_half_of_a_large_change() {
     }
     let deleted = get_live(&**store.engine(), &Get::new(SPACE, "a/0/0"), 0);
     assert_eq!(deleted.err().map(Error::from), locked);
-    let watched = events(&*view, SPACE, KeyRange::ALL, Cursor::at(revision), 1);
+    let watched = events(&*view, SPACE, KeyRange::ALL, Cursor::at(revision), None, 1);
     assert_eq!(watched.err().map(Error::from), locked);
     assert_eq!(describe(&*view, SPACE).unwrap().keys, KEYS);
 
@@ -240,6 +238,7 @@ fn keys_expire_during_an_undo() {
             SPACE,
             KeyRange::ALL,
             Cursor::at(revision),
+            None,
             usize::MAX,
         )
         .unwrap();
@@ -556,7 +555,7 @@ fn a_recovery_at_any_step_keeps_the_large_change_and_the_history() {
         let revisions = [deleted - 1, last, last + 1, last + 1000, later + 999];
         let can_read = revisions.map(|it| Past::new(engine, SPACE, it.into(), 0).is_ok());
         assert_eq!(can_read, [true, true, false, true, false]);
-        let watch = |from| events(engine, SPACE, KeyRange::ALL, Cursor::at(from), 1);
+        let watch = |from| events(engine, SPACE, KeyRange::ALL, Cursor::at(from), None, 1);
         let can_watch = [deleted, later + 1000, later + 1001].map(|it| watch(it).is_ok());
         assert_eq!(can_watch, [false, false, true]);
     }

@@ -14,6 +14,7 @@ use super::{Answer, Question};
 use crate::{
     raft::{
         codec::WireLogId,
+        space::voters::Capacity,
         types::{MemberId, MemberInfo},
     },
     tls::ca::AuthorityFile,
@@ -117,6 +118,8 @@ pub enum Request {
     Compare { to: MemberId, question: Question },
     /// Tells any member that the data of this one differs from that of a majority.
     Differs(MemberId),
+    /// Like `Check`, and asks for the space of the member.
+    Measure { cluster: u128, to: u64 },
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
@@ -140,7 +143,7 @@ impl Request {
             | Self::Unknown => 5,
             Self::Level(_) => 6,
             Self::Check { .. } => 7,
-            Self::Compare { .. } | Self::Differs(_) => 8,
+            Self::Compare { .. } | Self::Differs(_) | Self::Measure { .. } => 8,
         }
     }
 }
@@ -203,6 +206,12 @@ pub enum Reply {
         unreachable: Vec<u64>,
     },
     Compared(Answer),
+    /// The fields of `Checked`, and the space of the member.
+    Measured {
+        date: Duration,
+        unreachable: Vec<u64>,
+        capacity: Capacity,
+    },
 }
 
 /// Makes a node a member.

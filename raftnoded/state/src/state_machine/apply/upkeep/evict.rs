@@ -10,7 +10,6 @@ use crate::engine::{EngineError, Reader};
 use crate::limits::MAX_EVICTED;
 use crate::state_machine::commands::eviction;
 use crate::state_machine::derived::cache::{self, Amount};
-use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::NamespaceId;
 use crate::state_machine::layout::large_change::large_changes;
 use crate::state_machine::layout::proposal::Upkeep;
@@ -43,68 +42,32 @@ fn has_old_index(space: &NamespaceRecord, level: FeatureLevel) -> bool {
     Feature::LruCaches.at_level(level) && space.cache.as_ref().is_some_and(|it| it.lru.is_none())
 }
 
-fn memory_of(space: &NamespaceRecord) -> u64 {
-    Amount::evictable(space).memory()
-}
-
-/// Returns whether the keys of all caches take more memory than this.
-pub fn caches_exceed(reader: &dyn Reader, mut memory: u64) -> Result<bool, EngineError> {
-    for found in cache::all(reader) {
-        match memory.checked_sub(memory_of(&found?.1)) {
-            Some(left) => memory = left,
-            None => return Ok(true),
-        }
-    }
-    Ok(false)
-}
-
-/// The memory that caches should give up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CacheShortage {
-    pub bytes: u64,
-    /// The memory that they keep in any case, together.
-    pub spared: u64,
-}
-
-/// Returns the next steps for the caches that exceed a quota or have an incomplete index. The largest cache covers a shortage.
-pub fn due_evictions(
-    reader: &dyn Reader,
-    shortage: CacheShortage,
-) -> Result<Vec<Upkeep>, EngineError> {
-    let mut spaces = cache::all(reader)
-        .map(|found| Ok(found?.1))
-        .collect::<Result<Vec<_>, EngineError>>()?;
-    let spare = spaces
-        .iter()
-        .map(memory_of)
-        .sum::<u64>()
-        .saturating_sub(shortage.spared);
+/// Returns the caches that can evict now. One with a large change cannot.
+pub(super) fn unlocked_caches(reader: &dyn Reader) -> Result<Vec<NamespaceRecord>, EngineError> {
+    let all = cache::all(reader).map(|found| Ok(found?.1));
+    let mut spaces = all.collect::<Result<Vec<_>, EngineError>>()?;
     let running = large_changes(reader)?;
     spaces.retain(|space| running.iter().all(|large| large.id != space.id));
-    let largest = spaces
-        .iter()
-        .filter(|it| memory_of(it) > 0)
-        .max_by_key(|it| memory_of(it))
-        .map(|it| it.id);
-    let mut due = Vec::new();
-    for space in &spaces {
-        let namespace = space.id;
-        let mut bytes = shortage.bytes.min(spare) * u64::from(Some(namespace) == largest);
-        // A history keeps the evicted values, so it yields first.
-        if bytes > 0
-            && let kept @ 1.. = history::limits::trimmable(reader, namespace)?
-        {
-            due.push(Upkeep::Trim { namespace, bytes });
-            bytes = bytes.saturating_sub(kept);
-        }
-        let is_due = bytes > 0
-            || (memory_of(space) > 0 && Amount::excess(space, |limit| limit) != Amount::default())
-            || has_old_index(space, globals::level(reader)?)
+    Ok(spaces)
+}
+
+/// Returns the next steps for the caches that exceed a quota, or whose index is old or incomplete.
+pub fn due_evictions(reader: &dyn Reader) -> Result<Vec<Upkeep>, EngineError> {
+    let level = globals::level(reader)?;
+    let is_due = |space: &NamespaceRecord| {
+        (Amount::evictable(space).keys > 0
+            && Amount::excess(space, |limit| limit) != Amount::default())
+            || has_old_index(space, level)
             || space
                 .cache
                 .as_ref()
-                .is_some_and(|it| it.unindexed.is_some());
-        due.extend(is_due.then_some(Upkeep::Evict { namespace, bytes }));
-    }
-    Ok(due)
+                .is_some_and(|it| it.unindexed.is_some())
+    };
+    let due = unlocked_caches(reader)?.into_iter().filter(is_due);
+    Ok(due
+        .map(|space| Upkeep::Evict {
+            namespace: space.id,
+            bytes: 0,
+        })
+        .collect())
 }

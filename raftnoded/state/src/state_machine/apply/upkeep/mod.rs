@@ -6,7 +6,8 @@
 //!
 //! | layer | job |
 //! | --- | --- |
-//! | [`evict`] | Continues the index of a cache, and evicts for lack of memory. |
+//! | [`relief`] | Decides which caches and histories give up space that is short. |
+//! | [`evict`] | Continues the index of a cache, and evicts for lack of space. |
 //! | [`sweep`] | Blanks kept replies that have erased values. |
 //! | [`reclaim`] | Removes the records of deleted namespaces and collections, and expired replies. |
 //! | [`expire`] | Removes expired entries, leases, sessions and tokens. |
@@ -18,6 +19,7 @@ pub(crate) mod evict;
 mod expire;
 pub(crate) mod outcome;
 pub(crate) mod reclaim;
+pub(crate) mod relief;
 mod sweep;
 
 use super::retry::session::Sessions;

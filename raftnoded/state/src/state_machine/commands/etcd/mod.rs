@@ -30,7 +30,6 @@ use common::{
     },
     types::{Change, Moment, NamespaceInfo, Revision},
 };
-use serde::{Deserialize, Serialize};
 
 use super::access;
 use crate::engine::{EngineError, Reader};
@@ -38,7 +37,7 @@ use crate::state_machine::commands;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, NamespaceRecord};
+use crate::state_machine::layout::record::{self, EtcdRecord, NamespaceRecord};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 pub use counts::Counts;
@@ -48,13 +47,6 @@ pub use txn::read;
 
 /// The first revision of etcd. Its state is empty, and clients name it to start at the beginning.
 const FIRST_REVISION: Revision = 1;
-
-/// The record that marks an etcd namespace.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(crate) struct EtcdRecord {
-    /// The revision of the last compaction. etcd clients get no earlier state.
-    compacted: Option<Revision>,
-}
 
 /// An etcd namespace in one state.
 struct Space<'a> {
@@ -144,6 +136,14 @@ pub fn size(reader: &dyn Reader, name: &str) -> Result<Size, StoreError> {
     })
 }
 
+/// Returns the revision of the last compaction by a client, if there was one.
+///
+/// # Errors
+/// If there is no such etcd namespace.
+pub fn compacted(reader: &dyn Reader, name: &str) -> Result<Option<Revision>, StoreError> {
+    Ok(Space::find(reader, name)?.compacted)
+}
+
 /// Returns the revision at which a watch starts that asks for this one.
 ///
 /// # Errors
@@ -155,8 +155,15 @@ pub fn start_of_watch(
 ) -> Result<Revision, StoreError> {
     let space = Space::find(reader, name)?;
     let (floor, is_complete) = space.floor(reader)?;
+    let trimmed_after = space
+        .history(reader)?
+        .and_then(|it| it.dropped.trimmed_after);
     match space.compacted.unwrap_or(0).max(floor + 1) {
         oldest if wanted >= oldest => Ok(wanted),
+        // It may have missed nothing. Reading its events tells that.
+        _ if Some(wanted) >= space.compacted && trimmed_after.is_some_and(|it| it < wanted) => {
+            Ok(wanted)
+        }
         oldest if wanted == FIRST_REVISION && is_complete => Ok(oldest),
         oldest => Err(Error::Compacted { oldest }.into()),
     }
@@ -218,7 +225,7 @@ pub(crate) fn run(store: &mut Store<'_>, write: &Write) -> Result<Outcome, Store
     Ok(Outcome::Etcd(Reply { revision, answers }))
 }
 
-/// Raises the mark, and leaves the history. So the compactions of Kubernetes do not prevent an undo.
+/// Raises the mark. The history keeps its age, so the compactions of Kubernetes do not prevent an undo.
 fn compact(store: &mut Store<'_>, name: &str, revision: i64) -> Result<(), StoreError> {
     let (space, newest) = (Space::find(&store.batch, name)?, store.index - 1);
     let compacted = u64::try_from(revision).ok();

@@ -14,7 +14,7 @@ use super::{
     log::{self, Place},
     recorder::{Recorder, Waiting},
 };
-use crate::engine::EngineError;
+use crate::engine::{EngineError, Reader};
 use crate::limits::{CHUNK_OVERHEAD, LARGE_CHUNK_BYTES, MAX_SPARED, RESERVED_CHUNKS};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
@@ -108,8 +108,9 @@ pub(crate) fn abandon(
     cx: &mut Context<'_>,
     large: &LargeChange,
 ) -> Result<(), EngineError> {
-    change(recorder, cx, large.id, |_, history| {
+    change(recorder, cx, large.id, |cx, history| {
         history.raise_floor(large.revision, large.date);
+        history.note_cut(cx);
         Ok(())
     })
 }
@@ -238,6 +239,13 @@ pub(crate) fn end(
     })
 }
 
+/// Returns whether a large change is a delete whose values go to a history. [`unspare`] ends that.
+pub fn is_recorded_delete(reader: &dyn Reader, large: &LargeChange) -> Result<bool, EngineError> {
+    let history = super::find(reader, large.id)?;
+    Ok(large.is_delete()
+        && history.is_some_and(|it| it.large.running.is_some() && it.floor < large.revision))
+}
+
 /// Stops sparing a revision. If that is a running delete, it stops recording, and its chunks can go.
 pub(crate) fn unspare(
     recorder: &mut Recorder,
@@ -253,6 +261,7 @@ pub(crate) fn unspare(
         {
             running.pinned = running.next;
             history.raise_floor(revision, large.date);
+            history.note_cut(cx);
         }
         Ok(())
     })

@@ -1,7 +1,8 @@
 //! Starting, limiting and erasing histories.
 //!
 //! Each write keeps its history within its size. The leader proposes [`Upkeep::Trim`] for the other limits: the
-//! age, the size that histories share, and its free space.
+//! age, and the size that histories share. It also trims to [relieve](crate::state_machine::apply::upkeep::relief) a
+//! shortage.
 
 use common::{
     protocol::Feature,
@@ -19,13 +20,12 @@ use crate::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
 use crate::state_machine::context::{Context, date::Today};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
-use crate::state_machine::layout::large_change::{LargeChange, large_changes};
-use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::proposal::Upkeep;
-use crate::state_machine::layout::record::{self, NamespaceRecord};
+use crate::state_machine::layout::record::{self, EtcdRecord, NamespaceRecord};
+use crate::state_machine::layout::{globals, namespace};
 
 /// How far the leader trims below a limit, so that the next write does not exceed it again.
-const SLACK_BYTES: u64 = 1 << 20;
+pub(crate) const SLACK_BYTES: u64 = 1 << 20;
 
 pub(crate) fn store(batch: &mut Batch<'_>, id: NamespaceId, history: &HistoryRecord) {
     batch.put(Key::History(id).encode(), history.encode());
@@ -68,7 +68,19 @@ pub(crate) fn restart(
             ..new(cx.index, cx.date)
         };
         store(&mut cx.batch, to, &history);
+        note_cut(cx, to)?;
         recorder.skip(from);
+    }
+    Ok(())
+}
+
+/// Notes that a history in the batch has lost its changes for lack of space.
+pub(crate) fn note_cut(cx: &mut Context<'_>, id: NamespaceId) -> Result<(), EngineError> {
+    if cx.has(Feature::LastingHistories)
+        && let Some(mut history) = history::find(&cx.batch, id)?
+    {
+        history.note_cut(cx);
+        store(&mut cx.batch, id, &history);
     }
     Ok(())
 }
@@ -111,16 +123,23 @@ pub(crate) fn clear(
 
 /// Removes the first chunk. Returns its size.
 pub(crate) fn remove_first(
-    batch: &mut Batch<'_>,
+    cx: &mut Context<'_>,
     id: NamespaceId,
     history: &mut HistoryRecord,
     first: &Chunk,
 ) -> u64 {
-    delete_chunk(batch, id, first.number);
+    delete_chunk(&mut cx.batch, id, first.number);
     history.first = first.number + 1;
     history.bytes = history.bytes.saturating_sub(first.bytes);
     history.open_ms = history.open_ms.filter(|_| history.first < history.end);
+    // A break hides changes.
+    let is_known = cx.has(Feature::LastingHistories) && history.breaks.is_empty();
+    let after = history.dropped.trimmed_after.unwrap_or(history.floor);
     history.raise_floor(first.last.revision, first.last.date);
+    if is_known {
+        history.dropped.trimmed_after = Some(after);
+        history.dropped.last_removal = history.dropped.last_removal.max(first.last_removal);
+    }
     first.bytes
 }
 
@@ -184,10 +203,26 @@ pub(crate) fn rewrite(
 }
 
 /// Whether a history has to lose its first chunk, which ends with this change.
-fn is_due(history: &HistoryRecord, last: &Head, today: &Today) -> bool {
-    today.is_older(last.date, history.max_age)
-        || last.revision <= history.floor
+fn is_due(
+    reader: &dyn Reader,
+    (id, history): (NamespaceId, &HistoryRecord),
+    last: &Head,
+    today: &Today,
+) -> Result<bool, EngineError> {
+    Ok(last.revision <= history.floor
         || history.counted() > history.limit()
+        || (today.is_older(last.date, history.max_age) && !is_owed(reader, id, last.revision)?))
+}
+
+/// Returns whether etcd clients may still ask for a revision, because they have not compacted it.
+fn is_owed(reader: &dyn Reader, id: NamespaceId, revision: u64) -> Result<bool, EngineError> {
+    if Feature::LastingHistories.at_level(globals::level(reader)?)
+        && let Some((name, _)) = namespace::by_id(reader, id)?
+        && let Some(EtcdRecord { compacted }) = record::find(reader, Key::Etcd(&name))?
+    {
+        return Ok(compacted <= Some(revision));
+    }
+    Ok(false)
 }
 
 /// Removes the chunks that are beyond the limits of a history, and others until `bytes` are removed.
@@ -207,10 +242,13 @@ pub(crate) fn trim(
             break;
         };
         let is_wanted = removed < bytes && !history.spares(first.last.revision);
-        if !is_wanted && !is_due(&history, &first.last, &today) {
-            break;
+        if !is_due(&cx.batch, (id, &history), &first.last, &today)? {
+            if !is_wanted {
+                break;
+            }
+            history.note_cut(cx);
         }
-        removed += remove_first(&mut cx.batch, id, &mut history, &first);
+        removed += remove_first(cx, id, &mut history, &first);
         if removed >= TRIM_BYTES && cx.has(Feature::Jobs) {
             break;
         }
@@ -229,12 +267,29 @@ pub(crate) fn trimmable(reader: &dyn Reader, id: NamespaceId) -> Result<u64, Eng
     Ok(if is_free { history.bytes } else { 0 })
 }
 
-/// The space that histories should give up.
+/// The space that caches and histories should give up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Shortage {
+    /// What histories must free, unless caches can.
     pub bytes: u64,
-    /// Whether writes are about to fail. Nothing is spared then.
+    /// What caches must free. They start earlier, so it is no less.
+    pub cache_bytes: u64,
+    /// What all caches together keep in any case.
+    pub cache_floor: u64,
+    /// Whether writes are about to fail. No large change is spared then.
     pub is_urgent: bool,
+}
+
+impl Shortage {
+    /// Returns a shortage for which caches may lose all their keys.
+    pub fn new(bytes: u64, is_urgent: bool) -> Self {
+        Self {
+            bytes,
+            cache_bytes: bytes,
+            cache_floor: 0,
+            is_urgent,
+        }
+    }
 }
 
 /// Returns whether a shortage may make a history drop a revision at any moment.
@@ -250,40 +305,23 @@ pub(crate) fn is_at_risk(
     Ok(sizes.sum::<Result<u64, _>>()? > 2 * RESERVED_HISTORY_BYTES)
 }
 
-/// Returns the next steps that trim histories, at the date `now_ms`. They also relieve a shortage,
-/// starting with the largest history. It reads the records of all histories.
-pub fn due_trims(
-    reader: &dyn Reader,
-    now_ms: u64,
-    shortage: Shortage,
-) -> Result<Vec<Upkeep>, EngineError> {
-    let needed = shortage.bytes;
+/// Returns the next steps that keep histories within their limits, at the date `now_ms`. It reads the records of all
+/// histories.
+pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, EngineError> {
     let trim = |namespace, bytes| Upkeep::Trim { namespace, bytes };
     let today = Today::new(reader, now_ms)?;
     let mut due = Vec::new();
     let (mut shared, mut largest_shared) = (0, None);
-    let (mut total, mut largest) = (0, None);
     for found in history::all(reader) {
         let (id, history) = found?;
-        // The chunks of a delete could fill the disk before compactions free its entries.
-        if shortage.is_urgent && history.large.running.is_some() {
-            let is_recorded = |large: &LargeChange| {
-                large.id == id && large.is_delete() && history.floor < large.revision
-            };
-            let recorded = large_changes(reader)?.into_iter().find(is_recorded);
-            due.extend(recorded.map(|large| Upkeep::Unspare {
-                namespace: id,
-                revision: large.revision,
-            }));
-        }
         let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
             continue;
         };
-        if is_due(&history, &first.last, &today) {
+        if is_due(reader, (id, &history), &first.last, &today)? {
             due.push(trim(id, 0));
         }
         for spared in &history.large.spared {
-            if shortage.is_urgent || today.is_older(spared.date, SPARED_FOR) {
+            if today.is_older(spared.date, SPARED_FOR) {
                 due.push(Upkeep::Unspare {
                     namespace: id,
                     revision: spared.revision,
@@ -297,15 +335,9 @@ pub fn due_trims(
             shared += history.counted();
             largest_shared = largest_shared.max(Some((history.counted(), id)));
         }
-        total += history.bytes;
-        largest = largest.max(Some((history.bytes, id)));
     }
     if let Some((_, id)) = largest_shared.filter(|_| shared > SHARED_HISTORY_BYTES) {
         due.push(trim(id, shared - SHARED_HISTORY_BYTES + SLACK_BYTES));
-    }
-    if let Some((_, id)) = largest.filter(|_| needed > 0 && total > 2 * RESERVED_HISTORY_BYTES) {
-        let most = total - RESERVED_HISTORY_BYTES;
-        due.push(trim(id, needed.saturating_add(SLACK_BYTES).min(most)));
     }
     Ok(due)
 }

@@ -167,6 +167,8 @@ pub(crate) fn visit(
 pub(crate) struct Chunk {
     pub number: u64,
     pub last: Head,
+    /// The last revision that has removed a key, or 0.
+    pub last_removal: u64,
     pub bytes: u64,
 }
 
@@ -192,6 +194,10 @@ pub(crate) fn first_chunk(
     Ok(Some(Chunk {
         number,
         last: changes[changes.len() - 1].head,
+        last_removal: changes
+            .iter()
+            .rfind(|it| !it.head.leaves_key())
+            .map_or(0, |it| it.head.revision),
         bytes: (stored.len() as u64 + CHUNK_OVERHEAD).saturating_add(replaced as u64),
     }))
 }
@@ -228,6 +234,8 @@ pub(crate) struct Log<'a> {
     pub history: HistoryRecord,
     /// The revision of the state.
     pub newest: u64,
+    /// The chunks that scans visit, in order. A reader that knows where its keys are may leave out others.
+    pub only: &'a [Range<u64>],
 }
 
 impl<'a> Log<'a> {
@@ -247,6 +255,7 @@ impl<'a> Log<'a> {
             space,
             history,
             newest,
+            only: std::slice::from_ref(&(0..u64::MAX)),
         })
     }
 
@@ -339,12 +348,20 @@ impl<'a> Log<'a> {
             true => history.first..history.end.min(from.saturating_add(1)),
             false => history.first.max(from)..history.end,
         };
-        self::visit(self.reader, id, chunks, reverse, |change| {
-            match change.head.revision > history.floor {
-                true => visit(change),
-                false => CONTINUE,
+        debug_assert!(!reverse || self.only.len() == 1);
+        let mut flow = ControlFlow::Continue(());
+        for only in self.only {
+            let chunks = chunks.start.max(only.start)..chunks.end.min(only.end);
+            if flow.is_continue() && !chunks.is_empty() {
+                self::visit(self.reader, id, chunks, reverse, |change| {
+                    if change.head.revision > history.floor {
+                        flow = visit(change)?;
+                    }
+                    Ok(flow)
+                })?;
             }
-        })
+        }
+        Ok(())
     }
 }
 

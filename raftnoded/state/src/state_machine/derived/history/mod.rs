@@ -34,10 +34,14 @@ pub(crate) mod recorder;
 
 use std::time::Duration;
 
-use common::types::{DEFAULT_HISTORY_BYTES, HistoryInfo};
+use common::{
+    protocol::Feature,
+    types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, Reader, Record, Slice};
+use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::{namespace, record};
 use crate::state_machine::refusal::StoreError;
@@ -68,6 +72,20 @@ pub(crate) struct HistoryRecord {
     /// The breaks above the floor, oldest first. They follow `large` unless there are none.
     #[serde(skip)]
     pub breaks: Vec<Break>,
+    /// It follows `breaks` unless it is empty.
+    #[serde(skip)]
+    pub dropped: Dropped,
+}
+
+/// What is known of the changes below the floor, with [`Feature::LastingHistories`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Dropped {
+    /// The date at which the history last ended before its limits, for lack of space.
+    pub cut_ms: Option<u64>,
+    /// All changes after this revision were recorded, and were then trimmed one by one.
+    pub trimmed_after: Option<u64>,
+    /// The last of those that has removed a key.
+    pub last_removal: u64,
 }
 
 /// The revisions that a recovery has skipped. The old cluster may have used some for changes that are lost.
@@ -83,14 +101,19 @@ pub(crate) struct Break {
 
 impl HistoryRecord {
     fn encode(&self) -> Slice {
-        if !self.breaks.is_empty() {
-            let tail = record::encode_with_tail(&self.large, &record::encode(&self.breaks));
-            return record::encode_with_tail(self, &tail);
+        // A part is stored unless it and all later ones are empty.
+        fn prepend<T: Serialize + Default + PartialEq>(
+            part: &T,
+            tail: Option<Slice>,
+        ) -> Option<Slice> {
+            let is_stored = tail.is_some() || *part != T::default();
+            is_stored.then(|| record::encode_with_tail(part, tail.as_deref().unwrap_or_default()))
         }
-        match self.large == large::LargeChangeState::default() {
-            true => record::encode(self),
-            false => record::encode_with_tail(self, &record::encode(&self.large)),
-        }
+        let tail = prepend(
+            &self.large,
+            prepend(&self.breaks, prepend(&self.dropped, None)),
+        );
+        record::encode_with_tail(self, tail.as_deref().unwrap_or_default())
     }
 
     pub(crate) fn decode(key: Key<'_>, stored: &[u8]) -> Result<Self, EngineError> {
@@ -99,7 +122,10 @@ impl HistoryRecord {
             (history.large, tail) = record::split(key, tail)?;
         }
         if !tail.is_empty() {
-            history.breaks = record::decode(key, tail)?;
+            (history.breaks, tail) = record::split(key, tail)?;
+        }
+        if !tail.is_empty() {
+            history.dropped = record::decode(key, tail)?;
         }
         Ok(history)
     }
@@ -164,7 +190,13 @@ impl HistoryRecord {
             self.largest.retain(|(revision, _)| *revision > floor);
             self.large.spared.retain(|it| it.revision > floor);
             self.breaks.retain(|it| it.resumed > floor);
+            self.dropped.trimmed_after = None;
         }
+    }
+
+    /// Notes that the current log entry drops changes that the limits would have kept.
+    fn note_cut(&mut self, cx: &Context<'_>) {
+        self.dropped.cut_ms = cx.has(Feature::LastingHistories).then_some(cx.date);
     }
 
     /// Returns the same limits, with no chunks and a new floor.
@@ -200,7 +232,7 @@ pub(crate) fn find(
 }
 
 /// Returns all histories, by the id of their namespace.
-fn all(
+pub(crate) fn all(
     reader: &dyn Reader,
 ) -> impl Iterator<Item = Result<(NamespaceId, HistoryRecord), EngineError>> {
     record::read_all(reader, keys::all(keys::HISTORY), |key, stored| {
@@ -230,6 +262,18 @@ pub fn describe_histories(
     }
     infos.sort_unstable_by(|a, b| a.namespace.cmp(&b.namespace));
     Ok(infos)
+}
+
+/// Describes the histories that have ended before their limits, each with the date at which that last happened.
+pub fn cut_histories(reader: &dyn Reader) -> Result<Vec<(HistoryInfo, u64)>, EngineError> {
+    let mut cut = Vec::new();
+    for found in all(reader) {
+        let (id, history) = found?;
+        if let Some(date) = history.dropped.cut_ms {
+            cut.extend(namespace::by_id(reader, id)?.map(|(name, _)| (history.info(&name), date)));
+        }
+    }
+    Ok(cut)
 }
 
 /// Returns a record for a backup of this revision. A backup has the limits of each history, but no chunks.

@@ -224,6 +224,7 @@ impl Recorder {
         large::append_changes(self, cx)?;
         for id in std::mem::take(&mut self.gaps) {
             limits::clear(self, cx, id)?;
+            limits::note_cut(cx, id)?;
         }
         let mut waiting = std::mem::take(&mut self.waiting);
         let user = self.user;
@@ -234,12 +235,21 @@ impl Recorder {
                 continue;
             };
             let head = change.head(cx.index, cx.date, user)?;
-            open.append(&mut cx.batch, &change, head)?;
+            let completed = open.append(cx, &change, head)?;
             // Writes could fill the memory before the leader trims.
             if is_short && open.history.large.spared.is_empty() {
-                open.trim(&mut cx.batch, change.id, |history, _| {
-                    history.bytes > RESERVED_HISTORY_BYTES
+                let most = if cx.has(Feature::LastingHistories) {
+                    completed
+                } else {
+                    u64::MAX
+                };
+                let floor = open.history.floor;
+                open.trim(cx, change.id, |history, removed| {
+                    removed < most && history.bytes > RESERVED_HISTORY_BYTES
                 })?;
+                if open.history.floor > floor {
+                    open.history.note_cut(cx);
+                }
             }
         }
         self.waiting = waiting;
@@ -257,14 +267,15 @@ impl Open {
         }
     }
 
-    /// Appends a change, and removes more than that if the history is too large.
+    /// Appends a change, and removes more than that if the history is too large. Returns the size of the chunk that the
+    /// change has completed, or 0.
     fn append(
         &mut self,
-        batch: &mut Batch<'_>,
+        cx: &mut Context<'_>,
         change: &Waiting,
         head: Head,
-    ) -> Result<(), EngineError> {
-        let (id, before) = (change.id, self.history.bytes);
+    ) -> Result<u64, EngineError> {
+        let (batch, id, before) = (&mut cx.batch, change.id, self.history.bytes);
         if self.replaced.capacity() == 0 {
             // Growing would copy them several times.
             self.replaced.reserve(CHUNK_BYTES + CHUNK_BYTES / 4);
@@ -291,21 +302,24 @@ impl Open {
             .extend_from_slice(change.old.as_deref().unwrap_or_default());
         self.history.bytes += (size(self) - filled) as u64;
         (self.history.newest_ms, self.is_changed) = (head.date, true);
+        let mut completed = 0;
         if size(self) >= CHUNK_BYTES {
+            completed = size(self) as u64;
             self.write_chunk(batch, id);
             self.history.open_ms = None;
         }
         let added = self.history.bytes - before;
         self.count(head.revision, added);
-        self.trim(batch, id, |history, removed| {
+        self.trim(cx, id, |history, removed| {
             removed < 2 * added && history.counted() > history.limit()
-        })
+        })?;
+        Ok(completed)
     }
 
     /// Removes the oldest chunks while `is_due` holds for the history and the bytes that were removed.
     fn trim(
         &mut self,
-        batch: &mut Batch<'_>,
+        cx: &mut Context<'_>,
         id: NamespaceId,
         is_due: impl Fn(&HistoryRecord, u64) -> bool,
     ) -> Result<(), EngineError> {
@@ -313,9 +327,9 @@ impl Open {
         // The last chunk may not be in the batch yet.
         let end = history.unpinned().end.min(history.end - 1);
         while is_due(history, removed)
-            && let Some(first) = log::first_chunk(batch, id, history.first..end)?
+            && let Some(first) = log::first_chunk(&cx.batch, id, history.first..end)?
         {
-            removed += limits::remove_first(batch, id, history, &first);
+            removed += limits::remove_first(cx, id, history, &first);
         }
         Ok(())
     }

@@ -152,6 +152,13 @@ pub(crate) fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     }
 }
 
+/// The record that marks an etcd namespace.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) struct EtcdRecord {
+    /// The revision of the last compaction. etcd clients get no earlier state.
+    pub compacted: Option<u64>,
+}
+
 /// A session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionRecord {

@@ -11,12 +11,18 @@ use common::{
     types::{Cursor, EventKind, HistoryPage, PastChange, Rejection},
 };
 
-use super::values::Values;
+use super::{sieve::Sieve, values::Values};
 use crate::engine::{EngineError, Reader};
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::events::Event;
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Head, Log, Old, Place, STOP};
-use crate::state_machine::layout::{keys::Key, record, user};
+use crate::state_machine::derived::history::{
+    self,
+    log::{CONTINUE, Change, Head, Log, Old, Place, STOP},
+};
+use crate::state_machine::layout::{
+    keys::{self, Key},
+    record, user,
+};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::kv::page_limit;
 use crate::state_machine::refusal::StoreError;
@@ -143,7 +149,51 @@ fn events_of(
     Ok(events)
 }
 
+/// Returns whether no key of a range has changed from a revision up to the floor, as far as that can be proved.
+fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, EngineError> {
+    let (dropped, floor) = (log.history.dropped, log.history.floor);
+    if dropped.trimmed_after.is_none_or(|after| from <= after) {
+        return Ok(false);
+    }
+    // The last write to a key that existed at the floor. Its entry is still current, or a later change has it.
+    let mut written = None;
+    let mut see = |revision| written = written.max(Some(revision).filter(|it| *it <= floor));
+    let mut last_removal = dropped.last_removal;
+    log.after(floor, |change| {
+        if change.old.is_some() && range.contains(change.key) {
+            see(change.head.old_revision);
+        }
+        CONTINUE
+    })?;
+    for found in record::scan(log.reader, keys::entries(log.space.id, range), false) {
+        let (place, stored) = found?;
+        see(record::decode_entry(Key::decode(&place)?, &stored)?
+            .0
+            .revision);
+    }
+    // A part of the revision of the floor may not be trimmed yet.
+    history::log::visit(
+        log.reader,
+        log.space.id,
+        log.history.first..log.history.end,
+        false,
+        |change| {
+            if change.head.revision > floor {
+                return STOP;
+            }
+            if !change.head.leaves_key() {
+                last_removal = last_removal.max(change.head.revision);
+            }
+            CONTINUE
+        },
+    )?;
+    let has_stayed = range.as_key().is_some() && written.is_some();
+    Ok(written < Some(from) && (has_stayed || last_removal < from))
+}
+
 /// Returns the events of a watch from a position on, and the position after them.
+///
+/// A watch with a `sieve` may start before the history does, if it has missed nothing.
 ///
 /// # Errors
 /// [`Error::RevisionUnavailable`](common::Error::RevisionUnavailable) if the position is too old, or the namespace
@@ -153,16 +203,22 @@ pub fn events(
     namespace: &str,
     range: KeyRange<'_>,
     from: Cursor,
+    sieve: Option<&Sieve>,
     max_bytes: usize,
 ) -> Result<(Vec<(Event, Cursor)>, Cursor), StoreError> {
     require_unlocked(view, namespace, range)?;
-    let log = Log::of_view(view, namespace)?;
+    let mut log = Log::of_view(view, namespace)?;
+    if let Some(sieve) = sieve {
+        sieve.narrow(&mut log);
+    }
     if let Some(last) = log.history.breaks.last()
         && from.revision <= last.resumed
     {
         return Err(log.interrupted(from.revision, last));
     }
-    if from.revision <= log.history.floor {
+    if from.revision <= log.history.floor
+        && !(sieve.is_some() && is_quiet(&log, range, from.revision)?)
+    {
         return Err(log.unavailable(from.revision.into(), false));
     }
     let (mut page, mut cursors, mut is_complete) = (Selection::default(), Vec::new(), true);

@@ -5,6 +5,7 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`changes`] | Lists changes, for users and for watches. |
+//! | [`sieve`] | Finds the changes of many watches with one scan. |
 //! | [`diff`] | Compares two states. |
 //! | [`moment`] | Finds the revision of a time. |
 //! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
@@ -12,6 +13,7 @@
 pub(crate) mod changes;
 pub(crate) mod diff;
 pub(crate) mod moment;
+pub(crate) mod sieve;
 pub(crate) mod values;
 
 use std::collections::BTreeMap;

@@ -423,7 +423,8 @@ impl Game {
 
         let (mut from, mut watched) = (Cursor::at(oldest + 1), Vec::new());
         while from.revision <= self.single.index {
-            let (page, next) = events(engine, name, (&target).into(), from, max_bytes).unwrap();
+            let (page, next) =
+                events(engine, name, (&target).into(), from, None, max_bytes).unwrap();
             watched.extend(
                 page.iter()
                     .map(|(event, _)| event.read(true, false).unwrap()),

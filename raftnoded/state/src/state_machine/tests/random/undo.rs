@@ -429,6 +429,7 @@ impl Game {
             SPACE,
             KeyRange::ALL,
             Cursor::at(revision as u64 + 1),
+            None,
             usize::MAX,
         )
         .unwrap();

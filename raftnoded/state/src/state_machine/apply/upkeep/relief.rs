@@ -1,0 +1,171 @@
+//! Decides who gives up space when memory or a disk is short.
+//!
+//! Deleted data goes first, then caches, and then histories. Each gives only what the earlier ones cannot. Among caches
+//! and among histories, the largest shrinks to the size of the next, and from there on they shrink together. So no
+//! namespace loses anything while another one has more.
+//!
+//! A history that spares a large change owes its share until writes are about to fail. Others do not pay for it.
+
+use super::{evict::unlocked_caches, reclaim::has_dropped};
+use crate::engine::{EngineError, Reader};
+use crate::limits::RESERVED_HISTORY_BYTES;
+use crate::state_machine::derived::cache::{self, Amount};
+use crate::state_machine::derived::history::{
+    self, HistoryRecord,
+    large::is_recorded_delete,
+    limits::{SLACK_BYTES, Shortage, trimmable},
+};
+use crate::state_machine::layout::keys::{self, NamespaceId};
+use crate::state_machine::layout::large_change::large_changes;
+use crate::state_machine::layout::proposal::Upkeep;
+use crate::state_machine::layout::record::{self, NamespaceRecord};
+
+/// Divides `needed` among holders with sizes, so that the largest that remains is as small as possible.
+fn shares<T>(mut holders: Vec<(u64, T)>, needed: u64) -> Vec<(u64, T)> {
+    holders.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
+    let (mut total, mut level) = (0, 0);
+    for (count, (size, _)) in (1..).zip(&holders) {
+        total += size;
+        level = level.max(total.saturating_sub(needed) / count);
+    }
+    let above = holders.into_iter().filter(|(size, _)| *size > level);
+    above.map(|(size, holder)| (size - level, holder)).collect()
+}
+
+/// Returns the next steps that relieve a shortage.
+pub fn plan_relief(reader: &dyn Reader, shortage: Shortage) -> Result<Vec<Upkeep>, EngineError> {
+    let mut steps = Vec::new();
+    if shortage.cache_bytes > 0 {
+        let needed = shortage
+            .bytes
+            .saturating_sub(take_from_caches(reader, shortage, &mut steps)?);
+        if needed > 0 && (shortage.is_urgent || !has_dropped(reader)?) {
+            take_from_histories(reader, needed, shortage.is_urgent, &mut steps)?;
+        }
+    }
+    Ok(steps)
+}
+
+/// Adds the steps for caches. Returns the space that they free.
+fn take_from_caches(
+    reader: &dyn Reader,
+    shortage: Shortage,
+    steps: &mut Vec<Upkeep>,
+) -> Result<u64, EngineError> {
+    let caches = unlocked_caches(reader)?.into_iter();
+    let caches = Vec::from_iter(caches.map(|it| (Amount::evictable(&it).memory(), it.id)));
+    let total = caches.iter().map(|(size, _)| size).sum::<u64>();
+    let taken = shortage
+        .cache_bytes
+        .min(total.saturating_sub(shortage.cache_floor));
+    for (mut bytes, namespace) in shares(caches, taken) {
+        // A history keeps the evicted values, so it yields first.
+        if let kept @ 1.. = trimmable(reader, namespace)? {
+            steps.push(Upkeep::Trim { namespace, bytes });
+            bytes = bytes.saturating_sub(kept);
+        }
+        steps.extend((bytes > 0).then_some(Upkeep::Evict { namespace, bytes }));
+    }
+    Ok(taken)
+}
+
+fn take_from_histories(
+    reader: &dyn Reader,
+    needed: u64,
+    is_urgent: bool,
+    steps: &mut Vec<Upkeep>,
+) -> Result<(), EngineError> {
+    let mut histories = Vec::new();
+    for found in history::all(reader) {
+        let (id, history) = found?;
+        let is_free = trimmable(reader, id)? > 0;
+        let unspared = match is_urgent && !is_free {
+            true => first_spared(reader, id, &history)?,
+            false => None,
+        };
+        // A running undo needs its history, however urgent the shortage is.
+        if is_free || unspared.is_some() || !is_urgent {
+            histories.push((history.bytes, (id, is_free, unspared)));
+        }
+    }
+    let total = histories.iter().map(|(size, _)| size).sum::<u64>();
+    if total <= 2 * RESERVED_HISTORY_BYTES {
+        return Ok(());
+    }
+    let taken = needed
+        .saturating_add(SLACK_BYTES.min(total / 16))
+        .min(total - RESERVED_HISTORY_BYTES);
+    for (bytes, (namespace, is_free, unspared)) in shares(histories, taken) {
+        steps.extend(unspared.map(|revision| Upkeep::Unspare {
+            namespace,
+            revision,
+        }));
+        steps.extend((is_free || is_urgent).then_some(Upkeep::Trim { namespace, bytes }));
+    }
+    Ok(())
+}
+
+/// Returns the oldest large change that a history could stop keeping.
+fn first_spared(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    history: &HistoryRecord,
+) -> Result<Option<u64>, EngineError> {
+    if let Some(spared) = history.large.spared.first() {
+        return Ok(Some(spared.revision));
+    }
+    match large_changes(reader)?.iter().find(|large| large.id == id) {
+        Some(large) => Ok(is_recorded_delete(reader, large)?.then_some(large.revision)),
+        None => Ok(None),
+    }
+}
+
+/// Returns whether caches could free more memory than this.
+pub fn caches_exceed(reader: &dyn Reader, mut memory: u64) -> Result<bool, EngineError> {
+    for found in cache::all(reader) {
+        match memory.checked_sub(Amount::evictable(&found?.1).memory()) {
+            Some(left) => memory = left,
+            None => return Ok(true),
+        }
+    }
+    Ok(false)
+}
+
+/// The sizes that decide whether a shortage can be relieved at all.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holdings {
+    /// The size of all histories, and of all that caches may evict.
+    pub spare_bytes: u64,
+    /// The number of all other keys.
+    pub kept_keys: u64,
+    /// The size of those keys and their values.
+    pub kept_bytes: u64,
+}
+
+/// Adds up all namespaces.
+pub fn holdings(reader: &dyn Reader) -> Result<Holdings, EngineError> {
+    let mut sum = Holdings::default();
+    for found in record::read_all(reader, keys::namespaces(), |key, stored| {
+        record::decode(key, stored)
+    }) {
+        let space: NamespaceRecord = found?;
+        let evictable = Amount::evictable(&space);
+        sum.spare_bytes +=
+            evictable.bytes + history::find(reader, space.id)?.map_or(0, |it| it.bytes);
+        sum.kept_keys += space.keys - evictable.keys;
+        sum.kept_bytes += space.bytes - evictable.bytes;
+    }
+    Ok(sum)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_largest_holders_shrink_to_one_size() {
+        let shares = |needed| super::shares(vec![(10, 'c'), (100, 'a'), (60, 'b')], needed);
+        assert_eq!(shares(0), []);
+        assert_eq!(shares(40), [(40, 'a')]);
+        assert_eq!(shares(60), [(50, 'a'), (10, 'b')]);
+        assert_eq!(shares(u64::MAX), [(100, 'a'), (60, 'b'), (10, 'c')]);
+    }
+}
