@@ -14,7 +14,7 @@ use crate::types::{self, CollectionKind, StreamId};
 #[derive(Clone, Copy, Debug, Serialize, ToSchema)]
 #[non_exhaustive]
 pub struct Collection {
-    /// `list`, `set`, `zset`, `hash` or `stream`.
+    /// `list`, `set`, `zset`, `hash`, `stream` or `bitmap`.
     #[serde(rename = "type")]
     pub kind: &'static str,
     /// The number of elements.
@@ -138,6 +138,13 @@ impl<'a> Element<'a> {
             CollectionKind::Hash => {
                 let (name, value) = self.pair()?;
                 types::Element::Field(name, value)
+            }
+            CollectionKind::Bitmap => {
+                let (name, value) = self.pair()?;
+                let block = Some(types::Element::Field(name, value)).filter(|it| it.fits(kind));
+                block.ok_or(
+                    "`field` is not a multiple of 512, or `value` does not have 1 to 512 bytes",
+                )?
             }
             CollectionKind::Stream => {
                 let id = self.id.as_deref().and_then(StreamId::parse);

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Claimed, Feature, GroupChange, GroupLookup};
+use super::{BitField, BitLookup, BitOperator, Claimed, Feature, GroupChange, GroupLookup, Since};
 use crate::types::{CollectionKind, Element, Lifetime, Score, StreamId};
 
 /// An operation on a collection of one type.
@@ -17,6 +17,17 @@ pub struct OnCollection<T> {
     pub key: Bytes,
     pub kind: CollectionKind,
     pub operation: T,
+}
+
+impl<T> OnCollection<T> {
+    /// Returns the first version and level that have its type, and the feature of its operation.
+    pub(super) fn since(&self, operation: fn(&T) -> Feature) -> Since {
+        let kind = match self.kind == CollectionKind::Bitmap {
+            true => Feature::Bitmaps,
+            false => Feature::Collections,
+        };
+        Since::from(kind).and(operation(&self.operation))
+    }
 }
 
 /// A read, with its [`Answer`].
@@ -60,6 +71,8 @@ pub enum Lookup {
     /// `Stream`, or `Missing`.
     Describe,
     Groups(GroupLookup),
+    /// Reads a value, or a bitmap.
+    Bits(BitLookup),
 }
 
 /// A write, with its [`Answer`]. It happens completely or not at all.
@@ -134,12 +147,19 @@ pub enum Mutation {
     },
     /// Changes the consumer group with this name.
     Group(Bytes, GroupChange),
+    /// Changes a value, or a bitmap. The answer is `Fields`.
+    SetBits(Vec<BitField>),
+    /// Replaces any key by a combination of values or bitmaps. `Number` is its size.
+    CombineBits(BitOperator, Vec<Bytes>),
+    /// Replaces any key by a list that `SORT` has made. `Number` is the new length.
+    StoreSorted(Vec<Bytes>),
 }
 
 impl Lookup {
     pub(super) fn feature(&self) -> Feature {
         match matches!(self, Self::Groups(_)) {
             true => Feature::ConsumerGroups,
+            false if matches!(self, Self::Bits(_)) => Feature::Bitmaps,
             false => Feature::Collections,
         }
     }
@@ -157,7 +177,8 @@ impl Lookup {
             | Self::Scan { .. }
             | Self::Sample(_)
             | Self::Describe
-            | Self::Groups(_) => &[],
+            | Self::Groups(_)
+            | Self::Bits(_) => &[],
         }
     }
 }
@@ -169,8 +190,24 @@ impl Mutation {
             matches!(self, Self::Load { elements, .. } if elements.iter().any(is_row));
         match loads_groups || matches!(self, Self::Group(..)) {
             true => Feature::ConsumerGroups,
+            false if matches!(self, Self::SetBits(_) | Self::CombineBits(..)) => Feature::Bitmaps,
+            false if matches!(self, Self::StoreSorted(_)) => Feature::SortedLists,
             false => Feature::Collections,
         }
+    }
+
+    /// Returns whether it removes elements, and would remove no others if it ran again. So it can run in parts.
+    /// The caller subtracts each part from the limit of a trim.
+    pub fn can_shrink(&self) -> bool {
+        matches!(
+            self,
+            Self::Trim(_)
+                | Self::Append { trim: Some(_), .. }
+                | Self::RemoveSpan(Span::Scores(..) | Span::Names(..) | Span::Ranks(0.., ..0))
+                | Self::Keep(0, 0..)
+                | Self::Keep(..0, -1)
+                | Self::Group(_, GroupChange::RemoveConsumer(_))
+        )
     }
 
     /// Returns whether a collection of this type has the operation.
@@ -183,7 +220,15 @@ impl Mutation {
             | Self::Replace { .. }
             | Self::Insert { .. }
             | Self::RemoveValue { .. }
+            | Self::StoreSorted(_)
             | Self::Keep(..) => kind == CollectionKind::List,
+            Self::SetBits(fields) => {
+                kind == CollectionKind::Bitmap && fields.iter().all(BitField::is_valid)
+            }
+            Self::CombineBits(operator, sources) => {
+                kind == CollectionKind::Bitmap
+                    && (*operator != BitOperator::Not || sources.len() == 1)
+            }
             Self::Pop { .. } => is_sorted || kind == CollectionKind::List,
             Self::Add(elements, _) => is_set && elements.iter().all(|it| it.fits(kind)),
             Self::Remove(_)
@@ -337,6 +382,10 @@ pub enum Answer {
     /// The items of each stream. A pending item that its stream has lost has no fields.
     Delivered(Vec<Vec<Element>>),
     Claimed(Box<Claimed>),
+    /// The result of each [`BitField`].
+    Fields(Vec<Option<i64>>),
+    /// The number of elements that a part of a removal has removed, and whether another part should follow.
+    Shrunk(u64, bool),
 }
 
 impl Answer {
@@ -344,7 +393,10 @@ impl Answer {
     pub fn size(&self) -> u64 {
         let sum = |all: &Vec<Element>| all.iter().map(|it| 16 + it.size()).sum::<u64>();
         match self {
-            Self::Missing | Self::Number(_) | Self::Id(_) | Self::Stream(..) => 0,
+            Self::Missing | Self::Number(_) | Self::Id(_) | Self::Stream(..) | Self::Shrunk(..) => {
+                0
+            }
+            Self::Fields(numbers) => 16 * numbers.len() as u64,
             Self::Numbers(numbers) => 8 * numbers.len() as u64,
             Self::Elements(elements) | Self::Numbered(_, elements) => sum(elements),
             Self::Delivered(streams) => streams.iter().map(sum).sum(),

@@ -117,6 +117,12 @@ features! {
         /// A history notes when it ends before its limits, and a shortage only stops its growth. That of an etcd
         /// namespace ages only as far as its clients have compacted it.
         LastingHistories,
+        /// Steps read and change the bits of a value. A long one is then stored in blocks.
+        Bitmaps,
+        /// A step does a part of a removal that is too large for one log entry.
+        Shrinking,
+        /// One step stores the result of `SORT`.
+        SortedLists,
     }
 }
 

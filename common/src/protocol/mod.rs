@@ -24,6 +24,7 @@
     )
 )]
 
+mod bits;
 mod browse;
 mod cache;
 mod collection;
@@ -49,6 +50,7 @@ use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
+pub use bits::*;
 pub use browse::*;
 pub use cache::*;
 pub use collection::*;

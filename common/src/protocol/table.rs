@@ -139,8 +139,8 @@ requests! {
     }
     newer {
         /// Reads a collection, and returns `Found`. For a hash, a key with a value returns its `Entry`.
-        Lookup(Box<OnCollection<Lookup>>),                                  it.operation.feature(), OnlyReads;
-        Mutate(Box<OnCollection<Mutation>>) -> Mutated(Answer),             it.operation.feature(), NeedsTag;
+        Lookup(Box<OnCollection<Lookup>>),                                  it.since(Lookup::feature), OnlyReads;
+        Mutate(Box<OnCollection<Mutation>>) -> Mutated(Answer),             it.since(Mutation::feature), NeedsTag;
         AddFloat(Box<AddFloat>)             -> Float(Bytes),                Floats, NeedsTag;
         /// Like `Touch`, but a key without a value is rejected.
         TouchValue(Touch),                                                  Collections, NeedsTag;
@@ -158,6 +158,9 @@ requests! {
         /// Returns the `Type` of a key.
         GetType(Get),                                                       ValueTypes, OnlyReads;
         Bookmark(Bookmark)                  -> Published,                   Bookmarks, Idempotent;
+        /// Removes some of the elements that a mutation would remove, if it [can](Mutation::can_shrink). It returns
+        /// `Mutated` with `Shrunk`.
+        Shrink(Box<OnCollection<Mutation>>),                                Shrinking, NeedsTag;
     }
 }
 

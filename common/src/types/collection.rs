@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{Entry, Lifetime, ViewId};
-use crate::protocol::{GroupRow, ROW_BYTES};
+use crate::protocol::{BITMAP_BLOCK_BYTES, GroupRow, MAX_BITS, ROW_BYTES};
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,10 +27,14 @@ pub enum CollectionKind {
     /// Items in the order of their ids.
     #[serde(rename = "stream")]
     Stream,
+    /// A long value whose bits are changed. Each element is a field with up to 512 of its bytes, and is named after
+    /// their position. Missing bytes are 0. For Redis clients, it is a string.
+    #[serde(rename = "bitmap")]
+    Bitmap,
 }
 
 impl CollectionKind {
-    /// Returns the name that the Redis command `TYPE` gives.
+    /// Returns the name that the Redis command `TYPE` gives, or `bitmap`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::List => "list",
@@ -38,6 +42,7 @@ impl CollectionKind {
             Self::SortedSet => "zset",
             Self::Hash => "hash",
             Self::Stream => "stream",
+            Self::Bitmap => "bitmap",
         }
     }
 
@@ -49,6 +54,7 @@ impl CollectionKind {
             Self::SortedSet,
             Self::Hash,
             Self::Stream,
+            Self::Bitmap,
         ];
         all.into_iter().find(|kind| kind.as_str() == name)
     }
@@ -260,6 +266,18 @@ impl Element {
         }
     }
 
+    /// Returns the position and the bytes, if it is a valid block of a bitmap.
+    #[doc(hidden)]
+    pub fn block(&self) -> Option<(u64, &Bytes)> {
+        let Self::Field(name, bytes) = self else {
+            return None;
+        };
+        let start: u64 = str::from_utf8(name).ok()?.parse().ok()?;
+        let fits = (1..=BITMAP_BLOCK_BYTES).contains(&(bytes.len() as u64)) && name.len() < 10;
+        (fits && start <= MAX_BITS / 8 && start.is_multiple_of(BITMAP_BLOCK_BYTES))
+            .then_some((start, bytes))
+    }
+
     /// Returns the score in a sorted set.
     pub fn score(&self) -> Option<Score> {
         match self {
@@ -290,6 +308,7 @@ impl Element {
         match self {
             Self::Plain(_) => matches!(kind, CollectionKind::List | CollectionKind::Set),
             Self::Scored(..) => kind == CollectionKind::SortedSet,
+            Self::Field(..) if kind == CollectionKind::Bitmap => self.block().is_some(),
             Self::Field(..) => kind == CollectionKind::Hash,
             Self::Item(_, fields) => kind == CollectionKind::Stream && !fields.is_empty(),
             Self::OfGroup(_) => kind == CollectionKind::Stream,

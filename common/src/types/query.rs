@@ -152,7 +152,8 @@ pub struct Get {
     /// The key.
     pub key: Bytes,
     /// Items to look up in a Bloom filter: at most [`MAX_ITEMS`](super::MAX_ITEMS). The value of the
-    /// entry then has a byte for each: 1 if the filter may have it, 0 if it does not.
+    /// entry then has a byte for each: 1 if the filter may have it, 0 if it does not. With any item, a
+    /// [bitmap](super::CollectionKind::Bitmap) is only described.
     pub items: Vec<Bytes>,
 }
 

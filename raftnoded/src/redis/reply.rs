@@ -51,14 +51,22 @@ impl Reply {
         Self::Error(TOO_MANY.to_owned())
     }
 
+    pub(crate) fn too_long() -> Self {
+        Self::Error(TOO_LONG.to_owned())
+    }
+
+    pub(crate) fn too_many_bits() -> Self {
+        Self::Error(TOO_MANY_BITS.to_owned())
+    }
+
     pub(crate) fn too_slow() -> Self {
         Self::Error(TOO_SLOW.to_owned())
     }
 
-    /// Returns whether this is one of the three errors above, or the limit of a Bloom filter. Redis lacks them,
+    /// Returns whether this is one of the five errors above, or the limit of a Bloom filter. Redis lacks them,
     /// so no program expects them.
     pub(crate) fn is_limit(&self) -> bool {
-        matches!(self, Self::Error(message) if [TOO_LARGE, TOO_MANY, TOO_SLOW].contains(&message.as_str())
+        matches!(self, Self::Error(message) if [TOO_LARGE, TOO_MANY, TOO_LONG, TOO_MANY_BITS, TOO_SLOW].contains(&message.as_str())
             || message.starts_with(TOO_LARGE_FILTER))
     }
 
@@ -266,6 +274,11 @@ impl From<Fault> for Reply {
 const TOO_LARGE: &str = "ERR the reply is too large; read fewer keys";
 
 const TOO_MANY: &str = "ERR the command needs too many elements, and changed nothing; use a smaller range or count, or scan";
+
+const TOO_LONG: &str =
+    "ERR the value is too long for one reply; read up to 32 MiB at a time with GETRANGE";
+
+const TOO_MANY_BITS: &str = "ERR the command would write too much of a bitmap, and changed nothing; split the bitmap over several keys";
 
 const TOO_SLOW: &str = "ERR the pattern takes too long to match; use a shorter one";
 

@@ -7,6 +7,7 @@ use common::{
     Error,
     protocol::{Command, DataRequest, DataResponse, Feature, Outcome, Query, QueryReply},
     transport::{AwaitLeader, Welcome},
+    types::{Collection, CollectionKind},
 };
 use futures::TryFutureExt;
 use tarpc::context::Context;
@@ -184,13 +185,19 @@ impl RpcConnection {
         Ok(())
     }
 
-    /// Stops the export of a client that predates collections. It would save their descriptions as values.
+    /// Stops the export of a client that predates a type of collection. It would save the description as a value.
     fn check_export(&self, query: &Query, reply: QueryReply) -> Result<QueryReply, Error> {
-        if !Feature::Collections.in_protocol(self.protocol)
+        let is_unknown = |it: Collection| {
+            it.kind == CollectionKind::Bitmap || !Feature::Collections.in_protocol(self.protocol)
+        };
+        if !Feature::Bitmaps.in_protocol(self.protocol)
             && let (Query::List(list), QueryReply::Entries(page)) = (query, &reply)
             && list.view.is_some()
             && !list.keys_only
-            && page.entries.iter().any(|it| it.collection().is_some())
+            && page
+                .entries
+                .iter()
+                .any(|it| it.collection().is_some_and(is_unknown))
         {
             return Err(invalid(
                 "the namespace has collections, which this client cannot export; use a newer one",

@@ -189,6 +189,18 @@ pub const SHORT_COLLECTION: (u64, u64) = (32, 64 << 10);
 /// ... unless the command has done this much work. It may delete a million keys.
 pub const BUSY_WORK: u64 = 1 << 20;
 
+/// The maximum number of elements that one part of a removal visits ...
+pub const SHRINK_ELEMENTS: usize = 5000;
+
+/// ... and the size at which it is complete.
+pub const SHRINK_BYTES: u64 = 4 << 20;
+
+/// A value up to this size stays one when its bits change. A longer one is split into blocks.
+pub const SMALL_BITMAP: u64 = 4 << 10;
+
+/// The most bytes of a bitmap that one read returns.
+pub const MAX_BITMAP_READ: u64 = 32 << 20;
+
 // Histories
 
 /// The size of the two records of a history's chunk in an engine, without their contents.

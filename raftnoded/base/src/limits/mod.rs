@@ -114,6 +114,7 @@ pub const MAX_PAGE: usize = 10_000;
 pub const MAX_LIST_BYTES: usize = MAX_REPLY_BYTES / 2;
 
 // Each reply fits in the frame that clients accept, also if its last value is the largest possible one.
+const _: () = assert!(MAX_BITMAP_READ as usize == LARGEST_VALUE);
 const _: () = assert!(PAGE_BYTES + LARGEST_VALUE < MAX_REPLY_BYTES);
 const _: () = assert!(MAX_REPLY as usize + LARGEST_VALUE + FIELDS_ALLOWANCE < MAX_REPLY_BYTES);
 

@@ -83,7 +83,7 @@ fn redis() {
             let drafted = find(&request).map(|(name, handler)| {
                 (
                     name,
-                    handler.draft(request, "default", Version::Two, None, calendar),
+                    handler.draft(request, "default", Version::Two, None, calendar, |_| true),
                 )
             });
             let Ok((name, Drafted::Steps(draft))) = drafted else {

@@ -5,7 +5,7 @@ use common::types::{CollectionKind, Entry};
 use super::{
     Answer, OpenRun, Plan, Reply, Request,
     collections::{at_least, unsigned},
-    help, integer,
+    help, inspect, integer,
     keys::{read_typed, type_of, typed},
     option,
 };
@@ -19,6 +19,7 @@ fn encoding(entry: &Entry, kind: &str) -> &'static str {
         Some(CollectionKind::List) => "quicklist",
         Some(CollectionKind::SortedSet) => "skiplist",
         Some(CollectionKind::Stream) => "stream",
+        Some(CollectionKind::Bitmap) => "raw",
         Some(_) => "hashtable",
         None if kind == "hash" => "listpack",
         None if entry.bloom.is_some() || entry.value.len() > EMBEDDED_BYTES => "raw",
@@ -31,7 +32,7 @@ pub(super) fn object(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let reply: fn(&Entry, &str) -> Reply = match (&*option(&request[1]), request.len()) {
         ("encoding", 3) => |entry, kind| Reply::text(encoding(entry, kind)),
         ("refcount", 3) => |_, _| Reply::Integer(1),
-        // Reads leave no trace.
+        // A key has no time of its last use.
         ("idletime", 3) => |_, _| Reply::Integer(0),
         ("freq", 3) => |_, _| {
             Reply::error("An LFU maxmemory policy is not selected, access frequency not tracked.")
@@ -62,7 +63,7 @@ pub(super) fn memory(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         }
         _ => return help("MEMORY", &request, &["USAGE key [SAMPLES count]"]),
     };
-    run.read(key);
+    run.push(inspect(run.namespace, key));
     let name = key.len() as u64;
     Ok(Box::new(move |results| {
         Ok(results

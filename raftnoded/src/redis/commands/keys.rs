@@ -6,12 +6,15 @@ use bytes::Bytes;
 use common::{
     Rejection,
     protocol::{ExpiringWrite, Step, StepResult},
-    types::{Condition, Delete, Entry, Get, Lifetime, Rename, Touch, TouchWhen, ValueType},
+    types::{
+        CollectionKind, Condition, Delete, Entry, Get, Lifetime, Rename, Touch, TouchWhen,
+        ValueType,
+    },
 };
 
 use super::{
-    Answer, MAX_OPTION_BYTES, OpenRun, Plan, Reply, Request, Results, distinct, get as read,
-    get_all, integer, option,
+    Answer, MAX_OPTION_BYTES, OpenRun, Plan, Reply, Request, Results, distinct, get_all, inspect,
+    integer, option,
 };
 use crate::{
     redis::expiry::{Calendar, Unit},
@@ -34,7 +37,7 @@ pub(super) fn del(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 
 /// EXISTS and TOUCH. A key given twice counts twice.
 pub(super) fn exists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let count = get_all(&request[1..], run)?;
+    let count = get_all(&request[1..], run, inspect)?;
     Ok(Box::new(move |results| {
         let mut existing = 0;
         for _ in 0..count {
@@ -47,6 +50,7 @@ pub(super) fn exists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 /// Returns the type of a key, as the command TYPE names it.
 pub(crate) fn type_of(entry: &Entry, value_type: Option<ValueType>) -> &'static str {
     match entry.collection() {
+        Some(collection) if collection.kind == CollectionKind::Bitmap => "string",
         Some(collection) => collection.kind.as_str(),
         None if entry.bloom.is_some() => "MBbloom--",
         None if value_type == Some(ValueType::Text) => "string",
@@ -59,7 +63,7 @@ pub(crate) fn type_of(entry: &Entry, value_type: Option<ValueType>) -> &'static 
 pub(crate) fn read_typed(namespace: &str, key: &Bytes) -> [Step; 2] {
     [
         Step::GetType(Get::new(namespace, key.clone())),
-        read(namespace, key),
+        inspect(namespace, key),
     ]
 }
 
@@ -222,7 +226,7 @@ fn end(
     number: fn(End) -> u128,
 ) -> Plan<Answer> {
     let Calendar { date, stores_dates } = calendar.clone();
-    run.read(&request[1]);
+    run.push(inspect(run.namespace, &request[1]));
     run.steps
         .extend(stores_dates.then(|| Step::GetDate(Get::new(run.namespace, request[1].clone()))));
     Ok(Box::new(move |results| {

@@ -28,7 +28,10 @@ mod table;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use common::{protocol::Step, types::Get};
+use common::{
+    protocol::{Feature, Step},
+    types::Get,
+};
 
 use super::{
     expiry::Calendar,
@@ -39,11 +42,11 @@ use crate::{
     hub::Hub,
     limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
 };
-pub(crate) use bits::Access;
+pub(crate) use bits::parse_bit_write;
 pub(crate) use collections::{Awaited, On, elements, found, millis_to_wait};
 pub(crate) use keys::{read_typed, type_of, typed};
 pub(crate) use pattern::Pattern;
-pub(crate) use scan::{Cursors, Scan};
+pub(crate) use scan::{Scan, add_bookmark, cursor_of, find_bookmark};
 use steps::Add;
 pub(crate) use steps::{Call, Draft, Limits, Results, Steps, downgrade, results_size};
 pub(crate) use strings::msetnx;
@@ -106,6 +109,8 @@ pub(crate) enum Handler {
     Message,
     /// Runs on the leader: a script, or a [procedure](super::script::procedures).
     Script,
+    /// Changes bits: with a step, or with a procedure if the cluster has no bitmaps yet.
+    Bits,
     /// Adds a step for each key and value. Either all are stored or none.
     StoresPairs(AddSteps),
     /// Needs only the state of the connection.
@@ -168,6 +173,7 @@ impl Handler {
         version: Version,
         hub: Option<&Hub>,
         calendar: impl FnOnce() -> Calendar,
+        has: impl Fn(Feature) -> bool,
     ) -> Drafted {
         let (add, kind) = match self {
             Self::Steps(add) => (Add::Steps(add), Kind::Plain),
@@ -179,7 +185,8 @@ impl Handler {
                 let receivers = messages::receivers(hub, namespace, &request);
                 (Add::Message(receivers), Kind::Plain)
             }
-            Self::Script => (Add::Script(version), Kind::Plain),
+            Self::Bits if has(Feature::Bitmaps) => (Add::Steps(bits::write), Kind::Plain),
+            Self::Script | Self::Bits => (Add::Script(version), Kind::Plain),
             Self::Session(command) => return Drafted::Session(command, request),
             Self::Unbatched(command) => return Drafted::Unbatched(command, request),
         };
@@ -198,6 +205,7 @@ pub(crate) enum Scripted {
 pub(crate) fn plan_scripted(
     hub: Option<&Hub>,
     calendar: impl FnOnce() -> Calendar,
+    has: impl Fn(Feature) -> bool,
     namespace: &str,
     request: Request,
 ) -> Plan<Scripted> {
@@ -212,11 +220,13 @@ pub(crate) fn plan_scripted(
         }
         error => error,
     })?;
-    if let Handler::Script = handler {
+    if matches!(handler, Handler::Script)
+        || (matches!(handler, Handler::Bits) && !has(Feature::Bitmaps))
+    {
         return Ok(Scripted::Other(request));
     }
     Ok(
-        match handler.draft(request, namespace, Version::Two, hub, calendar) {
+        match handler.draft(request, namespace, Version::Two, hub, calendar, has) {
             Drafted::Steps(draft) => Scripted::Steps(draft),
             Drafted::Session(_, request) | Drafted::Unbatched(_, request) => {
                 Scripted::Other(request)
@@ -335,8 +345,16 @@ fn get(namespace: &str, key: &Bytes) -> Step {
     Step::Get(Get::new(namespace, key.clone()))
 }
 
+/// Returns a step that reads a key, but does not join the blocks of a bitmap.
+fn inspect(namespace: &str, key: &Bytes) -> Step {
+    Step::Get(Get {
+        items: vec![Bytes::new()],
+        ..Get::new(namespace, key.clone())
+    })
+}
+
 /// Adds a step for each key. Returns their number.
-fn get_all(keys: &[Bytes], run: &mut OpenRun) -> Plan<usize> {
+fn get_all(keys: &[Bytes], run: &mut OpenRun, get: fn(&str, &Bytes) -> Step) -> Plan<usize> {
     if keys.len() > MAX_COMMAND_KEYS {
         return Err(Reply::error(format!(
             "a command reads at most {MAX_COMMAND_KEYS} keys; send several"

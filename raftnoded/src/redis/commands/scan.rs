@@ -1,9 +1,11 @@
 //! SCAN and KEYS: listings with patterns.
-
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+//!
+//! A cursor is a hash of the last key of its page. The [`Hub`] has the keys of recent cursors, and any other one can be
+//! found again by its hash. If its key is gone, too, the scan starts again. Redis may also return a key twice.
 
 use bytes::Bytes;
 use common::protocol::Bookmark;
+use sha2::{Digest, Sha256};
 
 use super::{Pattern, Plan, Reply, Request, integer, option, syntax_error};
 use crate::hub::Hub;
@@ -54,56 +56,38 @@ impl Scan {
     }
 }
 
-/// Makes the cursors of this member. The [`Hub`] has their positions.
-pub(crate) struct Cursors {
-    first: u64,
-    next: AtomicU64,
+/// Returns the cursor of a position.
+pub(crate) fn cursor_of(namespace: &str, page: &[u8]) -> u64 {
+    let hash = Sha256::new()
+        .chain_update(namespace)
+        .chain_update(page)
+        .finalize();
+    let number = hash[..8]
+        .iter()
+        .fold(0, |number, byte| number << 8 | u64::from(*byte));
+    CURSORS.start + number % (CURSORS.end - CURSORS.start)
 }
 
-impl Cursors {
-    pub(crate) fn new() -> Self {
-        // Other members, and this one before a restart, most likely use other numbers.
-        let first = rand::random_range(CURSORS.start..CURSORS.end / 2);
-        Self {
-            first,
-            next: first.into(),
-        }
-    }
+/// Remembers a position. The other members learn it if the caller puts the result in the log.
+pub(crate) fn add_bookmark(hub: Option<&Hub>, namespace: &str, page: Bytes) -> Bookmark {
+    let bookmark = Bookmark {
+        cursor: cursor_of(namespace, &page),
+        namespace: namespace.to_owned(),
+        page,
+    };
+    hub.inspect(|hub| hub.bookmarks().add(&bookmark));
+    bookmark
+}
 
-    /// Remembers a position. The other members learn it if the caller puts the result in the log.
-    pub(crate) fn add(&self, hub: Option<&Hub>, namespace: &str, page: Bytes) -> Bookmark {
-        let bookmark = Bookmark {
-            cursor: self.next.fetch_add(1, Relaxed),
-            namespace: namespace.to_owned(),
-            page,
-        };
-        hub.inspect(|hub| hub.bookmarks().add(&bookmark));
-        bookmark
-    }
-
-    /// Returns whether another member may have made a cursor.
-    fn is_foreign(&self, cursor: u64) -> bool {
-        CURSORS.contains(&cursor) && !(self.first..self.next.load(Relaxed)).contains(&cursor)
-    }
-
-    /// Returns the position at which a scan continues. `is_shared` says that members tell each other their cursors.
-    ///
-    /// A scan starts again if its member has died before that. Redis may return a key twice, too.
-    pub(crate) fn page_of(
-        &self,
-        hub: Option<&Hub>,
-        namespace: &str,
-        cursor: u64,
-        is_shared: bool,
-    ) -> Plan<Option<Bytes>> {
-        let bookmarks = hub.map(Hub::bookmarks);
-        let is_forgotten = || bookmarks.is_some_and(|it| it.is_forgotten(cursor));
-        match bookmarks.and_then(|it| it.find(cursor)) {
-            Some(found) if found.namespace == namespace => Ok(Some(found.page)),
-            None if cursor == 0 || (is_shared && self.is_foreign(cursor) && !is_forgotten()) => {
-                Ok(None)
-            }
-            _ => Err(Reply::error("unknown cursor; scan again")),
-        }
+/// Returns the position of a cursor, if this member remembers it.
+pub(crate) fn find_bookmark(
+    hub: Option<&Hub>,
+    namespace: &str,
+    cursor: u64,
+) -> Plan<Option<Bytes>> {
+    match hub.and_then(|hub| hub.bookmarks().find(cursor)) {
+        Some(found) if found.namespace == namespace => Ok(Some(found.page)),
+        None if cursor == 0 || CURSORS.contains(&cursor) => Ok(None),
+        _ => Err(Reply::error("unknown cursor; scan again")),
     }
 }

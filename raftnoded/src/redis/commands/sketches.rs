@@ -22,7 +22,7 @@ pub(super) fn pfmerge(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 
 /// Counts the elements of all keys together.
 pub(super) fn pfcount(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let count = get_all(&distinct(&request[1..]), run)?;
+    let count = get_all(&distinct(&request[1..]), run, super::get)?;
     Ok(Box::new(move |results| {
         let mut all = HyperLogLog::new();
         for _ in 0..count {

@@ -145,12 +145,16 @@ impl Steps {
 
 /// Replaces the steps that a cluster lacks by older ones, as far as there are any.
 pub(crate) fn downgrade(steps: &mut [Step], has: impl Fn(Feature) -> bool) {
-    if has(Feature::ValueTypes) {
+    if has(Feature::Bitmaps) {
         return;
     }
-    let has_collections = has(Feature::Collections);
+    let (has_types, has_collections) = (has(Feature::ValueTypes), has(Feature::Collections));
     for step in steps {
         match step {
+            Step::Lookup(it) if it.kind == CollectionKind::Bitmap => {
+                *step = Step::Get(Get::new(&it.namespace, it.key.clone()))
+            }
+            _ if has_types => {}
             Step::PutTyped(typed) => *step = Step::Put(std::mem::take(&mut typed.put)),
             Step::GetType(get) => *step = Step::Get(std::mem::take(get)),
             // Such a cluster has no groups.
@@ -354,6 +358,13 @@ impl Results {
 
     pub(super) fn value(&mut self) -> Result<Option<Bytes>, Reply> {
         match self.entry()? {
+            Some(entry)
+                if entry
+                    .collection()
+                    .is_some_and(|it| it.kind == CollectionKind::Bitmap) =>
+            {
+                Err(Reply::too_long())
+            }
             Some(entry) if !has_value(&entry) => Err(Reply::Error(WRONG_TYPE.to_owned())),
             entry => Ok(entry.map(|entry| entry.value)),
         }

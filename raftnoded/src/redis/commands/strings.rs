@@ -5,14 +5,14 @@ use common::{
     Error,
     protocol::{AddFloat, ExpiringWrite, Fault, Step, TypedPut},
     types::{
-        Comparison, Condition, Delete, Edit, Entry, Increment, Lifetime, Put, Target, Touch,
-        TouchWhen, ValueChange, ValueType,
+        Comparison, Condition, Delete, Edit, Increment, Lifetime, Put, Target, Touch, TouchWhen,
+        ValueChange, ValueType,
     },
 };
 
 use super::{
     Answer, Limits, OpenRun, Plan, Reply, Request, arguments, get_all, integer, option,
-    steps::has_value, syntax_error, wrong_number,
+    syntax_error, wrong_number,
 };
 use crate::redis::expiry::{Calendar, Expiry, Unit};
 
@@ -28,44 +28,14 @@ pub(super) fn get(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn mget(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let count = get_all(&request[1..], run)?;
+    let count = get_all(&request[1..], run, super::get)?;
     Ok(Box::new(move |results| {
         // A key of another type counts as missing.
-        let value = |entry: Option<Entry>| entry.filter(has_value).map(|it| it.value);
-        let values = (0..count).map(|_| results.entry().map(value).map(Reply::maybe));
+        let values = (0..count).map(|_| match results.value() {
+            Err(error) if error.is_wrong_type() => Ok(Reply::Null),
+            value => value.map(Reply::maybe),
+        });
         values.collect::<Result<_, _>>().map(Reply::Array)
-    }))
-}
-
-pub(super) fn strlen(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    run.read(&request[1]);
-    Ok(Box::new(|results| {
-        let value = results.value()?;
-        Ok(Reply::count(value.map_or(0, |value| value.len())))
-    }))
-}
-
-pub(super) fn getrange(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let (start, end) = (integer(&request[2])?, integer(&request[3])?);
-    run.read(&request[1]);
-    Ok(Box::new(move |results| {
-        let value = results.value()?.unwrap_or_default();
-        let length = value.len();
-        // Negative positions count from the end.
-        let position = |at: i64| match usize::try_from(at) {
-            Ok(at) => at,
-            Err(_) => {
-                let from_end = usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX);
-                length.saturating_sub(from_end)
-            }
-        };
-        let is_reversed = start < 0 && end < 0 && start > end;
-        let (start, end) = (position(start), position(end).saturating_add(1).min(length));
-        let part = match start < end && !is_reversed {
-            true => value.slice(start..end),
-            false => Bytes::new(),
-        };
-        Ok(Reply::Bytes(part))
     }))
 }
 

@@ -55,7 +55,13 @@ pub(super) struct Host<'a, 'b, 'c> {
 impl Host<'_, '_, '_> {
     pub(super) fn call(&mut self, request: Request) -> Result<Reply, Exceeded> {
         let (hub, calendar) = (self.supervisor.hub(), || self.supervisor.calendar());
-        let result = match commands::plan_scripted(hub, calendar, &self.namespace, request) {
+        let result = match commands::plan_scripted(
+            hub,
+            calendar,
+            |it| self.stage.has(it),
+            &self.namespace,
+            request,
+        ) {
             Ok(Scripted::Steps(draft)) => self.run(draft),
             Ok(Scripted::Other(request)) => self.run_other(request),
             Err(error) => Err(error.into()),
@@ -136,19 +142,15 @@ impl Host<'_, '_, '_> {
             ("dbsize", _) => Reply::count(self.all_keys(Pattern::all())?.len()),
             ("scan", _) => {
                 let mut scan = Scan::parse(&request)?;
-                let (cursors, is_shared) =
-                    (&self.scripts.cursors, self.stage.has(Feature::Bookmarks));
-                let page = cursors.page_of(
-                    self.supervisor.hub(),
-                    &self.namespace,
-                    scan.cursor,
-                    is_shared,
-                )?;
+                // A search for a forgotten cursor would block all other writes.
+                let page =
+                    commands::find_bookmark(self.supervisor.hub(), &self.namespace, scan.cursor)?;
                 let (mut keys, mut cursor) = (Vec::new(), 0);
                 if let Some(next) = self.add_keys(&mut scan, page, &mut keys)?.1 {
-                    let bookmark = cursors.add(self.supervisor.hub(), &self.namespace, next);
+                    let bookmark =
+                        commands::add_bookmark(self.supervisor.hub(), &self.namespace, next);
                     cursor = bookmark.cursor;
-                    if is_shared {
+                    if self.stage.has(Feature::Bookmarks) {
                         self.stage.take(&[Step::Bookmark(bookmark)])?;
                     }
                 }
@@ -170,11 +172,9 @@ impl Host<'_, '_, '_> {
             }
             // Its writes are not replicated yet.
             ("wait", _) => Reply::Integer(0),
-            ("bitfield", _) => self.bitfield(&request)?,
-            ("bitop", _) => self.bitop(&request)?,
+            ("bitfield" | "bitop" | "setbit", _) => self.write_bits(&request)?,
             ("copy", _) => self.copy(&request)?,
             ("randomkey", _) => Reply::maybe(self.random_key()?),
-            ("setbit", _) => self.setbit(&request)?,
             (name @ ("sort" | "sort_ro"), _) => self.sort(&request, name == "sort")?,
             _ => Reply::error("This Redis command is not allowed from script"),
         })

@@ -35,7 +35,7 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::{
-    commands::{Cursors, Limits, integer, option, syntax_error, unsupported, wrong_number},
+    commands::{Limits, integer, option, syntax_error, unsupported, wrong_number},
     databases::Databases,
     expiry::Calendar,
     reply::{Reply, Version},
@@ -90,8 +90,6 @@ pub(crate) trait Supervisor: Send {
 pub(crate) struct Scripts {
     /// The idle interpreters, by user. Whatever a script manages to leave in one reaches no other user.
     sandboxes: Mutex<LruCache<u64, Sandbox>>,
-    /// Connections share them, so that a client can continue the scan of its script.
-    pub(crate) cursors: Arc<Cursors>,
     pub(crate) databases: Databases,
 }
 
@@ -99,7 +97,6 @@ impl Scripts {
     pub(crate) fn new(databases: &[String]) -> Arc<Self> {
         Arc::new(Self {
             sandboxes: Mutex::new(LruCache::new(SANDBOXES)),
-            cursors: Arc::new(Cursors::new()),
             databases: Databases::new(databases),
         })
     }

@@ -17,6 +17,7 @@
 //! | a read is too large for one request | It runs in pages, which may see different states. |
 //! | a read returns more than [`MAX_COMMAND_BYTES`] | It gets an error, and the next commands still run. |
 //! | a full cluster rejects a request | The command runs alone, because reads and deletes must still work. |
+//! | a removal is too large | It runs [in parts](super::shrink). Its work has ended the request, so the order holds. |
 //! | any other error | The command and all later ones with steps get it. |
 //!
 //! # Memory
@@ -276,6 +277,16 @@ impl Connection<'_> {
                     (is_alone, work.window) = (true, Window::one());
                 }
                 Ok(true) if work.may_repeat(&command) => break None,
+                Ok(true) if command.len() == 1 && work.results.0.len() == 1 => {
+                    let (step, result) = (&work.steps[command.clone()][0], &mut work.results.0[0]);
+                    if let Some(part) = self.part_of(step, result) {
+                        // Boxed, because each connection needs memory for the largest future.
+                        *result =
+                            Box::pin(self.shrink(part, step.clone(), work.steps.size(command)))
+                                .await?;
+                    }
+                    return Ok(None);
+                }
                 fetched => return Ok((!fetched?).then(Reply::too_large)),
             }
         };

@@ -20,11 +20,12 @@ use super::{
 use crate::{
     limits::MAX_COMMAND_BYTES,
     redis::{
-        commands::{Pattern, Scan, type_of},
+        commands::{Pattern, Scan, add_bookmark, cursor_of, find_bookmark, type_of},
         reply::Reply,
     },
     server::MAX_TIMEOUT,
     service::budget::Use,
+    state_machine::page_after,
 };
 
 /// The most memory that a page of a listing needs.
@@ -134,7 +135,7 @@ impl Connection<'_> {
 
     pub(super) async fn scan(&mut self, scan: Scan) -> Outcome<Reply> {
         let list = List {
-            page: self.page_of(scan.cursor).await?,
+            page: self.page_of(&scan).await?,
             limit: scan.count,
             keys_only: scan.kind.is_none(),
             ..self.listing(&scan.pattern)
@@ -147,27 +148,53 @@ impl Connection<'_> {
     }
 
     /// Returns the position of a cursor. That of another member may still be on its way through the log.
-    async fn page_of(&mut self, cursor: u64) -> Outcome<Option<Bytes>> {
-        let (service, cursors) = (&self.server.gateway.service, &self.server.cursors);
-        let (is_shared, began) = (service.has(Feature::Bookmarks), Instant::now());
+    async fn page_of(&mut self, scan: &Scan) -> Outcome<Option<Bytes>> {
+        let (service, began) = (&self.server.gateway.service, Instant::now());
         loop {
-            let namespace = &self.session.settings.namespace;
-            let page = cursors.page_of(service.hub().ok(), namespace, cursor, is_shared)?;
-            if page.is_some() || cursor == 0 || began.elapsed() > BOOKMARK_DELAY {
+            let page = find_bookmark(
+                service.hub().ok(),
+                &self.session.settings.namespace,
+                scan.cursor,
+            )?;
+            if page.is_some() || scan.cursor == 0 {
                 return Ok(page);
+            }
+            if began.elapsed() > BOOKMARK_DELAY || !service.has(Feature::Bookmarks) {
+                // Boxed, because each connection needs memory for the largest future.
+                return Box::pin(self.search_cursor(scan)).await;
             }
             self.attend(service.current_hub()).await??;
             sleep(Duration::from_millis(1)).await;
         }
     }
 
+    /// Lists the keys up to that of a forgotten cursor, and returns its position.
+    async fn search_cursor(&mut self, scan: &Scan) -> Outcome<Option<Bytes>> {
+        let (mut list, cursor) = (self.listing(&scan.pattern), scan.cursor);
+        loop {
+            let _reserved = self.expect(PAGE_BYTES).await?;
+            let Some(page) = self.read_long(list.clone()).await? else {
+                return Ok(None);
+            };
+            let namespace = list.namespace.clone();
+            let mut positions = page
+                .entries
+                .into_iter()
+                .map(|it| page_after(&it.key, false));
+            let found = self
+                .offload(move || positions.find(|it| cursor_of(&namespace, it) == cursor))
+                .await?;
+            if found.is_some() || page.next.is_none() {
+                return Ok(found);
+            }
+            list.page = page.next;
+        }
+    }
+
     /// Returns the cursor for a position. The other members learn it in the background, so a scan waits for no disk.
     fn bookmark(&self, page: Bytes) -> u64 {
         let service = &self.server.gateway.service;
-        let bookmark =
-            self.server
-                .cursors
-                .add(service.hub().ok(), &self.session.settings.namespace, page);
+        let bookmark = add_bookmark(service.hub().ok(), &self.session.settings.namespace, page);
         let (cursor, bytes) = (bookmark.cursor, bookmark.page.len());
         if service.has(Feature::Bookmarks)
             && service.welcome().members.len() > 1
@@ -178,7 +205,7 @@ impl Connection<'_> {
                 let told = backend
                     .pipeline
                     .run(vec![Step::Bookmark(bookmark)], bytes, None);
-                // Without it, a scan that moves starts again.
+                // Without it, a scan that moves must search its position.
                 let _ = timeout(TIMEOUT, told).await;
                 drop(place);
             });

@@ -31,6 +31,7 @@ mod pipeline;
 mod requeue;
 mod sentinel;
 mod session;
+mod shrink;
 mod sources;
 mod transaction;
 mod waiting;
@@ -44,7 +45,6 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use super::Gateway;
 use crate::{
     process::{connections::Capacity, tasks},
-    redis::commands::Cursors,
     server::peer::Newcomer,
     service::Identity,
 };
@@ -64,7 +64,6 @@ const ARGUMENT_BYTES: usize = 400;
 pub(super) struct Server {
     gateway: Arc<Gateway>,
     backends: Backends,
-    cursors: Arc<Cursors>,
     /// Limits the bookmarks that are on their way to the log.
     bookmarks: Arc<Semaphore>,
     lines: Lines,
@@ -81,7 +80,6 @@ impl Server {
         let announce = move |it| Sentinel::announce_failovers(it, service.clone(), client.clone());
         Self {
             backends,
-            cursors: Arc::clone(&gateway.service.scripts().cursors),
             gateway,
             bookmarks: Arc::new(Semaphore::new(pipeline::MAX_STEPS)),
             lines: Lines::default(),

@@ -436,6 +436,7 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Lookup(_)
             | Step::Publish(_)
             | Step::Bookmark(_)
+            | Step::Shrink(_)
             | Step::Requeue(_)
             | Step::Dated(_)
             | Step::GetDate(_)

@@ -6,8 +6,9 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{
-        Candidates, GroupChange, GroupLookup, HasLargeHashes, Lookup, Mutation, OnCollection,
-        ReadGroups, ReadSteps, Rows, Selection, SetLargeHashes, Span, Step,
+        BITMAP_BLOCK_BYTES, BitLookup, Candidates, GroupChange, GroupLookup, HasLargeHashes,
+        Lookup, Mutation, OnCollection, ReadGroups, ReadSteps, Rows, Selection, SetLargeHashes,
+        Span, Step,
     },
     types::{Element, MAX_KEY_BYTES, OperationKind, ReadElements},
 };
@@ -237,6 +238,8 @@ fn of_lookup(lookup: &Lookup) -> Contents<'_> {
             Contents::values([value]).returning(1)
         }
         Lookup::Groups(lookup) => of_group_lookup(lookup),
+        Lookup::Bits(BitLookup::Fields(fields)) => Contents::uniform(fields.len(), 16),
+        Lookup::Bits(_) => Contents::default(),
         Lookup::Scan { .. } => Contents::default().returning(2),
         Lookup::Sample(sample) => Contents::default().returning(sample.count),
         Lookup::Combine(it) => Contents::uniform(it.weights.len(), 0).returning(u64::MAX),
@@ -249,7 +252,11 @@ fn of_lookup(lookup: &Lookup) -> Contents<'_> {
 fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
     let none = Contents::default();
     match mutation {
-        Mutation::Push { values, .. } => (Contents::values(values), true),
+        Mutation::Push { values, .. } | Mutation::StoreSorted(values) => {
+            (Contents::values(values), true)
+        }
+        Mutation::SetBits(fields) => (Contents::uniform(fields.len(), 16), true),
+        Mutation::CombineBits(_, sources) => (none.reading([sources, &[]]), true),
         Mutation::Pop { others, count, .. } => (none.changing(others).returning(*count), false),
         Mutation::Move { to, .. } => (none.changing(slice::from_ref(to)).returning(1), false),
         Mutation::Replace { value, .. } | Mutation::AddScore(value, ..) => {
@@ -359,7 +366,10 @@ impl CommandPayload for Box<OnCollection<Mutation>> {
                 }
                 false => Cost::REMOVES,
                 // The size of a copy is unknown.
-                true if contents.sources[0].len() == 1 => Cost::adds(1 << 20),
+                true if !contents.sources[0].is_empty() => Cost::adds(1 << 20),
+                true if matches!(mutation.operation, Mutation::SetBits(_)) => Cost::adds(
+                    mutation.key.len() + count * (RECORD_BYTES + BITMAP_BLOCK_BYTES as usize),
+                ),
                 // A sorted set has each member twice.
                 true => Cost::adds(mutation.key.len() + 2 * bytes + count * RECORD_BYTES),
             };
@@ -401,8 +411,12 @@ impl QueryPayload for ReadSteps {
                 let Step::Lookup(lookup) = step else {
                     return true;
                 };
-                matches!(&lookup.operation, Lookup::Length | Lookup::Describe)
-                    || matches!(&lookup.operation, Lookup::Find(names) if names.len() <= 2)
+                matches!(
+                    &lookup.operation,
+                    Lookup::Length
+                        | Lookup::Describe
+                        | Lookup::Bits(BitLookup::Length | BitLookup::Fields(_))
+                ) || matches!(&lookup.operation, Lookup::Find(names) if names.len() <= 2)
                     || matches!(&lookup.operation, Lookup::Select(it) if is_near_an_end(it) && length_of(it) <= FEW_ELEMENTS)
             };
             if read.0.iter().all(is_quick) {

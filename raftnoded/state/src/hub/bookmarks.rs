@@ -1,7 +1,9 @@
 //! The positions of recent scans. A cursor of Redis is a number, but our positions are keys.
+//!
+//! If there are too many, the namespace with the most forgets its oldest.
 
 use std::{
-    collections::{HashMap, VecDeque},
+    collections::{BTreeMap, HashMap, VecDeque},
     sync::Arc,
 };
 
@@ -9,11 +11,11 @@ use bytes::Bytes;
 use common::protocol::Bookmark;
 use parking_lot::Mutex;
 
-/// The number of cursors that a member remembers.
-const MAX_CURSORS: usize = 16_384;
-
-/// The maximum size of their positions.
+/// The memory for all bookmarks: enough for about 30,000 short ones.
 const MAX_BYTES: usize = 8 << 20;
+
+/// The memory of a bookmark without its namespace and its position.
+const BOOKMARK_BYTES: usize = 256;
 
 /// The latest bookmarks of all members.
 #[derive(Clone, Default)]
@@ -22,20 +24,35 @@ pub struct Bookmarks(Arc<Mutex<Pages>>);
 #[derive(Default)]
 struct Pages {
     by_cursor: HashMap<u64, Bookmark>,
-    /// The cursors, oldest first.
-    order: VecDeque<u64>,
+    /// The size of the bookmarks of each namespace, and their cursors, oldest first.
+    namespaces: BTreeMap<String, (usize, VecDeque<u64>)>,
     bytes: usize,
-    /// The last cursor that was forgotten, by [`series`].
-    forgotten: HashMap<u64, u64>,
 }
 
-/// Returns what the cursors of one member have in common. Each counts upwards from a random number.
-fn series(cursor: u64) -> u64 {
-    cursor >> 32
+impl Pages {
+    /// Forgets one bookmark. The search for the largest namespace is rare, because the `busy` one is usually large.
+    fn forget_one(&mut self, busy: &str) -> Option<()> {
+        let share = self.bytes / self.namespaces.len();
+        let own = self
+            .namespaces
+            .get_key_value(busy)
+            .filter(|(_, it)| it.0 >= share && it.1.len() > 1);
+        let name = own
+            .or_else(|| self.namespaces.iter().max_by_key(|(_, it)| it.0))?
+            .0
+            .clone();
+        let (bytes, cursors) = self.namespaces.get_mut(&name)?;
+        let freed = size(&self.by_cursor.remove(&cursors.pop_front()?)?);
+        (*bytes, self.bytes) = (*bytes - freed, self.bytes - freed);
+        if cursors.is_empty() {
+            self.namespaces.remove(&name);
+        }
+        Some(())
+    }
 }
 
 fn size(bookmark: &Bookmark) -> usize {
-    bookmark.namespace.len() + bookmark.page.len()
+    BOOKMARK_BYTES + bookmark.namespace.len() + bookmark.page.len()
 }
 
 impl Bookmarks {
@@ -51,23 +68,17 @@ impl Bookmarks {
             ..bookmark.clone()
         };
         all.by_cursor.insert(bookmark.cursor, copy);
-        all.order.push_back(bookmark.cursor);
-        all.bytes += size(bookmark);
-        while (all.order.len() > MAX_CURSORS || all.bytes > MAX_BYTES)
-            && let Some(oldest) = all.order.pop_front()
-        {
-            all.bytes -= all.by_cursor.remove(&oldest).as_ref().map_or(0, size);
-            all.forgotten.insert(series(oldest), oldest);
-        }
+        let (bytes, cursors) = all
+            .namespaces
+            .entry(bookmark.namespace.clone())
+            .or_default();
+        cursors.push_back(bookmark.cursor);
+        (*bytes, all.bytes) = (*bytes + size(bookmark), all.bytes + size(bookmark));
+        while all.bytes > MAX_BYTES && all.forget_one(&bookmark.namespace).is_some() {}
     }
 
     pub fn find(&self, cursor: u64) -> Option<Bookmark> {
         self.0.lock().by_cursor.get(&cursor).cloned()
-    }
-
-    /// Returns whether a cursor that is missing is too old, and not still on its way.
-    pub fn is_forgotten(&self, cursor: u64) -> bool {
-        self.0.lock().forgotten.get(&series(cursor)) >= Some(&cursor)
     }
 }
 
@@ -76,26 +87,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_cursors_are_forgotten() {
+    fn the_namespace_with_the_most_cursors_forgets_its_oldest() {
         let bookmarks = Bookmarks::default();
-        let add = |cursor, page: &Bytes| {
+        let add = |cursor, name: &str| {
+            let (namespace, page) = (name.to_owned(), vec![0; MAX_BYTES / 6].into());
             bookmarks.add(&Bookmark {
                 cursor,
-                namespace: String::new(),
-                page: page.clone(),
-            })
+                namespace,
+                page,
+            });
         };
-        let other = 1 << 40;
-        add(other, &"k".into());
-        assert_eq!(bookmarks.find(other).unwrap().page, "k");
-        (10..)
-            .take(MAX_CURSORS)
-            .for_each(|cursor| add(cursor, &Bytes::new()));
-        assert_eq!(bookmarks.find(other), None);
-        assert!(bookmarks.is_forgotten(other) && !bookmarks.is_forgotten(other + 1));
-
-        let large = Bytes::from(vec![0; MAX_BYTES / 2]);
-        (1..=3).for_each(|cursor| add(cursor, &large));
-        assert!(bookmarks.find(1).is_none() && bookmarks.find(2).is_some());
+        add(0, "quiet");
+        (1..9).for_each(|cursor| add(cursor, "busy"));
+        add(9, "quiet");
+        let known = (0..10).filter(|it| bookmarks.find(*it).is_some());
+        assert_eq!(Vec::from_iter(known), [0, 6, 7, 8, 9]);
     }
 }

@@ -115,6 +115,7 @@ pub use common::{
     snapshot::{LAYOUT_VERSION, Position},
     types::{EventKind, Rejection},
 };
+pub use context::bits::look_up_bits;
 pub use context::date::{due_jump, is_date_outdated};
 pub use context::locks::{require_unlocked, respecting_locks};
 pub use derived::cache::{caches, describe_cache};
@@ -142,7 +143,7 @@ pub use layout::user::Author;
 pub use range::KeyRange;
 pub use reads::browse::browse;
 pub use reads::filter::read_blocks;
-pub use reads::kv::{count, get, get_live, get_many, has_key, list_typed};
+pub use reads::kv::{count, get, get_live, get_many, has_key, list_typed, page_after};
 pub use reads::past::{
     Past,
     changes::{events, list_changes},

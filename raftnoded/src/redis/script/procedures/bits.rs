@@ -1,30 +1,32 @@
-//! SETBIT, BITFIELD and BITOP.
+//! SETBIT, BITFIELD and BITOP in a cluster that has no [bitmaps](common::protocol::Feature::Bitmaps) yet.
 
 use bytes::Bytes;
+use common::protocol::{Answer, BitField, BitOperator, Mutation};
 
 use super::{Host, Reply, Stop, bytes_of};
 use crate::redis::{
-    commands::{Access, option, syntax_error},
+    commands::{mismatch, parse_bit_write},
     request::Request,
 };
 
 impl Host<'_, '_, '_> {
-    pub(in crate::redis::script) fn setbit(&mut self, request: &Request) -> Result<Reply, Stop> {
-        let access = Access::setting(&request[2], &request[3])?;
-        Ok(self
-            .access(&request[1], &[access])?
-            .pop()
-            .unwrap_or(Reply::Null))
+    pub(in crate::redis::script) fn write_bits(
+        &mut self,
+        request: &Request,
+    ) -> Result<Reply, Stop> {
+        match parse_bit_write(request)? {
+            (key, Mutation::SetBits(fields), reply) => self.set_bits(key, &fields).map(reply),
+            (key, Mutation::CombineBits(operator, sources), _) => {
+                self.combine_bits(key, operator, &sources)
+            }
+            _ => Err(mismatch().into()),
+        }
     }
 
-    pub(in crate::redis::script) fn bitfield(&mut self, request: &Request) -> Result<Reply, Stop> {
-        let all = Access::parse_all(&request[2..])?;
-        self.access(&request[1], &all).map(Reply::Array)
-    }
-
-    fn access(&mut self, key: &Bytes, all: &[Access]) -> Result<Vec<Reply>, Stop> {
+    fn set_bits(&mut self, key: &Bytes, all: &[BitField]) -> Result<Answer, Stop> {
         let old = bytes_of(self.command("get", &[key])?).unwrap_or_default();
-        let written = all.iter().filter_map(|it| it.written());
+        let bytes = |field: &BitField| field.bytes().start as usize..field.bytes().end as usize;
+        let written = all.iter().filter(|it| it.change.is_some()).map(bytes);
         let span = written.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end));
         let span = span.unwrap_or_default();
         if span.end > old.len() {
@@ -33,7 +35,13 @@ impl Host<'_, '_, '_> {
         }
         let mut value = old.to_vec();
         value.resize(old.len().max(span.end), 0);
-        let replies = all.iter().map(|it| it.apply(&mut value)).collect();
+        let apply = |field: &BitField| match value.get_mut(bytes(field)) {
+            Some(own) => field.apply(own),
+            None => field.apply(&mut Vec::from_iter(
+                bytes(field).map(|at| value.get(at).copied().unwrap_or(0)),
+            )),
+        };
+        let results = all.iter().map(apply).collect();
         let mut changed = span.filter(|at| value[*at] != old.get(*at).copied().unwrap_or(0));
         if let Some(first) = changed.next() {
             self.overwrite(
@@ -42,7 +50,7 @@ impl Host<'_, '_, '_> {
                 &value[first..=changed.next_back().unwrap_or(first)],
             )?;
         }
-        Ok(replies)
+        Ok(Answer::Fields(results))
     }
 
     fn overwrite(&mut self, key: &Bytes, offset: usize, bytes: &[u8]) -> Result<Reply, Stop> {
@@ -54,36 +62,22 @@ impl Host<'_, '_, '_> {
         self.command("setrange", &arguments)
     }
 
-    pub(in crate::redis::script) fn bitop(&mut self, request: &Request) -> Result<Reply, Stop> {
-        let (operation, target, sources) = (option(&request[1]), &request[2], &request[3..]);
-        let combine: fn(&mut [u8], &[u8]) = match &*operation {
-            "and" => |all, one| all.iter_mut().zip(one).for_each(|(it, other)| *it &= other),
-            "or" => |all, one| all.iter_mut().zip(one).for_each(|(it, other)| *it |= other),
-            "xor" => |all, one| all.iter_mut().zip(one).for_each(|(it, other)| *it ^= other),
-            "not" if sources.len() == 1 => {
-                |all, one| all.iter_mut().zip(one).for_each(|(it, other)| *it = !other)
-            }
-            "not" => {
-                return Err(
-                    Reply::error("BITOP NOT must be called with a single source key.").into(),
-                );
-            }
-            _ => return Err(syntax_error().into()),
-        };
-        let (mut result, mut shortest, mut left) = (Vec::new(), usize::MAX, self.allowance());
-        for source in sources {
+    fn combine_bits(
+        &mut self,
+        target: &Bytes,
+        operator: BitOperator,
+        sources: &[Bytes],
+    ) -> Result<Reply, Stop> {
+        let (mut result, mut length, mut left) = (Vec::new(), 0, self.allowance());
+        for (position, source) in sources.iter().enumerate() {
             let value = self.value("get", &[source], &mut left)?.unwrap_or_default();
-            result.resize(
-                result.len().max(value.len()),
-                if operation == "and" { u8::MAX } else { 0 },
-            );
-            combine(&mut result, &value);
-            shortest = shortest.min(value.len());
+            if position == 0 && matches!(operator, BitOperator::And | BitOperator::Not) {
+                result.resize(value.len(), u8::MAX);
+            }
+            operator.combine(&mut result, &value);
+            length = length.max(value.len());
         }
-        if operation == "and" {
-            result[shortest..].fill(0);
-        }
-        let length = result.len();
+        result.resize(length, 0);
         match length {
             0 => self.command("del", &[target])?,
             _ => self.command("set", &[target, &result.into()])?,

@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, GroupLookup, GroupRow, Lookup, Mutation, Span, Step, StepResult, TypedPut},
+    protocol::{
+        Answer, BitOperator, GroupLookup, GroupRow, Lookup, Mutation, Span, Step, StepResult,
+        TypedPut,
+    },
     types::{CollectionKind, Element, Get, Lifetime, Put},
 };
 
@@ -49,6 +52,13 @@ impl Host<'_, '_, '_> {
             return Ok(false);
         }
         let steps = match entry.collection() {
+            // Its blocks then stay out of the log.
+            Some(it) if it.kind == CollectionKind::Bitmap && source == self.namespace => {
+                vec![
+                    On(it.kind, source, to)
+                        .mutation(Mutation::CombineBits(BitOperator::Or, vec![from.clone()])),
+                ]
+            }
             Some(collection) => self.steps_to_copy(On(collection.kind, source, from), to)?,
             None if entry.bloom.is_some() => {
                 return Err(Reply::error("a Bloom filter cannot be copied").into());

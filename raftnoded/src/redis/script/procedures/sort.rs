@@ -1,11 +1,14 @@
 //! SORT and SORT_RO.
 
 use bytes::Bytes;
-use common::types::{MAX_KEY_BYTES, Score};
+use common::{
+    protocol::{Feature, Mutation},
+    types::{CollectionKind, MAX_KEY_BYTES, Score},
+};
 
 use super::{Allowance, Host, Reply, Stop, bytes_of};
 use crate::redis::{
-    commands::{integer, option, syntax_error},
+    commands::{On, integer, option, syntax_error},
     reply::WRONG_TYPE,
     request::Request,
 };
@@ -113,8 +116,17 @@ impl Host<'_, '_, '_> {
         let Some(target) = &options.target else {
             return Ok(Reply::Array(result.into_iter().map(Reply::maybe).collect()));
         };
-        self.command("del", &[target])?;
         let values: Vec<_> = result.into_iter().map(Option::unwrap_or_default).collect();
+        if self.stage.has(Feature::SortedLists) {
+            let (count, on) = (
+                values.len(),
+                On(CollectionKind::List, &self.namespace, target),
+            );
+            self.take([on.mutation(Mutation::StoreSorted(values))])?
+                .next()?;
+            return Ok(Reply::count(count));
+        }
+        self.command("del", &[target])?;
         if !values.is_empty() {
             self.command(
                 "rpush",

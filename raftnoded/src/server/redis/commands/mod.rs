@@ -137,6 +137,7 @@ fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
         settings.version,
         hub,
         calendar,
+        |feature| session.gateway.service.has(feature),
     );
     let planned = match drafted {
         Drafted::Steps(draft) => Ok(Planned::Steps(draft)),

@@ -13,6 +13,7 @@ use common::{
 use super::large_change;
 use crate::engine::{EngineError, Record};
 use crate::limits::{INDEX_WORK, MAX_REPLY, PIECE_BYTES, PIECE_RECORD_BYTES};
+use crate::state_machine::context::bits;
 use crate::state_machine::context::{lookup, meter::check_reply};
 use crate::state_machine::derived::history::{self, recorder};
 use crate::state_machine::derived::{cache, quota};
@@ -40,8 +41,13 @@ pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteRep
         let found = lookup::find_live(store, Key::Entry(space.id, key))?;
         entry::check(delete.condition, name, key, found.as_ref())?;
         let Some(found) = found else { continue };
-        bytes += size(key, &found);
-        no_value = no_value.or_else(|| found.value(name, key).err());
+        match found.bitmap() {
+            Some(bitmap) => bytes += key.len() as u64 + bitmap.counters.added,
+            None => {
+                bytes += size(key, &found);
+                no_value = no_value.or_else(|| found.value(name, key).err());
+            }
+        }
         // Entries that no reply can hold are read again, so that they are not in memory together.
         doomed.push((key, (bytes <= MAX_REPLY).then(|| Box::new(found))));
     }
@@ -55,7 +61,12 @@ pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteRep
             None => lookup::require(store, Key::Entry(space.id, key))?,
         };
         if delete.previous {
-            previous.push(found.entry(Bytes::clone(key), false, store.clock));
+            previous.push(bits::returned(
+                &store.batch,
+                &found,
+                (name, key),
+                store.clock,
+            )?);
         }
         write::remove(store, name, &mut space, key, &found)?;
     }

@@ -8,7 +8,10 @@ use common::{
     types::{Edit, EditReply, Rejection, Rename, RenameReply, ValueChange, ValueType},
 };
 
-use super::{collections::hash, put};
+use super::{
+    collections::{bitmap, hash},
+    put,
+};
 use crate::limits::SKETCH_WORK;
 use crate::state_machine::context::lookup;
 use crate::state_machine::layout::{entry, keys::Key, namespace};
@@ -81,6 +84,13 @@ fn rewrite(
 ) -> Result<i64, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
     let found = lookup::shown(store, namespace, key)?;
+    if let Some(bitmap) = found.as_ref().and_then(|it| it.bitmap()) {
+        if let ValueChange::Append(bytes) = &edit.change {
+            return bitmap::overwrite(store, edit, bitmap.counters.added, bytes);
+        } else if let ValueChange::Overwrite { offset, bytes } = &edit.change {
+            return bitmap::overwrite(store, edit, *offset, bytes);
+        }
+    }
     let old = found.as_ref().map(|found| found.value(namespace, key));
     let (new, result) = compute(store, old.transpose()?)?;
     if let Some((value, content)) = new {

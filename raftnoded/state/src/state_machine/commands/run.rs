@@ -11,7 +11,7 @@ use common::{
 
 use super::{
     bloom,
-    collections::{self, series},
+    collections::{self, series, shrink},
     delete, edit,
     executor::{Mode, execute},
     float, put, script, txn,
@@ -179,6 +179,7 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
             result?
         }
         Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(store, mutation)?),
+        Step::Shrink(mutation) => StepResult::Mutated(shrink::shrink(store, mutation)?),
         Step::AddFloat(add) => StepResult::Float(float::add(store, add)?),
         Step::TouchValue(touch) => touch_value(store, touch, None)?,
         Step::Dated(dated) => {
@@ -222,7 +223,9 @@ fn touch_value(
     touch: &Touch,
     life: Option<Life>,
 ) -> Result<StepResult, StoreError> {
-    if let Some(found) = lookup::shown(store, &touch.namespace, &touch.key)? {
+    if let Some(found) = lookup::shown(store, &touch.namespace, &touch.key)?
+        && found.bitmap().is_none()
+    {
         found.value(&touch.namespace, &touch.key)?;
     }
     put::touch_with(store, touch, life).map(StepResult::Touched)

@@ -10,6 +10,10 @@ use super::{
     put,
 };
 use crate::state_machine::context::lookup;
+use crate::state_machine::context::{
+    bits::{self, Bits},
+    elements::State,
+};
 use crate::state_machine::layout::record::EntryHead;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -51,10 +55,15 @@ fn take(store: &mut Store<'_>, operation: &Operation) -> Result<TxnResult, Store
         Operation::Put(put) => TxnResult::Put(put::put(store, put)?),
         Operation::Get(get) => {
             let found = lookup::shown(store, &get.namespace, &get.key)?;
-            if let Some(found) = &found {
-                found.value(&get.namespace, &get.key)?;
-            }
-            TxnResult::Get(found.map(|found| found.entry(get.key.clone(), false, store.clock)))
+            let entry = found.map(|found| {
+                bits::returned(
+                    &store.batch,
+                    &found,
+                    (&get.namespace, &get.key),
+                    store.clock,
+                )
+            });
+            TxnResult::Get(entry.transpose()?)
         }
         Operation::Delete(delete) => TxnResult::Deleted(delete::delete(store, delete)?),
         Operation::DeletePrefix(delete) => {
@@ -79,6 +88,11 @@ fn holds(store: &Store<'_>, comparison: &Comparison) -> Result<bool, StoreError>
     Ok(match &comparison.target {
         Target::Exists(wanted) => found.is_some() == *wanted,
         Target::Value(operator, wanted) => match &found {
+            Some(found) if found.bitmap().is_some() => {
+                let bits = Bits::of(State::of(store, &store.cost), Some(found))?;
+                let start = bits.read(0..bits.len().min(wanted.len() as u64 + 1))?;
+                compares(*operator, start[..].cmp(wanted))
+            }
             Some(found) => {
                 let value = found.value(&comparison.namespace, &comparison.key)?;
                 compares(*operator, value.cmp(wanted))

@@ -110,7 +110,7 @@ impl Meter {
 }
 
 /// Rejects a size above a limit. [`Rejection`] is frozen, so all limits on cost share one variant.
-fn check_limit(size: u64, limit: u64) -> Result<(), Rejection> {
+pub(crate) fn check_limit(size: u64, limit: u64) -> Result<(), Rejection> {
     if size > limit {
         return Err(Rejection::ReplyTooLarge { size, limit });
     }
@@ -132,6 +132,8 @@ pub(crate) fn check_answer(answer: &Answer) -> Result<(), Rejection> {
         | Answer::Number(_)
         | Answer::Numbers(_)
         | Answer::Id(_)
+        | Answer::Fields(_)
+        | Answer::Shrunk(..)
         | Answer::Stream(..) => false,
     };
     check_reply(if is_one { 0 } else { answer.size() })

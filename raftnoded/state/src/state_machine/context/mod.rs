@@ -8,11 +8,13 @@
 //! | --- | --- |
 //! | [`date`] | Takes over the clock and the date of a log entry. |
 //! | [`lookup`] | Finds entries, and counts that as work. |
+//! | [`bits`] | Reads a value or a bitmap in the same way. |
 //! | [`elements`] | Reads the records of a collection. |
 //! | [`current`] | Defines the context. |
 //! | [`meter`] | Counts and limits the work and the memory of a command or a step. |
 //! | [`locks`] | Keeps commands and reads away from the keys of large changes. |
 
+pub(super) mod bits;
 mod current;
 pub(super) mod date;
 pub(super) mod elements;

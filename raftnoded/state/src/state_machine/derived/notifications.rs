@@ -28,6 +28,7 @@ const MAX_NOTIFICATIONS: usize = 100_000;
 
 const SET: &str = "set";
 const DEL: &str = "del";
+const NEW: &str = "new";
 
 #[derive(Clone)]
 struct Notification {
@@ -66,7 +67,16 @@ impl Notifications {
         if from >= self.all.len() {
             return;
         }
-        for notification in self.all.split_off(from) {
+        let mut own = self.all.split_off(from);
+        // Redis first adds the new name, even if that replaces a key.
+        if let [Step::Rename(_)] = steps
+            && let Some(last) = own.last().cloned()
+        {
+            own.retain(|it| it.name != NEW);
+            own.insert(0, Notification { name: NEW, ..last });
+            own.sort_by_key(|it| it.name != "expired");
+        }
+        for notification in own {
             let mut names = Vec::new();
             match notification.name {
                 SET | DEL => steps
@@ -117,7 +127,7 @@ impl Notifications {
         let key = place.get(Key::ENTRY_PREFIX..).unwrap_or_default();
         let head = new.and_then(|new| record::decode_entry(Key::Entry(0, key), new).ok());
         if head.is_some_and(|(head, _)| head.version == 1) {
-            self.notify(namespace, key, "new");
+            self.notify(namespace, key, NEW);
         }
         let name = match kind {
             EventKind::Put | EventKind::Change => SET,
@@ -173,7 +183,7 @@ impl Notifications {
 fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static str>) {
     let is_deleted = notification.name == DEL;
     names.extend_from_slice(match step {
-        Step::Mutate(step) => return add_mutation(step, notification, names),
+        Step::Mutate(step) | Step::Shrink(step) => return add_mutation(step, notification, names),
         Step::Rename(_) if is_deleted => &["rename_from"],
         Step::Rename(_) => &["rename_to"],
         Step::Put(put) | Step::PutTyped(TypedPut { put, .. })
@@ -247,7 +257,11 @@ fn add_mutation(
         Mutation::MoveMember { .. } if is_own => "srem",
         Mutation::MoveMember { .. } => "sadd",
         // An empty result only deletes its key.
-        Mutation::StoreSelection(..) | Mutation::StoreCombination(..) | Mutation::Load { .. }
+        Mutation::StoreSelection(..)
+        | Mutation::StoreCombination(..)
+        | Mutation::Load { .. }
+        | Mutation::CombineBits(..)
+        | Mutation::StoreSorted(_)
             if notification.name == DEL =>
         {
             return;
@@ -258,6 +272,9 @@ fn add_mutation(
             SetOperator::Intersection => of_set("sinterstore", "zinterstore"),
             SetOperator::Difference => of_set("sdiffstore", "zdiffstore"),
         },
+        Mutation::SetBits(_) => "setbit",
+        Mutation::CombineBits(..) => SET,
+        Mutation::StoreSorted(_) => "sortstore",
         Mutation::Load { .. } => "restore",
         Mutation::Append { .. } => "xadd",
         Mutation::Trim(_) => "xtrim",
@@ -273,10 +290,11 @@ fn add_mutation(
 fn class_of(name: &str) -> u8 {
     match name {
         DEL | "expire" | "persist" | "rename_from" | "rename_to" | "restore" => b'g',
-        SET | "setrange" | "append" | "incrby" | "incrbyfloat" | "pfadd" => b'$',
+        "sortstore" => b'l',
+        SET | "setbit" | "setrange" | "append" | "incrby" | "incrbyfloat" | "pfadd" => b'$',
         "expired" => b'x',
         "evicted" => b'e',
-        "new" => b'n',
+        NEW => b'n',
         _ => match name.as_bytes() {
             [b'x', ..] => b't',
             [class @ (b'h' | b's' | b'z'), ..] => *class,

@@ -6,6 +6,7 @@
 //! 24 <id> 01 <position: u64>       Element        list
 //! 24 <id> 01 <score> <member>      nothing        sorted set
 //! 24 <id> 01 <item id: u128>       Element        stream
+//! 24 <id> 01 <position: u128>      Element        bitmap
 //! ```
 //!
 //! A stream may also have [groups](crate::state_machine::commands::collections::group).
@@ -51,6 +52,7 @@ pub struct Record {
     pub low: u128,
     /// The [`edge`] of the last ordered record, unless this is a list.
     pub high: u128,
+    /// For a bitmap, `added` is the size of its value. The last block ends there.
     pub counters: StreamCounters,
     /// The number of consumer groups.
     #[serde(
@@ -90,7 +92,10 @@ impl Record {
     }
 
     pub(crate) fn has_names(&self) -> bool {
-        !matches!(self.kind, CollectionKind::List | CollectionKind::Stream)
+        !matches!(
+            self.kind,
+            CollectionKind::List | CollectionKind::Stream | CollectionKind::Bitmap
+        )
     }
 
     pub(crate) fn has_order(&self) -> bool {
@@ -111,8 +116,16 @@ impl Record {
         self.place(ORDERED, &position.to_be_bytes())
     }
 
-    /// Returns the ordered record of a member of a sorted set, or of an item.
+    /// Returns the key of the block of a bitmap that starts at a position.
+    pub(crate) fn block(&self, start: u64) -> RawKey {
+        self.place(ORDERED, &u128::from(start).to_be_bytes())
+    }
+
+    /// Returns the ordered record of a member of a sorted set, of an item, or of a block.
     pub(crate) fn ordered(&self, element: &Element) -> Option<(RawKey, bool)> {
+        if self.kind == CollectionKind::Bitmap {
+            return Some((self.block(element.block()?.0), true));
+        }
         if let Element::Item(id, _) = element {
             return Some((self.place(ORDERED, &u128::from(*id).to_be_bytes()), true));
         }
@@ -186,6 +199,12 @@ pub(crate) fn decode(place: &[u8], stored: &[u8]) -> Result<Element, EngineError
             Some(Element::Scored(Bytes::copy_from_slice(name), score))
         });
     member.ok_or_else(|| record::corrupt(key, "it has no score"))
+}
+
+/// Returns the value of a field without copying it.
+pub(crate) fn borrow_value<'a>(place: &[u8], stored: &'a [u8]) -> Result<&'a [u8], EngineError> {
+    let (_variant, _name, value): (u32, &[u8], _) = record::decode(Key::decode(place)?, stored)?;
+    Ok(value)
 }
 
 pub(crate) fn value_of(field: Element) -> Option<Bytes> {

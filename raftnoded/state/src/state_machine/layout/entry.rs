@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use common::{
     BloomFilter,
     protocol::etcd::Pair,
-    types::{Collection, CollectionKind, Condition, Current, Entry, Rejection},
+    types::{Collection, CollectionKind, Condition, Current, Entry, Rejection, ValueType},
 };
 use serde::{Deserialize, Serialize};
 
@@ -150,6 +150,29 @@ impl Found {
         match self.parts.as_deref()? {
             Parts::Filter(_) => None,
             Parts::Collection(collection) => Some(collection),
+        }
+    }
+
+    /// Returns the record of a bitmap, if it is one.
+    pub(crate) fn bitmap(&self) -> Option<&Record> {
+        self.collection()
+            .filter(|it| it.kind == CollectionKind::Bitmap)
+    }
+
+    /// Returns the same entry with a value instead of its parts.
+    pub(crate) fn with_value(&self, value: &[u8]) -> Self {
+        let head = EntryHead {
+            sketch: None,
+            value_type: ValueType::of_string(value),
+            ..self.head
+        };
+        let stored = record::encode_entry(&head, value);
+        Self {
+            value_at: stored.len() - value.len(),
+            end: self.end,
+            parts: None,
+            head,
+            stored,
         }
     }
 

@@ -10,6 +10,8 @@ use common::{
 use siphasher::sip128::SipHasher24;
 
 use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::MAX_BITMAP_READ;
+use crate::state_machine::context::bits;
 use crate::state_machine::layout::entry::{self, FilterRecord, Found};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key};
@@ -154,7 +156,8 @@ pub fn read_blocks(
     Ok(blocks)
 }
 
-/// Returns an entry for a read, with what its Bloom filter says about the items of the read.
+/// Returns an entry for a read, with what its Bloom filter says about the items of the read. A bitmap has its
+/// value, unless that is too long or the read has items.
 pub(crate) fn answer(
     reader: &dyn Reader,
     found: &Found,
@@ -164,6 +167,10 @@ pub(crate) fn answer(
     let mut entry = found.entry(get.key.clone(), false, now);
     if let Some(filter) = found.as_filter() {
         entry.value = look_up(reader, filter, &get.items)?;
+    } else if get.items.is_empty()
+        && let Some(joined) = bits::joined(reader, found, MAX_BITMAP_READ)?
+    {
+        entry = joined.entry(entry.key, false, now);
     }
     Ok(entry)
 }

@@ -5,16 +5,19 @@ use std::ops::Bound::{Excluded, Unbounded};
 use bytes::Bytes;
 use common::{
     protocol::{End, TypedPage},
-    types::{CollectionKind, Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
+    types::{
+        CollectionKind, Count, DEFAULT_MAX_VALUE_BYTES, Entry, Get, List, ListReply, MAX_GET_KEYS,
+        Rejection,
+    },
 };
 
 use super::{filter, usage};
 use crate::engine::{Batch, Engine, EngineError, Reader, Record};
-use crate::limits::MAX_PAGE;
+use crate::limits::{MAX_BITMAP_READ, MAX_PAGE};
 use crate::state_machine::context::elements::State;
 use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
-use crate::state_machine::context::lookup;
 use crate::state_machine::context::meter::{Meter, check_reply};
+use crate::state_machine::context::{bits, lookup};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::fields::Fields;
 use crate::state_machine::layout::globals::{clock, revision};
@@ -42,7 +45,7 @@ pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, St
     }
 }
 
-/// Does the same while writes are applied, except for a large hash.
+/// Does the same while writes are applied, except for a large hash or a bitmap.
 ///
 /// It looks up entry, lease and clock one after the other. If they show an expired entry, its TTL may
 /// have changed in between, and only a snapshot can tell.
@@ -132,6 +135,16 @@ pub fn list_typed(
 ) -> Result<TypedPage, StoreError> {
     let id = namespace::require(reader, &list.namespace)?.id;
     let found = live(reader, id, remaining(list)?, list.reverse)?;
+    // Released programs expect the value of a bitmap that could be one.
+    let limit = if list.keys_only {
+        0
+    } else {
+        DEFAULT_MAX_VALUE_BYTES as u64
+    };
+    let found = found.map(|found| {
+        let (key, found) = found?;
+        Ok((key, bits::joined(reader, &found, limit)?.unwrap_or(found)))
+    });
     page(list, found, max_bytes, revision(reader)?, now)
 }
 
@@ -195,14 +208,18 @@ pub fn page(
         if let Some(last) = reply.entries.last()
             && (reply.entries.len() >= page_limit(list.limit, MAX_PAGE) || bytes > max_bytes)
         {
-            let token = [&[TOKEN_FORM, u8::from(list.reverse)], &last.key[..]];
-            reply.next = Some(token.concat().into());
+            reply.next = Some(page_after(&last.key, list.reverse));
             break;
         }
         reply.entries.push(entry?);
         types.push(value_type);
     }
     Ok(TypedPage { page: reply, types })
+}
+
+/// Returns the token with which a listing continues after a key.
+pub fn page_after(key: &[u8], is_reverse: bool) -> Bytes {
+    [&[TOKEN_FORM, u8::from(is_reverse)], key].concat().into()
 }
 
 /// Counts keys. Without a prefix, the cost is constant.
@@ -251,6 +268,8 @@ pub(crate) fn with_value(
     get: &Get,
     now: u64,
 ) -> Result<Entry, StoreError> {
+    let joined = bits::joined(reader, found, MAX_BITMAP_READ)?;
+    let found = joined.as_ref().unwrap_or(found);
     let entry = found.entry(get.key.clone(), false, now);
     if !entry::is_large_hash(found) {
         found.value(&get.namespace, &get.key)?;

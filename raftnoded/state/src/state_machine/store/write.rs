@@ -8,7 +8,7 @@ use common::{
 
 use super::state::Store;
 use crate::engine::{EngineError, RawKey, Slice};
-use crate::state_machine::context::{Context, lookup};
+use crate::state_machine::context::{Context, bits, lookup};
 use crate::state_machine::derived::{class::Class, expiry, history, parts, quota};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
@@ -97,8 +97,7 @@ pub(crate) fn put(
     }
     let mut previous = None;
     if let Some(found) = live.filter(|_| put.previous) {
-        found.value(name, key)?;
-        previous = Some(found.entry(key.clone(), false, clock));
+        previous = Some(bits::returned(&store.batch, found, (name, key), clock)?);
     }
     let head = EntryHead {
         create_revision: live.map_or(store.index, |found| found.head.create_revision),

@@ -469,6 +469,10 @@ fn check_collection(walk: &Walk, record: &Record) {
     let (mut named, ordered) = (section(collection::NAMED), section(collection::ORDERED));
     match record.kind {
         CollectionKind::List | CollectionKind::Stream => assert_eq!(named, []),
+        CollectionKind::Bitmap => {
+            let (start, last) = ordered.last().unwrap().block().unwrap();
+            assert_eq!(start + last.len() as u64, record.counters.added);
+        }
         CollectionKind::SortedSet => {
             named.sort_by_key(|member| {
                 (
@@ -495,7 +499,7 @@ fn check_collection(walk: &Walk, record: &Record) {
             [group.consumers, group.pending]
         );
     }
-    if record.kind == CollectionKind::Stream {
+    if matches!(record.kind, CollectionKind::Stream | CollectionKind::Bitmap) {
         let sizes = ordered
             .iter()
             .map(Element::size)

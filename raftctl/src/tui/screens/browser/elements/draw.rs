@@ -34,7 +34,7 @@ fn columns(kind: Option<CollectionKind>) -> &'static [Column] {
     const ITEMS: &[Column] = &[Column::name("id", 15).grows(), VALUE];
     match kind {
         Some(CollectionKind::SortedSet) => SCORED,
-        Some(CollectionKind::Hash) => FIELDS,
+        Some(CollectionKind::Hash | CollectionKind::Bitmap) => FIELDS,
         Some(CollectionKind::Stream) => ITEMS,
         _ => NUMBERED,
     }

@@ -106,7 +106,9 @@ impl<'a> Values<'a> {
                 | Answer::Number(_)
                 | Answer::Numbers(_)
                 | Answer::Id(_)
-                | Answer::Stream(..) => {}
+                | Answer::Stream(..)
+                | Answer::Fields(_)
+                | Answer::Shrunk(..) => {}
             },
             StepResult::Scripted(reply) => {
                 // Locks and rate limits reply with a number, a boolean, nil or OK.

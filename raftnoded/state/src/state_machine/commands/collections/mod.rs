@@ -1,4 +1,4 @@
-//! Collections: lists, sets, sorted sets, large hashes and streams.
+//! Collections: lists, sets, sorted sets, large hashes, streams and bitmaps.
 //!
 //! The entry of a collection has its [record](crate::state_machine::layout::collection), and each element is stored
 //! separately. So a change costs the same at any length. Each change also rewrites the entry, so revisions, watches,
@@ -7,9 +7,10 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`writer`] | Changes the records of one collection. Lower layers have their format, and read them. |
-//! | [`list`], [`set`], [`stream`], [`hash`] | The operations of each type. [`set`] also has sorted sets. |
+//! | [`list`], [`set`], [`stream`], [`hash`], [`bitmap`] | The operations of each type. [`set`] also has sorted sets. |
 //! | [`group`] | The consumer groups of streams. |
 //! | [`series`] | Takes consecutive steps on one collection as one change. |
+//! | [`shrink`] | Does a part of a large removal. |
 //! | [`combine`], [`sample`], [`page`] | Unions, random elements, and listings. |
 //!
 //! # Invariants
@@ -22,6 +23,7 @@
 //!
 //! There is no index of ranks, which would slow every write. Finding a rank in a sorted set scans up to it.
 
+pub(super) mod bitmap;
 mod combine;
 pub(crate) mod group;
 pub(crate) mod hash;
@@ -30,6 +32,7 @@ pub(crate) mod page;
 pub(crate) mod sample;
 pub(super) mod series;
 mod set;
+pub(super) mod shrink;
 mod stream;
 mod writer;
 
@@ -40,8 +43,8 @@ use common::{
 };
 
 use crate::engine::Reader;
-use crate::state_machine::context::elements::State;
 use crate::state_machine::context::meter::{Meter, check_answer};
+use crate::state_machine::context::{bits::Bits, elements::State};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};
@@ -92,6 +95,7 @@ pub(crate) fn look_up(
             number(combine::count_common(state, first, kind, others, *limit)?)
         }
         Lookup::Groups(lookup) => group::read::look_up(elements()?, lookup, now)?,
+        Lookup::Bits(lookup) => Bits::of(state, found.as_ref())?.look_up(lookup)?,
         Lookup::Describe => {
             let record = elements()?.record;
             Answer::Stream(record.length, record.counters)
@@ -201,10 +205,24 @@ fn run(
             fields,
             only_existing,
             trim,
-        } => target.change(store, |stream| match *only_existing && stream.is_new() {
-            true => Ok(Answer::Missing),
-            false => stream::append(stream, *id, fields, *trim),
-        }),
+        } => {
+            let (answer, has_trimmed) = target.change(store, |stream| {
+                if *only_existing && stream.is_new() {
+                    return Ok((Answer::Missing, false));
+                }
+                let before = stream.len();
+                Ok((
+                    stream::append(stream, *id, fields, *trim)?,
+                    stream.len() <= before,
+                ))
+            })?;
+            if has_trimmed {
+                store
+                    .notifications
+                    .notify(target.namespace, target.key, "xtrim");
+            }
+            Ok(answer)
+        }
         Mutation::Trim(trim) => {
             target.change(store, |stream| stream::trim(stream, *trim).map(number))
         }
@@ -231,6 +249,15 @@ fn run(
             }
             load(writer, elements, *last_id, *lifetime)
         }
+        Mutation::SetBits(fields) => bitmap::set(store, target, fields),
+        Mutation::CombineBits(operator, sources) => {
+            bitmap::combine(store, target, *operator, sources)
+        }
+        Mutation::StoreSorted(values) => save(
+            store,
+            target,
+            &Vec::from_iter(values.iter().cloned().map(Element::Plain)),
+        ),
         Mutation::Group(name, GroupChange::Deliver(delivery)) => {
             group::change::deliver(store, target, name, delivery)
         }
@@ -284,6 +311,10 @@ fn load(
         match element {
             Element::Plain(value) if kind == CollectionKind::List => {
                 list::push(&mut writer, End::Back, std::slice::from_ref(value))?;
+            }
+            Element::Field(..) if kind == CollectionKind::Bitmap => {
+                let (start, bytes) = element.block().ok_or(Fault::Unsupported)?;
+                bitmap::write(&mut writer, start, bytes)?;
             }
             Element::Item(id, _) => stream::load(&mut writer, *id, element)?,
             Element::OfGroup(row) => group::change::load(&mut writer, row)?,

@@ -11,7 +11,7 @@ use common::{
 };
 
 use super::{
-    group, list, metered, number, set, stream,
+    bitmap, group, list, metered, number, set, stream,
     writer::{Target, Writer},
 };
 use crate::limits::{MAX_REPLY, SERIES_ELEMENTS, SERIES_WORK};
@@ -114,6 +114,9 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
         }
         Mutation::Add(elements, rule) if elements.len() <= SERIES_ELEMENTS => {
             set::add(writer, elements, *rule)?
+        }
+        Mutation::SetBits(fields) if fields.len() <= SERIES_ELEMENTS => {
+            bitmap::set_in_blocks(writer, fields)?
         }
         Mutation::AddScore(name, by, rule) => set::add_score(writer, name, *by, *rule)?,
         Mutation::Remove(names) if names.len() <= SERIES_ELEMENTS => {

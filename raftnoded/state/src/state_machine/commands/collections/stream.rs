@@ -57,18 +57,23 @@ pub(super) fn load(
     Ok(())
 }
 
-/// Returns the number of removed items.
-pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, StoreError> {
-    let before = stream.len();
-    let (span, limit) = match trim.keep {
-        Retained::Newest(count) => (Span::ALL, before.saturating_sub(count).min(trim.limit)),
+/// Returns what a trim removes from a stream of this length: the first items of a span, and at most how many.
+pub(super) fn trimmed(length: u64, trim: Trim) -> (Span, u64) {
+    match trim.keep {
+        Retained::Newest(count) => (Span::ALL, length.saturating_sub(count).min(trim.limit)),
         Retained::From(id) => {
             let older = id
                 .previous()
                 .map(|last| Span::Ids(StreamId::default(), last));
             (older.unwrap_or(Span::NONE), trim.limit)
         }
-    };
+    }
+}
+
+/// Returns the number of removed items.
+pub(super) fn trim(stream: &mut Writer<'_, '_>, trim: Trim) -> Result<u64, StoreError> {
+    let before = stream.len();
+    let (span, limit) = trimmed(before, trim);
     if span == Span::ALL && limit > (before - limit).max(MANY_ELEMENTS) {
         let kept = stream.read().ranked(limit..before)?;
         group::change::restart(stream)?;

@@ -263,6 +263,16 @@ impl<'a, 'b> Writer<'a, 'b> {
         Ok(())
     }
 
+    /// Adds an element whose records have the same keys as those of `old`.
+    pub(super) fn overwrite(
+        &mut self,
+        old: Option<&Element>,
+        new: &Element,
+    ) -> Result<(), StoreError> {
+        old.inspect(|old| self.count_removed(old));
+        self.insert(new)
+    }
+
     /// Adds an element, or replaces that with its name. Returns whether it is new.
     pub(super) fn set(&mut self, element: &Element) -> Result<bool, StoreError> {
         let old = self.read().named(element.name())?;

@@ -15,7 +15,7 @@ use super::{
     ALL, ConsumerRecord, GROUPS, GroupRecord, PendingRecord, Time, before, find, get, groups,
     pending_place, require, since,
 };
-use crate::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES};
+use crate::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES, SHRINK_ELEMENTS};
 use crate::state_machine::commands::collections::{
     group, number,
     writer::{Target, Writer},
@@ -505,6 +505,36 @@ pub(crate) fn change(
         }
     };
     Ok(number(count))
+}
+
+/// Ends the wait for the first items of a consumer. Those of others may lie in between, and count as work.
+pub(crate) fn release_some(
+    stream: &mut Writer<'_, '_>,
+    name: &Bytes,
+    consumer: &Bytes,
+) -> Result<Answer, StoreError> {
+    Open::change(stream, name, |group| {
+        let (state, before) = (group.stream.read().state, group.record.pending);
+        let Some(ConsumerRecord { ids, .. }) = get(state, &group.record.consumer_place(consumer))?
+        else {
+            return Ok(Answer::Shrunk(0, false));
+        };
+        let rows = group
+            .record
+            .pending(state, ids, End::Front)
+            .take(SHRINK_ELEMENTS);
+        let rows = rows.collect::<Result<Vec<_>, _>>()?;
+        for (id, row) in &rows {
+            group.consumer(consumer)?.ids.0 = *id;
+            if row.consumer == consumer {
+                group.release(*id, row)?;
+            }
+        }
+        Ok(Answer::Shrunk(
+            before - group.record.pending,
+            rows.len() == SHRINK_ELEMENTS,
+        ))
+    })
 }
 
 /// Delivers the items of all streams. If one lacks the group, it fails, so that none is pending without a reply.
