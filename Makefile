@@ -51,6 +51,7 @@ setup-all: setup-rocksdb
 	$(call install,command -v node && command -v npm,nodejs npm)
 	$(call install,dpkg -s ruby-sidekiq,ruby ruby-sidekiq)
 	$(call install,dpkg -s php-illuminate-queue,php-cli php-redis $(addprefix php-illuminate-,queue redis container events bus))
+	$(call install,dpkg -s php-symfony-cache,php-symfony-cache)
 	$(call install,command -v go,golang-go)
 	$(call install,command -v tclsh,tcl)
 	$(call install,command -v openssl,openssl)
@@ -338,7 +339,7 @@ bench-repair: setup-rocksdb ## Measure how long a damaged member with a million 
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::repair::
 
-bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill a cache
+bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill caches and bitmaps (BENCH_ONLY=caches)
 	@$(prebuilt-rocksdb)
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)

@@ -5,7 +5,9 @@ use std::time::Duration;
 use super::Client;
 use crate::{
     error::Error,
-    protocol::{CacheInfo, CacheInfos, DescribeCaches, Description, ListCaches, SetEviction},
+    protocol::{
+        Cache, CacheInfo, CacheInfos, DescribeCaches, Description, ListCaches, SetEviction,
+    },
     types::Consistency,
 };
 
@@ -25,19 +27,23 @@ impl Client {
 
     /// Returns the namespaces that evict keys. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
-    pub async fn caches(&self, consistency: Consistency) -> Result<CacheInfos, Error> {
+    pub async fn caches(&self, consistency: Consistency) -> Result<Vec<Cache>, Error> {
+        match self.ask(ListCaches, consistency).await {
+            Err(Error::UpgradeRequired { .. }) => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Returns the policy and the counts of each cache. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn describe_caches(&self, consistency: Consistency) -> Result<CacheInfos, Error> {
         match self.ask(DescribeCaches, consistency).await {
             Err(Error::UpgradeRequired { .. }) => {}
             result => return result,
         }
         let mut all = CacheInfos::new();
-        match self.ask(ListCaches, consistency).await {
-            Err(Error::UpgradeRequired { .. }) => {}
-            listed => {
-                for cache in listed? {
-                    all.entry(cache.namespace).or_default().evicted = cache.evicted;
-                }
-            }
+        for cache in self.caches(consistency).await? {
+            all.entry(cache.namespace).or_default().evicted = cache.evicted;
         }
         Ok(all)
     }

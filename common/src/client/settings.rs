@@ -53,7 +53,7 @@ impl Client {
             Err(Error::UpgradeRequired { .. }) => None,
             histories => histories?.pop(),
         };
-        let mut caches = self.caches(consistency).await?;
+        let mut caches = self.describe_caches(consistency).await?;
         let tenants = self.etcd_tenants(consistency).await?;
         Ok(Description {
             history,

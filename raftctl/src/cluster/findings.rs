@@ -232,7 +232,7 @@ impl Survey {
     }
 
     /// Returns the notices of the leader or, without one, of all members.
-    fn reported(&self) -> Vec<Finding> {
+    pub(crate) fn reported(&self) -> Vec<Finding> {
         let mut notices: Vec<&String> = match self.leader_status() {
             Some(leader) => leader.notices.iter().collect(),
             None => {

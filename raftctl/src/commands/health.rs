@@ -145,7 +145,12 @@ fn health_text(cluster: &Survey, color: bool) -> String {
         Weight::Outage => "writes fail".to_owned(),
     };
     let mut text = format!("{}: {summary}\n", verdict_text(cluster, color));
-    text.extend(cluster.problems().map(|it| finding_text(&it, color)));
+    text.extend(
+        cluster
+            .problems()
+            .chain(cluster.reported())
+            .map(|it| finding_text(&it, color)),
+    );
     text
 }
 

@@ -3,11 +3,11 @@
 //! A watch only tells when to read. So a reader never sees half of a transaction, and it cannot miss a change
 //! during an outage. The keys are held in memory, up to [`MAX_BYTES`].
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use bytes::Bytes;
 use common::{
-    Client, Error,
+    Client, Error, HyperLogLog,
     client::{Start, WatchItem, WatchOptions},
     types::{
         CloseView, Cursor, Entry, EventKind, List, Moment, OpenView, Revision, ViewId, WatchTarget,
@@ -173,6 +173,23 @@ impl Prefix {
         }
     }
 
+    /// Returns whether a key has a plain value. A bitmap has one, although its events lack it.
+    async fn has_value(&self, prefix: Bytes) -> Result<bool, Error> {
+        let list = List {
+            namespace: self.namespace.clone(),
+            prefix,
+            limit: 1,
+            ..List::default()
+        };
+        let page = self.client.read(list, Default::default()).await?;
+        let is_plain = |it: &Entry| {
+            it.bloom.is_none()
+                && it.collection().is_none()
+                && HyperLogLog::parse(&it.value).is_none()
+        };
+        Ok(page.entries.iter().any(is_plain))
+    }
+
     /// Waits for the end of the first set of changes after a revision.
     async fn changed(&self, after: Revision) -> Result<(), Error> {
         let mut watch = self.client.watch(WatchOptions {
@@ -183,10 +200,16 @@ impl Prefix {
             keys_only: true,
             resync: true,
         });
+        let mut ignored = HashSet::new();
         let mut change = async || loop {
             match watch.next().await {
-                // Sketches change all the time, and are no configuration.
-                Ok(WatchItem::Event(event)) if event.kind == EventKind::Change => {}
+                // Sketches and collections change all the time, and are no configuration.
+                Ok(WatchItem::Event(event)) if event.kind == EventKind::Change => {
+                    let key = Bytes::copy_from_slice(&event.key);
+                    if ignored.insert(key.clone()) && self.has_value(key).await? {
+                        return Ok(());
+                    }
+                }
                 item => return item.map(drop),
             }
         };

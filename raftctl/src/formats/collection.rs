@@ -1,6 +1,9 @@
 //! Splits a collection into parts while it is read, so an import never holds all of it.
 
-use common::types::{Collection, CollectionKind, Element, StreamId};
+use common::{
+    protocol::BITMAP_BLOCK_BYTES,
+    types::{Collection, CollectionKind, DEFAULT_MAX_VALUE_BYTES, Element, StreamId},
+};
 
 use super::{Item, read::Sink};
 use crate::output::Failure;
@@ -54,15 +57,18 @@ impl Parts {
         element: Element,
         sink: &mut Sink,
     ) -> Result<(), Failure> {
+        self.add(line, element)
+            .map_or(Ok(()), |full| sink.item(full))
+    }
+
+    fn add(&mut self, line: u64, element: Element) -> Option<Item> {
         let fits = self.elements.len() < MAX_ELEMENTS && self.bytes + element.size() <= MAX_BYTES;
-        if !fits && !self.elements.is_empty() {
-            sink.item(self.take(false))?;
-        }
+        let full = (!fits && !self.elements.is_empty()).then(|| self.take(false));
         self.item.line = line;
         self.so_far.length += u64::from(element.of_group().is_none());
         self.bytes += element.size();
         self.elements.push(element);
-        Ok(())
+        full
     }
 
     /// Passes on the last part.
@@ -85,5 +91,34 @@ impl Parts {
             }),
             ..self.item.clone()
         }
+    }
+}
+
+impl Item {
+    /// Splits a long binary value into the parts of a bitmap.
+    pub(crate) fn to_bitmap(&self) -> Option<Vec<Self>> {
+        let (value, length) = (&self.value, self.value.len());
+        if length <= DEFAULT_MAX_VALUE_BYTES
+            || (!value.contains(&0) && str::from_utf8(value).is_ok())
+        {
+            return None;
+        }
+        let key = Self {
+            lifetime: self.lifetime,
+            ..Self::new(self.line, self.key.clone(), "")
+        };
+        let (mut parts, mut all) = (Parts::new(key, CollectionKind::Bitmap, None), Vec::new());
+        for start in (0..length).step_by(BITMAP_BLOCK_BYTES as usize) {
+            let end = length.min(start + BITMAP_BLOCK_BYTES as usize);
+            // The last block gives the bitmap its length.
+            if end == length || value[start..end].iter().any(|byte| *byte != 0) {
+                all.extend(parts.add(
+                    self.line,
+                    Element::Field(start.to_string().into(), value.slice(start..end)),
+                ));
+            }
+        }
+        all.push(parts.take(true));
+        Some(all)
     }
 }

@@ -16,7 +16,7 @@ use crate::{
     engine::{Engine, EngineError},
     process::{connections::LogLimit, tasks::restarting},
     raft::Consensus,
-    state_machine::{self, Shortage, Upkeep},
+    state_machine::{self, Upkeep},
 };
 
 /// The maximum number of entries that one step removes: about a millisecond of work.
@@ -178,8 +178,7 @@ impl Relief {
             && let Some((member, lack)) =
                 consensus.lack(self.ended.map_or(0, |(_, index)| index))?
         {
-            let planned =
-                state_machine::plan_relief(state, Shortage::new(lack.bytes, lack.is_urgent))?;
+            let planned = state_machine::plan_relief(state, lack.shortage())?;
             steps.extend(planned.into_iter().flat_map(in_parts));
             self.is_running = !steps.is_empty();
             if self.is_running && self.warnings.is_due() {

@@ -278,7 +278,7 @@ const TOO_MANY: &str = "ERR the command needs too many elements, and changed not
 const TOO_LONG: &str =
     "ERR the value is too long for one reply; read up to 32 MiB at a time with GETRANGE";
 
-const TOO_MANY_BITS: &str = "ERR the command would write too much of a bitmap, and changed nothing; split the bitmap over several keys";
+const TOO_MANY_BITS: &str = "ERR the command needs too many bits, and changed nothing; use fewer sources, or split the bitmap over several keys";
 
 const TOO_SLOW: &str = "ERR the pattern takes too long to match; use a shorter one";
 

@@ -202,9 +202,19 @@ pub(super) async fn dump(member: &Member, setup: Setup<'_>) -> String {
 pub(super) async fn check_writes(member: &Member) {
     let client = client(member);
     let cache = client.namespace(CACHE);
-    // The key with a TTL goes first, and then the oldest one.
-    for evicted in ["x-tail", "y-snapshot", "z-tail"] {
-        assert!(cache.get(evicted).await.expect("get").is_some());
+    // At level 2, the key with a TTL goes first. From level 3 on, only the last use counts.
+    let is_lru = client
+        .describe_caches(Consistency::Linearizable)
+        .await
+        .expect("caches")[CACHE]
+        .policy
+        .is_some();
+    let order = if is_lru {
+        ["y-snapshot", "z-tail", "y-tail"]
+    } else {
+        ["x-tail", "y-snapshot", "z-tail"]
+    };
+    for evicted in order {
         let new = format!("after-{evicted}");
         cache.put(new, "").await.expect("put");
         assert_eq!(cache.get(evicted).await, Ok(None));

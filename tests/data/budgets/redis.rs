@@ -190,7 +190,9 @@ fn table() -> Vec<Row> {
         one("BITOP XOR bits", repeat_n("large", 100_000), Refusal("changed nothing")),
         one("BITFIELD bits", (0..20_000).flat_map(|it| ["INCRBY".into(), "i64".into(), (400 * it).to_string(), "1".into()]), Success),
         one("BITFIELD_RO large", repeat_n(["GET", "i64", "7"], 50_000).flatten(), Success),
-        one("SETBIT bits 4294967295", ["1"], Refusal("--max-value-bytes")),
+        one("SETBIT sparse 4294967295", ["1"], Success),
+        one("BITOP NOT bits", ["sparse"], Refusal("changed nothing")),
+        one("GETRANGE sparse 0", ["-1"], Refusal("GETRANGE")),
         one("COMMAND INFO", repeat_n("get", 1000), Success),
         one("WAIT 100", ["50"], Success),
         // Small writes that change a large value.

@@ -1,9 +1,12 @@
 //! Events, progress and compaction. The mirrors of the scenarios check them under faults.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use common::types::DeleteNamespace;
+use common::{
+    protocol::SetHistory,
+    types::{Change, DeleteNamespace},
+};
 
 use super::{assert_fails, start};
 use crate::harness::{
@@ -225,3 +228,51 @@ async fn a_stream_that_is_not_read_leaves_room_for_other_replies() {
 }
 
 simulated!(a_stream_that_is_not_read_leaves_room_for_other_replies);
+
+async fn many_watches_resume_unless_they_have_missed_something() {
+    let (cluster, client) = start(&["--watch-history", "1MiB"]).await;
+    let limits = SetHistory {
+        namespace: NAMESPACE.to_owned(),
+        max_age: Change::Keep,
+        max_bytes: Change::Set(1 << 20),
+    };
+    cluster.client().await.request(limits).await.unwrap();
+    let start = client
+        .call(Put::new("k0", "missed"))
+        .await
+        .unwrap()
+        .header
+        .revision;
+    for _ in 0..200 {
+        client
+            .call(Put::new("busy", vec![0; 20_000]))
+            .await
+            .unwrap();
+    }
+    let key = |number| format!("k{number}");
+    client
+        .call(Txn::of((0..100).map(|it| Put::new(key(it), "v"))))
+        .await
+        .unwrap();
+    let watch = |number| Watch {
+        start,
+        ..Watch::key(key(number))
+    };
+    let mut stream = client.watch(watch(0)).await.unwrap();
+    (1..100).for_each(|number| stream.send(watch(number).into()));
+    let mut open = BTreeSet::from_iter(0..100);
+    while !open.is_empty() {
+        let update = stream.next().await.unwrap();
+        if !update.created {
+            assert!(open.remove(&update.id));
+            let keys = update.events.iter().map(|it| it.pair.key.clone());
+            assert!(
+                keys.eq((update.id > 0).then(|| key(update.id))),
+                "{update:?}"
+            );
+            assert_eq!(update.compacted > start, update.id == 0);
+        }
+    }
+}
+
+simulated!(many_watches_resume_unless_they_have_missed_something);

@@ -7,7 +7,7 @@ use hyper::Method;
 
 use crate::harness::{
     cluster::{Cluster, Http, wait_for},
-    resp::{Client, command},
+    resp::{Client, command, eval},
 };
 
 /// Stores new keys in a namespace. Returns the different replies.
@@ -46,14 +46,22 @@ async fn a_cache_makes_room_at_its_quota() {
         store(&mut client, "cache", 0..100, 10),
         ["OK".into()].into()
     );
+    // A follower's read, a script's, and one in a write. Asking for a TTL is no use.
+    client.run("GET 0; GET missing; TTL 11");
+    client.pipeline(&[eval("return redis.call('GET', 1)"), command("STRLEN 10")]);
+    wait_for("the reads are reported", async || {
+        let stats = client.run("INFO stats");
+        (stats.contains("keyspace_hits:3") && stats.contains("keyspace_misses:1")).then_some(())
+    })
+    .await;
     cluster.member(leader).kill();
     assert_eq!(
         store(&mut client, "cache", 100..150, 10),
         ["OK".into()].into()
     );
     assert_eq!(
-        client.run("DBSIZE; EXISTS 149; CONFIG GET maxmemory-policy"),
-        "100; 1; [maxmemory-policy allkeys-ttl]"
+        client.run("DBSIZE; EXISTS 0 1 10 149; EXISTS 11; CONFIG GET maxmemory-policy"),
+        "100; 4; 0; [maxmemory-policy allkeys-lru]"
     );
     cluster.member(leader).start();
     cluster.assert_replicas_equal("cache").await;
@@ -69,6 +77,7 @@ async fn a_cache_makes_room_at_its_quota() {
     let mut http = Http::new(cluster.address(follower));
     for (path, line) in [
         ("/metrics", "raftnode_evicted_keys_total 50"),
+        ("/metrics", "raftnode_cache_misses_total 2"),
         (
             "/metrics/namespaces",
             "raftnode_namespace_evicted_keys_total{namespace=\"cache\"} 50",
@@ -144,4 +153,42 @@ async fn a_stream_that_fills_a_cache_still_delivers() {
     assert!(replies[4999].starts_with("-OOM"), "{}", replies[4999]);
     client.run("XREADGROUP GROUP g ada COUNT 10 STREAMS jobs >");
     assert!(client.run("XPENDING jobs g").starts_with("[10 "));
+}
+
+#[tokio::test]
+async fn an_import_and_an_undo_say_what_was_evicted() {
+    let cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let run = |words: &str, input: &str| {
+        raftctl.run_with_input(input.as_bytes(), &Vec::from_iter(words.split(' ')))
+    };
+    run(
+        "-q ns create cache --max-keys 2000 --evict --history 1h",
+        "",
+    )
+    .prints("");
+    let lines = (0..2100).map(|key| format!("{{\"key\":\"k{key}\",\"value\":\"v\"}}\n"));
+    let warning = |keys| {
+        format!(
+            "warning: namespace \"cache\" is a full cache, and has evicted {keys} keys meanwhile\n"
+        )
+    };
+    run("-q import cache", &String::from_iter(lines)).is(0, "", &warning("100"));
+    run("-q del cache --prefix k --yes", "").prints("");
+    run("-q ns set cache --max-keys 500", "").prints("");
+    run("-q undo cache --prefix k --yes", "").is(0, "", &warning("1 500"));
+}
+
+#[tokio::test]
+async fn a_key_that_outgrows_the_room_of_a_volatile_cache_stays() {
+    let cluster = Cluster::single(&[]).await;
+    let create = "-q ns create 1 --max-bytes 100000 --evict-policy volatile-lru";
+    cluster
+        .raftctl(0)
+        .run(&Vec::from_iter(create.split(' ')))
+        .prints("");
+    let mut client = Client::connect(cluster.address(0));
+    client.run("SELECT 1; SETRANGE kept 60000 v; SETRANGE page 30000 v; EXPIRE page 999");
+    assert!(client.run("SETRANGE page 50000 v").starts_with("-OOM"));
+    assert_eq!(client.run("STRLEN kept; STRLEN page"), "60001; 30001");
 }

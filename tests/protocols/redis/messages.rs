@@ -111,3 +111,30 @@ async fn notifications_reach_a_subscriber_of_any_database_and_member() {
 }
 
 simulated!(notifications_reach_a_subscriber_of_any_database_and_member);
+
+async fn notifications_have_the_names_and_the_order_of_redis() {
+    let cluster = Cluster::single(&[]).await;
+    let [mut subscriber, mut client] = [0; 2].map(|_| Client::connect(cluster.address(0)));
+    client.run("RPUSH l 2 1; MSET a 1 b 2; XADD s * f v; CONFIG SET notify-keyspace-events KAn");
+    subscriber.run("PSUBSCRIBE __keyspace@0__:*");
+    for (command, events) in [
+        ("SORT l STORE a", "a sortstore"),
+        ("SORT l STORE c", "c new, c sortstore"),
+        ("SORT missing STORE c", "c del"),
+        ("XADD s MAXLEN 2 * f v", "s xadd"),
+        ("XADD s MAXLEN 2 * f v", "s xadd, s xtrim"),
+        ("RENAME a b", "b new, a rename_from, b rename_to"),
+        ("SETBIT c 99999 1", "c new, c setbit"),
+    ] {
+        client.run(command);
+        for event in events.split(", ") {
+            assert_eq!(
+                subscriber.receive(),
+                format!("[pmessage __keyspace@0__:* __keyspace@0__:{event}]"),
+                "{command}"
+            );
+        }
+    }
+}
+
+simulated!(notifications_have_the_names_and_the_order_of_redis);

@@ -79,6 +79,8 @@ fn program(name: &str) -> Command {
 async fn popular_libraries_work_with_every_member() {
     let cluster = Cluster::start(&[]).await;
     let programs = [
+        "symfony_tags.php",
+        "bitmapist_app.py",
         "redis_py.py",
         "flask_app.py",
         "django_app.py",
@@ -87,6 +89,17 @@ async fn popular_libraries_work_with_every_member() {
         "express_app.mjs",
         "keyv.mjs",
     ];
+    let cache = [
+        "-q",
+        "ns",
+        "create",
+        "1",
+        "--max-keys",
+        "50",
+        "--evict-policy",
+        "volatile-lru",
+    ];
+    cluster.raftctl(0).run(&cache).prints("");
     // Each has its own database.
     let urls = |database: usize| {
         [0, 1, 2].map(|index| format!("redis://{}/{database}", cluster.address(index)))
@@ -211,6 +224,20 @@ async fn a_scan_continues_on_any_member_and_in_scripts() {
 }
 
 simulated!(a_scan_continues_on_any_member_and_in_scripts);
+
+async fn a_cursor_outlasts_the_memory_of_its_member() {
+    let mut cluster = Cluster::single(&[]).await;
+    let first = Client::connect(cluster.address(0)).run("MSET a 1 b 2 c 3; SCAN 0 COUNT 2");
+    let cursor = first.split(['[', ' ']).nth(2).expect("cursor");
+    cluster.kill_all();
+    cluster.start_all();
+    cluster.settled().await;
+    let replies =
+        Client::connect(cluster.address(0)).run(&format!("SCAN {cursor}; DEL b; SCAN {cursor}"));
+    assert_eq!(replies, "[0 [c]]; 1; [0 [a c]]");
+}
+
+simulated!(a_cursor_outlasts_the_memory_of_its_member);
 
 async fn wait_counts_the_members_that_have_the_writes() {
     let mut cluster = Cluster::start(&[]).await;

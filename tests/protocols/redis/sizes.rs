@@ -1,7 +1,7 @@
 //! Ordinary work fits within the limits of a small member, and larger work within those of a large one.
 
 use crate::harness::{
-    cluster::Cluster,
+    cluster::{Cluster, wait_for},
     resp::{Client, command, eval},
 };
 
@@ -46,8 +46,8 @@ async fn a_small_member_takes_ordinary_work() {
 simulated!(a_small_member_takes_ordinary_work);
 
 #[tokio::test]
-async fn limits_grow_with_the_memory() {
-    let cluster = Cluster::start(&[]).await;
+async fn limits_grow_with_the_memory_of_the_smallest_voter() {
+    let mut cluster = Cluster::start(&[]).await;
     if cluster.details(0).await.expect("details").max_memory_bytes < 3 << 30 {
         return crate::harness::skip("this machine has less than 4 GiB");
     }
@@ -56,6 +56,18 @@ async fn limits_grow_with_the_memory() {
     let large =
         eval("for key = 1, 8 do redis.call('SET', key, ('v'):rep(1e6)) end return ('v'):rep(4e6)");
     assert_eq!(client.pipeline(&[large]), ["4000000 bytes"]);
+
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    cluster.member(follower).kill();
+    cluster.member(follower).set(&["--max-memory", "256MiB"]);
+    cluster.member(follower).start();
+    let mut client = Client::connect(cluster.address(leader));
+    wait_for("the limits shrink", async || {
+        client.pipeline(&[eval("return ('v'):rep(4e6)")])[0]
+            .starts_with("-ERR")
+            .then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -74,4 +86,80 @@ async fn a_delivery_ends_before_the_item_that_exceeds_its_reply() {
         assert!(client.run(read).contains(" bytes"), "{read}");
         assert!(client.run("XPENDING jobs g").ends_with(pending), "{read}");
     }
+}
+
+async fn a_large_removal_runs_in_parts_and_in_order() {
+    let cluster = Cluster::single(&["--max-memory", "500MiB"]).await;
+    let mut client = Client::connect(cluster.address(0));
+    for (removal, replies) in [
+        ("XADD s MINID 45 * f v; XLEN s", "; 7"),
+        ("XTRIM s MINID ~ 49 LIMIT 41; XLEN s", "41; 9"),
+    ] {
+        client.run("DEL s");
+        for id in 1..=50 {
+            client.pipeline(&[command(&format!("XADD s {id} f"))
+                .arg(vec![0_u8; 1 << 20])
+                .to_owned()]);
+        }
+        let found = client.run(removal);
+        assert!(
+            found.ends_with(replies) && !found.starts_with('-'),
+            "{found}"
+        );
+    }
+}
+
+simulated!(a_large_removal_runs_in_parts_and_in_order);
+
+#[tokio::test]
+async fn a_bitmap_of_user_ids_is_a_string_and_survives_an_export() {
+    let cluster = Cluster::start(&[]).await;
+    let follower = cluster.follower().await;
+    let (mut client, raftctl) = (
+        Client::connect(cluster.address(follower)),
+        cluster.raftctl(follower),
+    );
+    assert_eq!(
+        client.run("SETBIT all 4294967295 1; SETBIT all 9 1; SETBIT few 9 1; SETBIT few 7999999 0; APPEND few !; GET few"),
+        "0; 0; 0; 0; 1000001; 1000001 bytes"
+    );
+    assert!(
+        client.run("GET all").contains("GETRANGE") && client.run("MGET all").contains("GETRANGE")
+    );
+    assert!(
+        raftctl
+            .run(&["get", "default", "few"])
+            .text()
+            .starts_with("\0@\0")
+    );
+    let export = raftctl.run(&["-q", "export", "default"]).text();
+    raftctl
+        .run_with_input(export.as_bytes(), &["-q", "import", "1"])
+        .prints("");
+    assert_eq!(
+        client.run("SELECT 1; TYPE all; BITOP XOR new all few; BITCOUNT new; BITPOS new 1 2000000; COPY new old; STRLEN old"),
+        "OK; string; 536870912; 3; 4294967295; 1; 536870912"
+    );
+    assert_eq!(
+        client.run("SELECT 0; GETDEL few; EXISTS few all"),
+        "OK; 1000001 bytes; 1"
+    );
+    raftctl
+        .run(&["-q", "undo", "default", "few", "--yes"])
+        .prints("");
+    assert_eq!(client.run("DEL all; SETBIT few 200000000 1"), "1; 0");
+    let source = format!("redis://{}", cluster.address(follower));
+    raftctl.run(&["import", "2", &source]);
+    assert_eq!(
+        client.run("SELECT 2; STRLEN few; BITCOUNT few"),
+        "OK; 25000001; 4"
+    );
+    raftctl
+        .run(&["-q", "ns", "create", "3", "--max-value", "8KiB"])
+        .prints("");
+    assert!(
+        client
+            .run("SELECT 3; SETBIT few 800000 1")
+            .starts_with("OK; -")
+    );
 }

@@ -2,7 +2,7 @@
 //!
 //! Most seeds are a [`storm`] of faults. The others are a week that crosses operations with conditions: each day
 //! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
-//! member. It checks the [`promises`] after each.
+//! member. It checks the [`promises`] after each. A few let members of different sizes run short of [`space`].
 
 mod catch_up;
 mod conditions;
@@ -19,6 +19,7 @@ mod remedies;
 mod restore;
 mod search;
 mod slow_links;
+mod space;
 mod storm;
 mod subcommands;
 mod undos;
@@ -108,6 +109,7 @@ async fn simulate(seed: u64) {
         0 => week(seed, 40).await,
         1 => week_of_mistakes(seed).await,
         2 => unfinished_upgrade(seed, 30).await,
+        8 | 38 | 68 => space::nothing_is_dropped_in_silence(seed).await,
         _ => storm::run(seed).await,
     }
 }
@@ -126,7 +128,7 @@ fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send) {
 #[test]
 fn the_promises_hold_for_fixed_seeds() {
     // In the last one, a follower has room for a snapshot, but not for the entries after it.
-    assert_seeds_pass((0..8).chain([6304]));
+    assert_seeds_pass((0..9).chain([6304]));
 }
 
 #[test]

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     protocol::{
-        Command, Configure, Notified, PurgeHistory, Recipient, Revert, Reverted, Run, Scrub,
-        SetEviction, SetHistory, SetLargeHashes, SetNotifications, Step, TypedPut, Undo, etcd,
+        Command, Configure, EvictionPolicy, NoteReads, Notified, PurgeHistory, Recipient, Revert,
+        Reverted, Run, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetLargeHashes,
+        SetNotifications, Step, TypedPut, Undo, etcd,
     },
     types::*,
 };
@@ -249,6 +250,8 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (Command::Scrub(Scrub { namespace: shop() }), false),
         (Command::SetLargeHashes(SetLargeHashes { namespace: shop(), is_on: true }), false),
         (Command::SetEviction(SetEviction { namespace: name(), is_on: rng.random() }), false),
+        (Command::SetEvictionPolicy(SetEvictionPolicy { namespace: name(), policy: EvictionPolicy::Volatile }), false),
+        (Command::NoteReads(Box::new(NoteReads { namespace: name(), keys: vec!["a:s".into()], hits: 1, misses: 0 })), true),
         (Command::SetNotifications(SetNotifications { namespaces: vec![shop()], notified: Notified::parse(b"KA").expect("letters") }), false),
     ]
 }

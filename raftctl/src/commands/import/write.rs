@@ -155,7 +155,14 @@ impl<'a> Import<'a> {
                     let second = part.split_off(part.len() / 2);
                     parts.extend([second, part]);
                 }
-                Err(error) => return Err(self.unit.refused(&part, error)),
+                Err(error) => {
+                    // Redis does not tell bitmaps from other strings.
+                    let may_split =
+                        self.unit == Unit::Key && matches!(error, Error::TooLarge { .. });
+                    let blocks = part.first().filter(|_| may_split).and_then(Item::to_bitmap);
+                    let blocks = blocks.ok_or_else(|| self.unit.refused(&part, error))?;
+                    parts.extend(blocks.into_iter().rev().map(|it| vec![it]));
+                }
             }
         }
         Ok(())

@@ -244,7 +244,7 @@ async fn list(read: &ReadArgs, invocation: &Invocation) -> Result<(), Failure> {
         .flatten()
         .map(|history| (&history.namespace, history));
     let by_name: HashMap<_, _> = by_name.collect();
-    let caches = client.caches(consistency).await?;
+    let caches = client.describe_caches(consistency).await?;
     invocation.output.table(namespaces.iter().map(|info| {
         let history = history::record(by_name.get(&info.name).copied(), histories.is_some());
         namespace(info, history, caches.get(&info.name).copied())

@@ -161,7 +161,7 @@ impl View for Namespaces {
                 it.namespaces.on_histories(all.ok(), newest.unwrap_or(0));
             });
             let caches = read_anywhere(client.clone(), |client, consistency| async move {
-                client.caches(consistency).await
+                client.describe_caches(consistency).await
             });
             shared.requests.run(caches, |it, all| {
                 if let Ok(all) = all {

@@ -540,10 +540,12 @@ impl PageReader<'_> {
     ) -> Result<Option<Found>, Error> {
         let (hub, subject) = (&self.replica.hub, watch.subject.clone());
         let (mut events, mut next, mut bytes) = (Vec::new(), Cursor::at(watch.from), 0);
+        let mut may_skip_hub = watch.is_resuming;
         loop {
             let selection = subject.selection();
             // Thousands of searches of the hub would take longer than one scan of the history.
-            let found = match watch.is_resuming && hub.is_far(next.revision) {
+            let skips_hub = may_skip_hub && hub.is_far(next.revision);
+            let found = match skips_hub {
                 true => Err(Compacted {
                     oldest: hub.published() + 1,
                 }),
@@ -564,7 +566,14 @@ impl PageReader<'_> {
                         .service
                         .read_events(self.replica, &subject, next, compacted);
                     // Boxed to keep the future of each stream small.
-                    Box::pin(reading).await?
+                    match Box::pin(reading).await {
+                        // The hub may reach back further than a small history.
+                        Err(Error::Compacted { .. }) if skips_hub => {
+                            may_skip_hub = false;
+                            continue;
+                        }
+                        found => found?,
+                    }
                 }
             };
             bytes += size_of_all(&found.events);

@@ -3,7 +3,7 @@
 //! If there are too many, the namespace with the most forgets its oldest.
 
 use std::{
-    collections::{BTreeMap, HashMap, VecDeque},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
@@ -23,9 +23,11 @@ pub struct Bookmarks(Arc<Mutex<Pages>>);
 
 #[derive(Default)]
 struct Pages {
-    by_cursor: HashMap<u64, Bookmark>,
-    /// The size of the bookmarks of each namespace, and their cursors, oldest first.
-    namespaces: BTreeMap<String, (usize, VecDeque<u64>)>,
+    /// Each has the number of its last addition.
+    by_cursor: HashMap<u64, (u64, Bookmark)>,
+    added: u64,
+    /// The size of the bookmarks of each namespace, and their cursors by those numbers.
+    namespaces: BTreeMap<String, (usize, BTreeMap<u64, u64>)>,
     bytes: usize,
 }
 
@@ -42,7 +44,7 @@ impl Pages {
             .0
             .clone();
         let (bytes, cursors) = self.namespaces.get_mut(&name)?;
-        let freed = size(&self.by_cursor.remove(&cursors.pop_front()?)?);
+        let freed = size(&self.by_cursor.remove(&cursors.pop_first()?.1)?.1);
         (*bytes, self.bytes) = (*bytes - freed, self.bytes - freed);
         if cursors.is_empty() {
             self.namespaces.remove(&name);
@@ -56,10 +58,15 @@ fn size(bookmark: &Bookmark) -> usize {
 }
 
 impl Bookmarks {
-    /// Adds a bookmark, unless its cursor is known.
+    /// Adds a bookmark, or makes it the newest one.
     pub fn add(&self, bookmark: &Bookmark) {
         let all = &mut *self.0.lock();
-        if all.by_cursor.contains_key(&bookmark.cursor) {
+        all.added += 1;
+        if let Some((number, known)) = all.by_cursor.get_mut(&bookmark.cursor)
+            && let Some((_, cursors)) = all.namespaces.get_mut(&known.namespace)
+        {
+            cursors.remove(&std::mem::replace(number, all.added));
+            cursors.insert(all.added, known.cursor);
             return;
         }
         let copy = Bookmark {
@@ -67,18 +74,18 @@ impl Bookmarks {
             page: Bytes::copy_from_slice(&bookmark.page),
             ..bookmark.clone()
         };
-        all.by_cursor.insert(bookmark.cursor, copy);
+        all.by_cursor.insert(bookmark.cursor, (all.added, copy));
         let (bytes, cursors) = all
             .namespaces
             .entry(bookmark.namespace.clone())
             .or_default();
-        cursors.push_back(bookmark.cursor);
+        cursors.insert(all.added, bookmark.cursor);
         (*bytes, all.bytes) = (*bytes + size(bookmark), all.bytes + size(bookmark));
         while all.bytes > MAX_BYTES && all.forget_one(&bookmark.namespace).is_some() {}
     }
 
     pub fn find(&self, cursor: u64) -> Option<Bookmark> {
-        self.0.lock().by_cursor.get(&cursor).cloned()
+        self.0.lock().by_cursor.get(&cursor).map(|it| it.1.clone())
     }
 }
 
@@ -99,8 +106,9 @@ mod tests {
         };
         add(0, "quiet");
         (1..9).for_each(|cursor| add(cursor, "busy"));
+        add(5, "busy");
         add(9, "quiet");
         let known = (0..10).filter(|it| bookmarks.find(*it).is_some());
-        assert_eq!(Vec::from_iter(known), [0, 6, 7, 8, 9]);
+        assert_eq!(Vec::from_iter(known), [0, 5, 7, 8, 9]);
     }
 }

@@ -37,7 +37,10 @@ use common::{Error, protocol::Command, types::Lag};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
-use super::{memory::Reservation, voters::Pressure};
+use super::{
+    memory::Reservation,
+    voters::{GRACE, Pressure},
+};
 use crate::{
     limits::Scale,
     process::{
@@ -156,10 +159,26 @@ impl FreeSpace {
 
     /// Like [`room`](Self::room), for a write that adds no data. It must also free space on a full follower.
     pub fn room_for_delete(&self) -> u64 {
-        match self.follower_lacks_room.load(Relaxed) {
-            true => 0,
-            false => self.room(),
+        if !self.must_free() {
+            return self.room();
         }
+        // A disk that is full for a moment must not end a history.
+        match self
+            .pressure
+            .lock()
+            .full_since
+            .is_none_or(|it| it.elapsed() < GRACE)
+        {
+            true => self
+                .memory
+                .room_for_moving(self.disk.free().saturating_sub(self.disk.reserve() / 2)),
+            false => 0,
+        }
+    }
+
+    /// Returns whether a voter is full, so that deletes must free space.
+    pub(super) fn must_free(&self) -> bool {
+        self.is_full() || self.follower_lacks_room.load(Relaxed)
     }
 
     /// Returns whether a delete that has `copied` some bytes to a history may copy `more`.
@@ -167,8 +186,7 @@ impl FreeSpace {
     /// A large one must not make the disk low. A small one always may, because the history ends where copying stops.
     pub fn can_keep(&self, copied: u64, more: u64) -> bool {
         let is_small = copied.saturating_add(more) <= self.disk.reserve() / 8;
-        let must_free = self.is_full() || self.follower_lacks_room.load(Relaxed);
-        !must_free && (is_small || !self.is_low_after(more))
+        !self.must_free() && (is_small || !self.is_low_after(more))
     }
 
     /// Returns whether the disk would be low after this many more bytes.

@@ -201,6 +201,14 @@ impl MemorySpace {
         data.min(self.free()) / if self.engine.may_block() { 4 } else { 1 }
     }
 
+    /// Like [`room`](Self::room), for values that move to a history. Only an engine with files needs `disk` space for it.
+    pub(super) fn room_for_moving(&self, disk: u64) -> u64 {
+        match self.engine.may_block() {
+            true => self.room().min(disk),
+            false => self.room(),
+        }
+    }
+
     /// Returns the memory that caches and histories should give up. On disk, they take none.
     pub fn shortage(&self) -> Shortage {
         self.is_crowded();
@@ -245,14 +253,19 @@ impl MemorySpace {
                 .saturating_sub(self.engine.memory_for(0, 0))
         };
         let each = needs.key_bytes / needs.keys.max(1) + HEAD_BYTES;
-        let needed = memory(needs.recreated, (needs.recreated + needs.keys) * each)
-            .saturating_sub(memory(needs.deleted, needs.deleted * each));
+        let needed = memory(
+            needs.recreated,
+            (needs.recreated + needs.keys) * each + needs.copied,
+        )
+        .saturating_sub(memory(needs.deleted, needs.deleted * each));
         let fits = |bytes: u64, limit: u64| self.used().saturating_add(bytes) <= limit;
         let advice = if fits(needed, self.limit / 10 * 9) {
             return Ok(true);
         } else if needs.is_partial {
             "the history would lose the rest of the change, so undo all of it at once, or raise --max-memory"
-        } else if needs.recreated == needs.keys && fits(memory(needs.keys, 0), self.limit) {
+        } else if needs.recreated == needs.keys
+            && fits(memory(needs.keys, needs.copied), self.limit)
+        {
             // It replaces no value, so nothing is lost if it takes the memory of the history.
             return Ok(false);
         } else if needs.recreated < needs.keys {

@@ -22,9 +22,9 @@ use crate::{
     state_machine::{self, Shortage},
 };
 
-/// How long a disk or a process must be short before anything is dropped. Another program may need the space only
-/// for a moment.
-const GRACE: Duration = Duration::from_secs(5);
+/// How long a disk or a process must be short before a history shrinks. Another program may need the space only for a
+/// moment.
+pub(super) const GRACE: Duration = Duration::from_secs(5);
 
 /// What a member tells the others about its space.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,9 +43,37 @@ pub struct Lack {
     pub is_disk: bool,
     pub bytes: u64,
     /// Whether writes fail, or are about to.
-    pub is_urgent: bool,
+    is_urgent: bool,
+    /// Whether histories must yield, too.
+    has_lasted: bool,
+    /// What caches free on top, because they fill the space again.
+    headroom: u64,
+    /// The size of the data in the largest snapshot that it could install.
+    snapshot_room: u64,
     /// The measurement has the effect of all entries up to this index.
     index: u64,
+}
+
+impl Lack {
+    fn of_memory(bytes: u64, is_urgent: bool, snapshot_room: u64, index: u64) -> Self {
+        Self {
+            is_disk: false,
+            bytes,
+            is_urgent,
+            has_lasted: true,
+            headroom: 0,
+            snapshot_room,
+            index,
+        }
+    }
+
+    /// Returns what caches and histories must free.
+    pub fn shortage(&self) -> Shortage {
+        Shortage {
+            cache_bytes: self.bytes.saturating_add(self.headroom),
+            ..Shortage::new(if self.has_lasted { self.bytes } else { 0 }, self.is_urgent)
+        }
+    }
 }
 
 /// How long this member has been short of space.
@@ -53,6 +81,8 @@ pub struct Lack {
 pub(super) struct Pressure {
     disk_since: Option<Instant>,
     process_since: Option<Instant>,
+    /// Since when this member leads, and a voter is full.
+    pub full_since: Option<Instant>,
     /// The disk has got back all space that the entries up to this index have freed.
     pub reclaimed: Option<u64>,
 }
@@ -66,6 +96,7 @@ impl Consensus {
             let is_low = space.disk_level() > Level::Ok;
             for (since, is_short) in [
                 (&mut pressure.disk_since, is_low),
+                (&mut pressure.full_since, space.must_free()),
                 (
                     &mut pressure.process_since,
                     space.memory().lacking().is_some(),
@@ -86,22 +117,27 @@ impl Consensus {
         let (disk, memory, applied) = (self.space.disk(), self.space.memory(), self.applied());
         let pressure = self.space.pressure.lock();
         let has_lasted = |since: Option<Instant>| since.is_some_and(|it| it.elapsed() >= GRACE);
-        let of_disk = disk.lacking().filter(|_| has_lasted(pressure.disk_since));
-        let of_disk = of_disk.zip(pressure.reclaimed).map(|(bytes, index)| Lack {
-            is_disk: true,
-            bytes,
-            is_urgent: disk.level() == Level::Full,
-            index,
-        });
+        let (has_tables, free) = (
+            self.engine.may_block(),
+            disk.free().saturating_sub(disk.reserve() / 4),
+        );
+        let of_disk = disk
+            .lacking()
+            .zip(pressure.reclaimed)
+            .map(|(bytes, index)| Lack {
+                is_disk: true,
+                // Data in memory is in the last snapshot, and has room for the next one.
+                bytes: if has_tables { bytes } else { bytes.div_ceil(2) },
+                is_urgent: disk.level() == Level::Full,
+                has_lasted: has_lasted(pressure.disk_since),
+                headroom: disk.reserve().saturating_mul(2),
+                snapshot_room: if has_tables { free / 2 } else { free / 4 * 3 },
+                index,
+            });
         let of_process = memory
             .lacking()
             .filter(|_| has_lasted(pressure.process_since));
-        let of_process = of_process.map(|bytes| Lack {
-            is_disk: false,
-            bytes,
-            is_urgent: true,
-            index: applied,
-        });
+        let of_process = of_process.map(|bytes| Lack::of_memory(bytes, true, u64::MAX, applied));
         Capacity {
             scale: memory.scale().get(),
             memory: memory.usage(),
@@ -157,36 +193,32 @@ impl Consensus {
                     .memory
                     .filter(|_| self.engine.may_block())
                     .map(|(used, limit)| {
-                        let Shortage {
-                            bytes, is_urgent, ..
-                        } = memory::shortage(used, limit);
-                        Lack {
-                            is_disk: false,
-                            bytes,
-                            is_urgent,
-                            index: capacity.applied,
-                        }
+                        let short = memory::shortage(used, limit);
+                        Lack::of_memory(short.bytes, short.is_urgent, limit / 2, capacity.applied)
                     });
-            // It applies nothing until the data has shrunk enough for a snapshot.
-            let is_stuck =
-                lag.is_some_and(|lag| self.lacks_room(lag) && lag.behind > Lag::MAX_BEHIND);
-            let is_new = |lack: &Lack| lack.bytes > 0 && (lack.index >= relieved || is_stuck);
-            lacks.extend(
-                capacity
-                    .lack
-                    .into_iter()
-                    .chain(of_data)
-                    .filter(is_new)
-                    .map(|lack| (id, lack)),
-            );
+            let own = capacity
+                .lack
+                .into_iter()
+                .chain(of_data)
+                .filter(|it| it.bytes > 0);
+            lacks.extend(own.map(|lack| (id, lag, lack)));
         }
-        if !lacks.is_empty() {
-            // Data takes room on a disk, and again for the next snapshot or compaction.
-            let most = 2 * state_machine::holdings(&*self.engine)?.spare_bytes;
-            lacks.retain(|(_, lack)| lack.bytes <= most);
+        if lacks.is_empty() {
+            return Ok(None);
         }
-        Ok(lacks
-            .into_iter()
-            .max_by_key(|(_, lack)| (lack.is_urgent, lack.bytes)))
+        let held = state_machine::holdings(&*self.engine)?;
+        let curable = lacks.into_iter().filter_map(|(id, lag, mut lack)| {
+            if lag.is_some_and(|lag| self.lacks_room(lag) && lag.behind > Lag::MAX_BEHIND) {
+                // It applies nothing until the data has shrunk enough for a snapshot.
+                lack.bytes =
+                    (held.kept_bytes + held.spare_bytes).saturating_sub(lack.snapshot_room);
+            } else if lack.index < relieved {
+                return None;
+            }
+            // A follower without any room could not even rewrite its files.
+            let can_gain = lag.is_none() || lack.snapshot_room > 0;
+            (can_gain && (1..=held.spare_bytes).contains(&lack.bytes)).then_some((id, lack))
+        });
+        Ok(curable.max_by_key(|(_, it)| (it.has_lasted, it.is_urgent, it.bytes)))
     }
 }

@@ -119,7 +119,7 @@ pub(super) async fn list(read: Read<NoOptions>) -> Result<Response, Problem> {
         try_join!(
             client.read(ListNamespaces, consistency),
             histories(client, consistency),
-            client.caches(consistency)
+            client.describe_caches(consistency)
         )
     });
     read.encode(found.await?, |(spaces, histories, caches)| {

@@ -131,6 +131,7 @@ fn save(
         size,
         largest: size,
         class: Class::Data,
+        overwritten: &[],
     };
     let reply = write::put(store, &put, content, None)?;
     if reply.version == 1 {

@@ -189,7 +189,7 @@ fn first_records(
     let mut bytes = 0;
     for found in scan(&store.batch, range, false) {
         let (place, stored) = found?;
-        bytes += PIECE_RECORD_BYTES + place.len() + stored.len();
+        bytes += PIECE_RECORD_BYTES + place.len() + entry::kept_size(&stored) as usize;
         records.push((place, stored));
         if bytes as u64 > PIECE_BYTES || records.len() >= limit {
             return Ok((records, false));

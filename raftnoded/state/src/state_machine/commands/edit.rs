@@ -20,7 +20,7 @@ use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
 
 /// A new value, unless it stays the same, and the result of the edit.
-type Edited = (Option<(Vec<u8>, Content)>, i64);
+type Edited = (Option<(Vec<u8>, Content<'static>)>, i64);
 
 pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);

@@ -27,7 +27,7 @@ impl Victims {
     fn add(&mut self, key: Bytes, found: Found) {
         self.freed.keys += 1;
         self.freed.bytes += entry::size(&key, &found);
-        self.held += found.stored.len() as u64;
+        self.held += entry::kept_size(&found.stored);
         self.all.push((key, found));
     }
 

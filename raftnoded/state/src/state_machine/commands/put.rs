@@ -39,7 +39,7 @@ pub(crate) fn keep(
     namespace: &str,
     key: &Bytes,
     value: Bytes,
-    content: Content,
+    content: Content<'_>,
 ) -> Result<PutReply, StoreError> {
     let put = Put {
         lifetime: Lifetime::Keep,
@@ -72,6 +72,7 @@ pub(crate) fn moved(
             size,
             largest,
             class: Class::Data,
+            overwritten: &[],
         });
     write::put(store, &put, content, Some(from.head.life))
 }

@@ -13,7 +13,7 @@ use super::{
     meter::{Meter, check_limit, check_reply},
 };
 use crate::engine::{EngineError, Reader};
-use crate::limits::{MAX_BITMAP_READ, MAX_REPLY, SEARCH_WORK};
+use crate::limits::{MAX_BITMAP_READ, SEARCH_WORK, SHORT_BITMAP};
 use crate::state_machine::layout::{collection, entry::Found, record::scan};
 use crate::state_machine::refusal::StoreError;
 
@@ -39,6 +39,15 @@ impl<'a> Bits<'a> {
             None if found.parts_id().is_some() => Err(Fault::WrongKind),
             None => Ok(Self::Value(found.stored_value())),
         }
+    }
+
+    pub(crate) fn blocks(
+        reader: &'a dyn Reader,
+        meter: &'a Meter,
+        record: collection::Record,
+    ) -> Self {
+        let state = State::new(reader, 0, meter);
+        Self::Blocks(Elements { state, record })
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -207,22 +216,41 @@ pub fn look_up_bits(value: Option<&[u8]>, lookup: &BitLookup) -> Result<Answer, 
     value.map_or(Bits::Missing, Bits::Value).look_up(lookup)
 }
 
-/// Returns an entry as if it had a value, if it is a bitmap of at most `limit` bytes.
+/// Returns the value of a bitmap of at most `limit` bytes.
 #[inline]
-pub(crate) fn joined(
+pub(crate) fn value_of(
     reader: &dyn Reader,
     found: &Found,
     limit: u64,
-) -> Result<Option<Found>, EngineError> {
-    let Some(&record) = found.bitmap().filter(|it| it.counters.added <= limit) else {
-        return Ok(None);
-    };
-    let meter = Meter::default();
-    let bits = Bits::Blocks(Elements {
-        state: State::new(reader, 0, &meter),
-        record,
-    });
-    Ok(Some(found.with_value(&bits.read(0..bits.len())?)))
+) -> Result<Option<Vec<u8>>, EngineError> {
+    let bitmap = found.bitmap().filter(|it| it.counters.added <= limit);
+    bitmap
+        .map(|&it| Bits::blocks(reader, &Meter::default(), it).read(0..it.counters.added))
+        .transpose()
+}
+
+/// Returns a [short bitmap](SHORT_BITMAP) as if it had a value, and any other entry as it is.
+pub(crate) fn joined(reader: &dyn Reader, found: Found) -> Result<Found, EngineError> {
+    Ok(value_of(reader, &found, SHORT_BITMAP)?
+        .map(|value| found.with_value(&value))
+        .unwrap_or(found))
+}
+
+/// Returns a bitmap with its value, unless that is too long for a read.
+#[inline]
+pub(crate) fn entry(
+    reader: &dyn Reader,
+    found: &Found,
+    key: &Bytes,
+    now: u64,
+) -> Result<Option<Entry>, EngineError> {
+    Ok(
+        value_of(reader, found, MAX_BITMAP_READ)?.map(|value| Entry {
+            size: value.len() as u64,
+            value: value.into(),
+            ..found.entry(key.clone(), true, now)
+        }),
+    )
 }
 
 /// Returns an entry with its value, for the reply to a command.
@@ -236,8 +264,9 @@ pub(crate) fn returned(
     now: u64,
 ) -> Result<Entry, StoreError> {
     check_reply(found.bitmap().map_or(0, |it| it.counters.added))?;
-    let joined = joined(reader, found, MAX_REPLY)?;
-    let found = joined.as_ref().unwrap_or(found);
+    if let Some(bitmap) = entry(reader, found, key, now)? {
+        return Ok(bitmap);
+    }
     found.value(namespace, key)?;
     Ok(found.entry(key.clone(), false, now))
 }

@@ -303,7 +303,14 @@ impl Quotas {
             )?;
         }
         let settings = &space.settings;
-        if self.is_deferred || settings.max_keys.or(settings.max_bytes).is_none() {
+        // It must fit beside the keys that stay, or its own write would evict it.
+        let is_evictable = space
+            .cache
+            .as_ref()
+            .zip(found)
+            .is_some_and(|(cache, found)| cache::rank(cache, &found.head).is_some());
+        if (self.is_deferred && !is_evictable) || settings.max_keys.or(settings.max_bytes).is_none()
+        {
             return Ok(());
         }
         let live = found.filter(|found| found.is_live(cx.clock));
@@ -311,7 +318,7 @@ impl Quotas {
         let new = key.len() as u64 + length;
         let wanted = Wanted {
             keys: live.is_none().then(|| space.keys + 1),
-            bytes: (new > old).then(|| space.bytes + new - old),
+            bytes: (new > old).then(|| space.bytes + new - if is_evictable { 0 } else { old }),
             class: if cx.has(Feature::NetEffects) {
                 class()
             } else {

@@ -18,6 +18,7 @@ use super::{
     time::Epoch,
 };
 use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::SHORT_BITMAP;
 
 /// A stored entry. It may have expired.
 pub struct Found {
@@ -65,6 +66,22 @@ impl Parts {
 pub(crate) fn parts_id(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, EngineError> {
     let (head, value) = record::decode_entry(key, stored)?;
     Ok(Parts::decode(key, &head, value)?.map(|parts| parts.id()))
+}
+
+/// Returns about the size that an entry takes in a history when it is removed.
+#[inline]
+pub(crate) fn kept_size(stored: &[u8]) -> u64 {
+    let key = Key::Entry(0, &[]);
+    let decode = |stored| Record::decode(key, record::decode_entry(key, stored).ok()?.1).ok()?;
+    let record = Some(stored)
+        .filter(|it| record::is_sketch(it))
+        .and_then(decode);
+    stored.len() as u64 + record.filter(is_short_bitmap).map_or(0, |it| it.bytes)
+}
+
+/// See [`SHORT_BITMAP`].
+pub(crate) fn is_short_bitmap(record: &Record) -> bool {
+    record.kind == CollectionKind::Bitmap && record.counters.added <= SHORT_BITMAP
 }
 
 impl Found {
@@ -157,6 +174,11 @@ impl Found {
     pub(crate) fn bitmap(&self) -> Option<&Record> {
         self.collection()
             .filter(|it| it.kind == CollectionKind::Bitmap)
+    }
+
+    /// Returns whether a history would keep its contents.
+    pub(crate) fn is_restorable(&self) -> bool {
+        self.parts.is_none() || self.collection().is_some_and(is_short_bitmap)
     }
 
     /// Returns the same entry with a value instead of its parts.

@@ -10,7 +10,6 @@ use common::{
 use siphasher::sip128::SipHasher24;
 
 use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::MAX_BITMAP_READ;
 use crate::state_machine::context::bits;
 use crate::state_machine::layout::entry::{self, FilterRecord, Found};
 use crate::state_machine::layout::globals::clock;
@@ -168,9 +167,9 @@ pub(crate) fn answer(
     if let Some(filter) = found.as_filter() {
         entry.value = look_up(reader, filter, &get.items)?;
     } else if get.items.is_empty()
-        && let Some(joined) = bits::joined(reader, found, MAX_BITMAP_READ)?
+        && let Some(bitmap) = bits::entry(reader, found, &get.key, now)?
     {
-        entry = joined.entry(entry.key, false, now);
+        entry = bitmap;
     }
     Ok(entry)
 }

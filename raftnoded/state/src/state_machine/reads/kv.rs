@@ -5,15 +5,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 use bytes::Bytes;
 use common::{
     protocol::{End, TypedPage},
-    types::{
-        CollectionKind, Count, DEFAULT_MAX_VALUE_BYTES, Entry, Get, List, ListReply, MAX_GET_KEYS,
-        Rejection,
-    },
+    types::{CollectionKind, Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
 };
 
 use super::{filter, usage};
 use crate::engine::{Batch, Engine, EngineError, Reader, Record};
-use crate::limits::{MAX_BITMAP_READ, MAX_PAGE};
+use crate::limits::MAX_PAGE;
 use crate::state_machine::context::elements::State;
 use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
 use crate::state_machine::context::meter::{Meter, check_reply};
@@ -135,15 +132,16 @@ pub fn list_typed(
 ) -> Result<TypedPage, StoreError> {
     let id = namespace::require(reader, &list.namespace)?.id;
     let found = live(reader, id, remaining(list)?, list.reverse)?;
-    // Released programs expect the value of a bitmap that could be one.
-    let limit = if list.keys_only {
-        0
-    } else {
-        DEFAULT_MAX_VALUE_BYTES as u64
-    };
     let found = found.map(|found| {
         let (key, found) = found?;
-        Ok((key, bits::joined(reader, &found, limit)?.unwrap_or(found)))
+        Ok((
+            key,
+            if list.keys_only {
+                found
+            } else {
+                bits::joined(reader, found)?
+            },
+        ))
     });
     page(list, found, max_bytes, revision(reader)?, now)
 }
@@ -268,8 +266,9 @@ pub(crate) fn with_value(
     get: &Get,
     now: u64,
 ) -> Result<Entry, StoreError> {
-    let joined = bits::joined(reader, found, MAX_BITMAP_READ)?;
-    let found = joined.as_ref().unwrap_or(found);
+    if let Some(bitmap) = bits::entry(reader, found, &get.key, now)? {
+        return Ok(bitmap);
+    }
     let entry = found.entry(get.key.clone(), false, now);
     if !entry::is_large_hash(found) {
         found.value(&get.namespace, &get.key)?;

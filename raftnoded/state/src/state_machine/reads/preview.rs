@@ -57,7 +57,7 @@ pub fn preview_delete(
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(view, Key::Entry(id, key), stored)?;
         preview.keys += u64::from(found.is_live(clock));
-        if found.is_live(clock) && found.parts_id().is_some() {
+        if found.is_live(clock) && !found.is_restorable() {
             preview.not_kept += 1;
             if preview.not_kept_keys.len() < MAX_UNDO_KEYS {
                 preview.not_kept_keys.push(Bytes::copy_from_slice(key));

@@ -8,6 +8,7 @@ use common::{
 
 use super::state::Store;
 use crate::engine::{EngineError, RawKey, Slice};
+use crate::limits::SHORT_BITMAP;
 use crate::state_machine::context::{Context, bits, lookup};
 use crate::state_machine::derived::{class::Class, expiry, history, parts, quota};
 use crate::state_machine::layout::entry::{self, Found};
@@ -22,7 +23,7 @@ pub(crate) const ONLY_PLAIN: &str =
 
 /// The content of a write.
 #[derive(Clone, Copy)]
-pub enum Content {
+pub enum Content<'a> {
     Value(Option<ValueType>),
     /// A value from the history. Its undo has passed the quotas as a whole.
     Restored(Option<ValueType>),
@@ -32,10 +33,12 @@ pub enum Content {
     Parts {
         id: u64,
         size: u64,
-        /// The size that counts as one value in a quota.
+        /// The size that counts as one value in a quota. For a bitmap, it is the length.
         largest: u64,
         /// Decides how far it may exceed the quotas.
         class: Class,
+        /// The former bytes of a bitmap that has changed, as [spans](history::patch).
+        overwritten: &'a [u8],
     },
 }
 
@@ -43,7 +46,7 @@ pub enum Content {
 pub(crate) fn put(
     store: &mut Store<'_>,
     put: &Put,
-    content: Content,
+    content: Content<'_>,
     life: Option<Life>,
 ) -> Result<PutReply, StoreError> {
     let (name, key) = (&put.namespace, &put.key);
@@ -112,10 +115,21 @@ pub(crate) fn put(
     }
     let stored = record::encode_entry(&head, &put.value);
     update_indexes(store, &mut space, key, found.as_ref(), Some((&head, size)))?;
-    if let Some(found) = &found
-        && found.parts_id() != parts_id
-    {
-        parts::abandon(store, found)?;
+    let mut patch = None;
+    if let Some(found) = found.as_ref().filter(|it| it.parts_id().is_some()) {
+        if let Content::Parts { overwritten, .. } = content
+            && found.parts_id() == parts_id
+        {
+            let stays = largest <= SHORT_BITMAP;
+            patch = store
+                .recorder
+                .patch_for(&store.cx, space.id, found, overwritten, stays)?;
+        } else {
+            patch = store
+                .recorder
+                .patch_for(&store.cx, space.id, found, &[], false)?;
+            parts::abandon(store, found)?;
+        }
     }
     store.put_value(encoded.clone(), Slice::clone(&stored));
     if usage != (space.keys, space.bytes) || space.cache.is_some() {
@@ -126,9 +140,9 @@ pub(crate) fn put(
     }
     let owner = (&name[..], space.id);
     let replaced = match found {
-        Some(found) if found.is_live(clock) => Some(found.stored),
+        Some(found) if found.is_live(clock) => patch.or(Some(found.stored)),
         Some(expired) => {
-            let records = [None, Some(expired.stored)];
+            let records = [None, patch.or(Some(expired.stored))];
             announce(store, owner, EventKind::Expire, encoded.clone(), records)?;
             None
         }
@@ -236,8 +250,7 @@ pub(crate) fn remove(
     key: &[u8],
     found: &Found,
 ) -> Result<(), EngineError> {
-    parts::abandon(store, found)?;
-    unlink(store, name, space, key, found)
+    unlink(store, name, space, key, found, None)
 }
 
 /// Deletes a key if it exists. The parts with this id are gone already, or another entry takes them.
@@ -251,10 +264,7 @@ pub(crate) fn remove_without_parts(
         return Ok(());
     };
     if let Some(found) = lookup::find_live(store, Key::Entry(space.id, key))? {
-        if found.parts_id() != id {
-            parts::abandon(store, &found)?;
-        }
-        unlink(store, name, &mut space, key, &found)?;
+        unlink(store, name, &mut space, key, &found, id)?;
         store.store_namespace(name, &space);
     }
     Ok(())
@@ -287,7 +297,14 @@ fn unlink(
     space: &mut NamespaceRecord,
     key: &[u8],
     found: &Found,
+    spared_parts: Option<u64>,
 ) -> Result<(), EngineError> {
+    let patch = store
+        .recorder
+        .patch_for(&store.cx, space.id, found, &[], false)?;
+    if found.parts_id() != spared_parts {
+        parts::abandon(store, found)?;
+    }
     update_indexes(store, space, key, Some(found), None)?;
     let place = Key::Entry(space.id, key).encode();
     store.batch.delete(place.clone());
@@ -296,7 +313,7 @@ fn unlink(
     } else {
         EventKind::Delete
     };
-    let records = [None, Some(Slice::clone(&found.stored))];
+    let records = [None, patch.or_else(|| Some(Slice::clone(&found.stored)))];
     announce(store, (name, space.id), kind, place, records)
 }
 

@@ -346,3 +346,74 @@ fn an_undo_passes_a_compaction_and_keeps_a_live_lease() {
     );
     invariants::check(&**it.engine());
 }
+
+fn limit_history(max_age: Change<Duration>, max_bytes: Change<u64>) -> Work {
+    let namespace = SPACE.to_owned();
+    work(Command::SetHistory(common::protocol::SetHistory {
+        namespace,
+        max_age,
+        max_bytes,
+    }))
+}
+
+#[test]
+fn a_history_ages_only_as_far_as_its_clients_have_compacted() {
+    let mut store = tenant(TestEngine::memory());
+    store.apply(&[raise(3), limit_history(Change::Set(ms(1000)), Change::Keep)]);
+    for _ in 0..10 {
+        store.apply(&[put(SPACE, b"k", b"v")]);
+        store.now += 1000;
+    }
+    let (due, revision) = (
+        |store: &Store| due_trims(&**store.engine(), store.now).unwrap(),
+        store.index - 6,
+    );
+    assert_eq!(due(&store), []);
+    store.act(Action::Compact(revision as i64)).unwrap();
+    store.apply(&[Work::Upkeep(due(&store).remove(0))]);
+    assert_eq!(
+        describe_histories(&**store.engine(), Some(SPACE)).unwrap()[0].oldest,
+        revision - 1
+    );
+    assert_eq!(cut_histories(&**store.engine()).unwrap(), []);
+}
+
+#[test]
+fn a_sifted_watch_gets_all_its_events_or_is_compacted() {
+    let (rng, mut store) = (&mut StdRng::seed_from_u64(66), tenant(TestEngine::memory()));
+    store.apply(&[raise(3), limit_history(Change::Keep, Change::Set(30_000))]);
+    let mut resumed = 0;
+    for _ in 0..60 {
+        let keys = Vec::from_iter((0..20).map(|_| random_keys(rng)));
+        let ranges = Vec::from_iter(keys.iter().map(KeyRange::from));
+        let sieves = sift(&**store.engine(), SPACE, &ranges, 1).unwrap();
+        // A sieve also holds for later changes.
+        store.apply(&Vec::from_iter((0..20).map(|_| random_work(rng))));
+        let floor = describe_histories(&**store.engine(), Some(SPACE)).unwrap()[0].oldest;
+        for (range, sieve) in ranges.into_iter().zip(&sieves) {
+            let from = (floor + 5).saturating_sub(rng.random_range(0..20)).max(1);
+            let Ok((found, _)) = events(
+                &**store.engine(),
+                SPACE,
+                range,
+                Cursor::at(from),
+                Some(sieve),
+                usize::MAX,
+            ) else {
+                assert!(from <= floor);
+                continue;
+            };
+            let expected = store
+                .events
+                .iter()
+                .filter(|it| it.revision >= from && range.contains(it.key()));
+            let brief = |it: &Event| (it.revision, it.new.clone(), it.old.clone());
+            assert!(
+                found.iter().map(|it| brief(&it.0)).eq(expected.map(brief)),
+                "{range:?} from {from}"
+            );
+            resumed += u32::from(from <= floor);
+        }
+    }
+    assert!(resumed > 100, "{resumed}");
+}

@@ -381,3 +381,17 @@ fn a_history_ages_only_if_the_date_and_the_clock_agree() {
         assert_eq!(store.history(DEFAULT).unwrap().oldest == deleted, has_aged);
     }
 }
+
+#[test]
+fn without_room_a_history_stops_growing_and_says_so() {
+    let mut store = store();
+    store.apply(&[raise(3)]);
+    let overwrite = |store: &mut Store, turns| {
+        (0..turns).for_each(|_| drop(store.apply(&puts(DEFAULT, 0..1, 10_000))));
+        let cuts = cut_histories(&**store.engine()).unwrap().len();
+        (store.history(DEFAULT).unwrap().bytes / 100_000, cuts)
+    };
+    assert_eq!(overwrite(&mut store, 103), (10, 0));
+    store.room = Some(0);
+    assert_eq!(overwrite(&mut store, 50), (10, 1));
+}

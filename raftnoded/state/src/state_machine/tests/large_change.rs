@@ -82,7 +82,7 @@ impl Store {
         self.index
     }
 
-    fn finish_large(&mut self, revision: u64) -> Result<Outcome, Error> {
+    pub(super) fn finish_large(&mut self, revision: u64) -> Result<Outcome, Error> {
         loop {
             if let Some(outcome) = self.step_large(revision, 400) {
                 invariants::check(&**self.engine());
@@ -293,6 +293,9 @@ fn a_delete_stops_recording_when_space_runs_out() {
     let mut store = filled();
     let revision = store.start_large(delete_prefix("a/"));
     store.step_large(revision, 200);
+    while store.kept().bytes <= 2 * crate::limits::RESERVED_HISTORY_BYTES {
+        assert!(store.step_large(revision, 200).is_none());
+    }
     store.relieve(true);
     store.finish_large(revision).unwrap();
     assert_eq!((store.kept().oldest, store.kept().bytes), (revision, 0));

@@ -1,6 +1,7 @@
 //! Random commands against a plain model, and damage of every kind, on every engine.
 
 mod basics;
+mod bitmaps;
 mod bloom;
 mod budget;
 mod caches;
@@ -26,6 +27,7 @@ mod rehearsal;
 mod released;
 mod schedule;
 mod settings;
+mod shrinking;
 mod snapshot;
 mod value_types;
 

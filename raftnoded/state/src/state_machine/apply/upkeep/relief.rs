@@ -120,10 +120,15 @@ fn first_spared(
     }
 }
 
-/// Returns whether caches could free more memory than this.
+/// Returns whether caches could free more memory than this now.
 pub fn caches_exceed(reader: &dyn Reader, mut memory: u64) -> Result<bool, EngineError> {
+    let running = large_changes(reader)?;
     for found in cache::all(reader) {
-        match memory.checked_sub(Amount::evictable(&found?.1).memory()) {
+        let (_, space) = found?;
+        if running.iter().any(|large| large.id == space.id) {
+            continue;
+        }
+        match memory.checked_sub(Amount::evictable(&space).memory()) {
             Some(left) => memory = left,
             None => return Ok(true),
         }

@@ -15,10 +15,11 @@ use super::{
     metered, number,
     writer::{Target, Writer},
 };
-use crate::limits::SMALL_BITMAP;
+use crate::limits::{SHORT_BITMAP, SMALL_BITMAP};
 use crate::state_machine::commands::put::check_size;
 use crate::state_machine::context::bits::{Bits, block_of};
 use crate::state_machine::context::elements::State;
+use crate::state_machine::derived::history::patch;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content};
@@ -42,7 +43,11 @@ fn change<T>(
         (range.end - first) as usize,
     );
     bytes.resize(bytes.len().max(end), 0);
-    let result = change(&mut bytes[(range.start - first) as usize..end]);
+    let own = &mut bytes[(range.start - first) as usize..end];
+    if !bitmap.is_new() && range.start < SHORT_BITMAP {
+        patch::add_span(&mut bitmap.overwritten, range.start, own);
+    }
+    let result = change(own);
     for ((start, old), mut new) in stored
         .into_iter()
         .zip(bytes.chunks(BITMAP_BLOCK_BYTES as usize))

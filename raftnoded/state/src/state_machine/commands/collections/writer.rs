@@ -81,6 +81,8 @@ pub(crate) struct Writer<'a, 'b> {
     has_id: bool,
     /// Decides how far it may exceed the quotas. A consumer needs the overdraft to finish its items.
     pub class: Class,
+    /// See [`Content::Parts`].
+    pub overwritten: Vec<u8>,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
@@ -116,6 +118,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             lost_edges: [false; 2],
             has_id: false,
             class: Class::Data,
+            overwritten: Vec::new(),
         }
     }
 
@@ -373,8 +376,12 @@ impl<'a, 'b> Writer<'a, 'b> {
         let content = Content::Parts {
             id: self.record.id,
             size: self.record.bytes,
-            largest: self.largest,
+            largest: match self.kind() == CollectionKind::Bitmap {
+                true => self.record.counters.added,
+                false => self.largest,
+            },
             class: self.class,
+            overwritten: &self.overwritten,
         };
         write::put(self.store, &put, content, None).map(drop)
     }

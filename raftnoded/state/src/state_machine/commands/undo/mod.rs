@@ -79,7 +79,11 @@ fn plan_if_small(store: &Store<'_>, revert: &Revert) -> Result<Option<Plan>, Sto
             Ok(None)
         }
         plan => Ok(Some(plan?).filter(|plan| {
-            recorder::is_small(plan.needs.keys, plan.needs.recorded, store.max_small_keys)
+            recorder::is_small(
+                plan.needs.keys,
+                plan.needs.recorded + plan.needs.copied,
+                store.max_small_keys,
+            )
         })),
     }
 }

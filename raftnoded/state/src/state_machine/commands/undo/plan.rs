@@ -56,6 +56,8 @@ pub struct UndoNeeds {
     pub deleted: u64,
     /// The size of the values that it restores.
     pub value_bytes: u64,
+    /// The part of that which takes new memory. Other values move out of the history.
+    pub copied: u64,
     /// See [`recorder::memory_of`].
     pub recorded: u64,
     /// Whether it leaves a part of a revision, which a later undo may need.
@@ -142,7 +144,8 @@ enum Before<'a> {
     Missing,
     /// Its expiry is among the changes.
     Expired,
-    Entry(EntryHead, &'a [u8]),
+    /// A short bitmap has no value here, because only the restore puts it together.
+    Entry(EntryHead, Option<&'a [u8]>),
 }
 
 impl Planner<'_> {
@@ -202,10 +205,13 @@ impl Planner<'_> {
                 other_life = life.filter(|it| *it != head.life || change.head.is_expiry());
                 head.life = life.unwrap_or(head.life);
                 match (record::referred(place, old)?, &found) {
-                    (None, _) => Before::Entry(head, value),
+                    (None, _) => Before::Entry(
+                        head,
+                        record::as_patch(place, old)?.is_none().then_some(value),
+                    ),
                     (Some(revision), Some(found)) if found.head.revision == revision => {
                         (head.sketch, head.value_type) = (None, found.head.value_type);
-                        Before::Entry(head, found.stored_value())
+                        Before::Entry(head, Some(found.stored_value()))
                     }
                     (Some(revision), _) => {
                         self.moved.insert(scope::hash(key), (revision, head.life));
@@ -223,8 +229,9 @@ impl Planner<'_> {
             return Ok(());
         }
         let mut restored = 0;
-        if let Before::Entry(_, value) = before {
-            restored = value.len() as u64;
+        if let Before::Entry(head, value) = before {
+            restored = head.size(value.unwrap_or_default());
+            self.plan.needs.copied += value.map_or(restored, |_| 0);
             self.tally.added += key.len() as u64 + restored;
             self.tally.largest = self.tally.largest.max(restored);
         }
@@ -271,7 +278,7 @@ impl Planner<'_> {
                     head.sketch.or(it.head.sketch).is_none()
                         && it.head.life == head.life
                         && it.head.value_type == head.value_type
-                        && it.stored_value() == value
+                        && Some(it.stored_value()) == value
                 };
                 if is_to_moment && current.is_some_and(is_same) {
                     return Ok(None);
@@ -280,7 +287,7 @@ impl Planner<'_> {
                     .is_some_and(|end| end <= self.state.clock)
                 {
                     UndoEffect::SkipExpired
-                } else if head.sketch.is_some() {
+                } else if let Some(value) = head.sketch.and(value) {
                     if current.is_none()
                         || Record::decode(Key::Entry(self.log.space.id, key), value)?.is_some()
                     {
@@ -297,7 +304,7 @@ impl Planner<'_> {
             }
         };
         Ok(Some(match current.filter(|_| !effect.is_skip()) {
-            Some(current) if current.parts_id().is_some() => {
+            Some(current) if !current.is_restorable() => {
                 self.plan.spares_parts = true;
                 UndoEffect::SkipNotKept
             }

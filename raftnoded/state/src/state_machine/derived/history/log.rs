@@ -67,9 +67,9 @@ impl Head {
 pub(crate) type Place = (u64, u32);
 
 /// The place of a replaced entry.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Old {
-    chunk: u64,
+    pub chunk: u64,
     offset: usize,
     pub length: usize,
 }

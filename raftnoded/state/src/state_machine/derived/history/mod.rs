@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`log`] | The format, and scans. |
 //! | [`recorder`] | Appends the changes of each log entry. |
+//! | [`patch`] | The past contents of short bitmaps. |
 //! | [`large`] | Appends the pieces of large changes. |
 //! | [`limits`] | Settings, trimming and purging. |
 //!
@@ -25,11 +26,12 @@
 //! # Caveats
 //!
 //! - A change of a TTL is not recorded. A past state shows an expired key until the revision that removed it.
-//! - Past contents of sketches and collections are not kept.
+//! - Past contents of sketches, collections and long bitmaps are not kept.
 
 pub(crate) mod large;
 pub(crate) mod limits;
 pub(crate) mod log;
+pub(crate) mod patch;
 pub(crate) mod recorder;
 
 use std::time::Duration;

@@ -10,6 +10,7 @@ use common::{protocol::Feature, types::EventKind};
 use super::{
     HistoryRecord, large, limits,
     log::{self, Head},
+    patch,
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
 use crate::limits::{
@@ -18,6 +19,7 @@ use crate::limits::{
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
+use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
 
@@ -51,7 +53,7 @@ impl Waiting {
 
 /// Returns the memory that recording a change takes, given the record that it replaces.
 pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
-    CHANGE_BYTES + (place.len() + old.map_or(0, |it| it.len())) as u64
+    CHANGE_BYTES + place.len() as u64 + old.map_or(0, |it| entry::kept_size(it))
 }
 
 /// Returns whether changes with this much memory are recorded, if the leader has `room` for their log entry.
@@ -172,6 +174,37 @@ impl Recorder {
                 batch.put(Key::History(id).encode(), open.history.encode());
             }
         }
+    }
+
+    /// Returns the [`patch`] to record in place of a short bitmap. `stays` says that it remains one, with the same blocks.
+    #[inline]
+    pub fn patch_for(
+        &mut self,
+        cx: &Context<'_>,
+        id: NamespaceId,
+        found: &Found,
+        overwritten: &[u8],
+        stays: bool,
+    ) -> Result<Option<Slice>, EngineError> {
+        let Some(&bitmap) = found.collection().filter(|it| entry::is_short_bitmap(it)) else {
+            return Ok(None);
+        };
+        // Without room, the change leaves a gap, unless a large change runs.
+        if self.open(&cx.batch, id)?.is_none()
+            || (!self.has_room(0) && cx.locks.holders().is_empty())
+        {
+            return Ok(None);
+        }
+        if stays {
+            return Ok(Some(record::patch(
+                &found.head,
+                bitmap.counters.added,
+                false,
+                overwritten,
+            )));
+        }
+        cx.cost.add(bitmap.bytes);
+        patch::whole(&cx.batch, &found.head, bitmap, overwritten).map(Some)
     }
 
     /// Notes a change of an entry, with the record that it replaced.

@@ -25,6 +25,9 @@ const FORM_SKETCH: u8 = 2;
 /// A [`reference()`]: the fields of a sketch, then a revision.
 const FORM_REFERENCE: u8 = 3;
 
+/// A [`patch()`]: the fields of a sketch, then whether it is whole, then its spans.
+const FORM_PATCH: u8 = 4;
+
 /// An entry with a value adds one of these to its form, so a type takes no space.
 const TYPE_BITS: [(u8, ValueType); 3] = [
     (0x10, ValueType::Text),
@@ -308,7 +311,7 @@ pub fn decode_entry<'a>(
     let ((numbers, life), value) = match form {
         FORM => take(key, body).map(|(numbers, value)| ((numbers, Life::Forever), value))?,
         FORM_EXPIRING => take(key, body)?,
-        FORM_SKETCH | FORM_REFERENCE => {
+        FORM_SKETCH | FORM_REFERENCE | FORM_PATCH => {
             let ((numbers, life, size), rest) = take(key, body)?;
             sketch = Some(size);
             (
@@ -340,7 +343,12 @@ pub fn brief(key: Key<'_>, stored: &[u8]) -> Result<Slice, EngineError> {
 /// Whether an entry is [`brief`].
 pub fn is_brief(stored: &[u8]) -> bool {
     let has_no_value = || matches!(decode_entry(Key::Entry(0, &[]), stored), Ok((_, [])));
-    stored.first() == Some(&FORM_SKETCH) && has_no_value()
+    is_sketch(stored) && has_no_value()
+}
+
+/// Returns whether an entry is a sketch or a collection, or is [`brief`].
+pub(crate) fn is_sketch(stored: &[u8]) -> bool {
+    stored.first() == Some(&FORM_SKETCH)
 }
 
 /// Returns an entry that has the same value as the one that `revision` wrote to its key. Only histories have such
@@ -357,6 +365,25 @@ pub(crate) fn referred(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
     };
     let ((.., revision), _) = take::<([u64; 3], Life, u64, u64)>(key, body)?;
     Ok(Some(revision))
+}
+
+/// Returns a past bitmap: the spans in which it differs from the next entry of its key, or from zeros if it `is_whole`.
+/// Only histories have such entries, and they decode like [`brief`] ones.
+pub(crate) fn patch(head: &EntryHead, size: u64, is_whole: bool, spans: &[u8]) -> Slice {
+    let numbers = (head.create_revision, head.revision, head.version);
+    with_tail(FORM_PATCH, &(numbers, head.life, size, is_whole), spans)
+}
+
+/// Returns whether a [`patch()`] is whole, and its spans. Returns `None` for other entries.
+pub(crate) fn as_patch<'a>(
+    key: Key<'_>,
+    stored: &'a [u8],
+) -> Result<Option<(bool, &'a [u8])>, EngineError> {
+    let Some((&FORM_PATCH, body)) = stored.split_first() else {
+        return Ok(None);
+    };
+    let ((.., is_whole), spans) = take::<([u64; 3], Life, u64, bool)>(key, body)?;
+    Ok(Some((is_whole, spans)))
 }
 
 /// Returns the error for a record that should exist.

@@ -122,15 +122,18 @@ fn events_of(
     } in picked
     {
         let place = Key::Entry(id, key);
-        let mut old = old.map(|old| olds.read(key, old)).transpose()?;
-        let mut new = match new {
-            Some(new) => Some(news.read(key, *new)?),
-            None if head.leaves_key() => Some(record::require(reader, place)?),
-            None => None,
+        let has_values = head.kind != EventKind::Change;
+        let old = old
+            .filter(|_| has_values)
+            .map(|old| olds.read(key, old))
+            .transpose()?;
+        let new = match (new, has_values) {
+            (Some(new), true) => Some(news.read(key, *new)?),
+            (Some(new), false) => Some(news.brief(key, *new)?),
+            (None, _) if !head.leaves_key() => None,
+            (None, true) => Some(record::require(reader, place)?),
+            (None, false) => Some(record::brief(place, &record::require(reader, place)?)?),
         };
-        if head.kind == EventKind::Change {
-            (old, new) = (None, new.map(|new| record::brief(place, &new)).transpose()?);
-        }
         let event = Event {
             revision: head.revision,
             date: head.date,
@@ -152,7 +155,9 @@ fn events_of(
 /// Returns whether no key of a range has changed from a revision up to the floor, as far as that can be proved.
 fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, EngineError> {
     let (dropped, floor) = (log.history.dropped, log.history.floor);
-    if dropped.trimmed_after.is_none_or(|after| from <= after) {
+    if dropped.trimmed_after.is_none_or(|after| from <= after)
+        || (range.as_key().is_none() && dropped.last_removal >= from)
+    {
         return Ok(false);
     }
     // The last write to a key that existed at the floor. Its entry is still current, or a later change has it.

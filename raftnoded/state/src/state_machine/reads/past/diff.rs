@@ -20,9 +20,9 @@ use super::{
     values::Values,
 };
 use crate::engine::{EngineError, Reader, Slice};
-use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::context::{bits, locks::require_unlocked};
 use crate::state_machine::derived::history::log::{CONTINUE, Head, Log, Old};
-use crate::state_machine::layout::{keys::Key, record, user};
+use crate::state_machine::layout::{entry::Found, keys::Key, record, user};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
@@ -63,7 +63,10 @@ pub fn diff(
         let before = before.map(|old| earlier.read(key, old)).transpose()?;
         let after = match after {
             Some(old) => Some(later.read(key, old)?),
-            None if last.leaves_key() => Some(record::require(view, place)?),
+            None if last.leaves_key() => {
+                let found = Found::read(view, place, record::require(view, place)?)?;
+                Some(bits::joined(view, found)?.stored)
+            }
             None => None,
         };
         let size: usize = before.iter().chain(&after).map(|it| it.len()).sum();

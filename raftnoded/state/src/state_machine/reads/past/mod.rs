@@ -28,7 +28,7 @@ use common::{
 use super::{filter, kv};
 use crate::engine::{EngineError, Reader, Slice};
 use crate::limits::MAX_PAGE;
-use crate::state_machine::context::locks::require_unlocked;
+use crate::state_machine::context::{bits, locks::require_unlocked};
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Old, STOP};
 use crate::state_machine::layout::entry::{Found, not_a_filter};
 use crate::state_machine::layout::keys::{self, Key};
@@ -151,10 +151,13 @@ impl<'a> Past<'a> {
     }
 
     fn read(&self, key: &[u8], stored: Slice, keys_only: bool) -> Result<Found, StoreError> {
-        if !keys_only {
-            self.require_value(key, &stored)?;
+        let found = Found::read(self.log.reader, self.place(key), stored)?;
+        if keys_only {
+            return Ok(found);
         }
-        Ok(Found::read(self.log.reader, self.place(key), stored)?)
+        self.require_value(key, &found.stored)?;
+        // A short bitmap with blocks is the current one.
+        Ok(bits::joined(self.log.reader, found)?)
     }
 
     /// Returns an entry, with its TTL from `now` on.

@@ -3,13 +3,19 @@
 //! A large undo must not double the memory. So it moves each value back to its key, and leaves a
 //! [reference](record::reference) to its own revision in the log. The value is then in the current entry, or in the
 //! next change of the key. That change is later in the log, so trimming never removes it first.
+//!
+//! A short bitmap is put together from its [patches](patch).
 
 use std::collections::{BTreeMap, HashMap};
 
+use common::types::ValueType;
+
 use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::SHORT_BITMAP;
 use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
-use crate::state_machine::layout::record;
+use crate::state_machine::layout::{entry::Found, record};
+use crate::state_machine::{context::bits, derived::history::patch};
 
 /// No reference is longer: it has two bytes and seven numbers.
 const MAX_REFERENCE: usize = 72;
@@ -25,10 +31,14 @@ pub(crate) struct Values<'a> {
     targets: BTreeMap<u64, HashMap<Vec<u8>, Option<Old>>>,
     /// The number of targets that were not found yet.
     missing: usize,
+    /// The wanted entries, until the first patch is read.
+    wanted: Vec<(Vec<u8>, Old)>,
+    /// The replaced entries of each wanted bitmap, in the order of the log.
+    chains: HashMap<Vec<u8>, Vec<Old>>,
 }
 
 impl<'a> Values<'a> {
-    /// Prepares to read these entries. It scans the log at most once.
+    /// Prepares to read these entries. It scans the log at most once for references, and once for bitmaps.
     pub(crate) fn new<'k>(
         log: &Log<'a>,
         wanted: impl IntoIterator<Item = (&'k [u8], Old)>,
@@ -41,9 +51,12 @@ impl<'a> Values<'a> {
             later: Replaced::new(id),
             targets: BTreeMap::new(),
             missing: 0,
+            wanted: Vec::new(),
+            chains: HashMap::new(),
         };
         for (key, old) in wanted {
             values.want(key, old)?;
+            values.wanted.push((key.to_vec(), old));
         }
         let Some(&earliest) = values.targets.keys().next() else {
             return Ok(values);
@@ -81,6 +94,19 @@ impl<'a> Values<'a> {
     pub(crate) fn read(&mut self, key: &[u8], old: Old) -> Result<Slice, EngineError> {
         let place = Key::Entry(self.id, key);
         let stored = Slice::from(self.replaced.read(self.reader, old)?);
+        if let Some((is_whole, _)) = record::as_patch(place, &stored)? {
+            let (mut head, _) = record::decode_entry(place, &stored)?;
+            let chain = if is_whole {
+                vec![old]
+            } else {
+                self.chain(key, old)?
+            };
+            let Some(value) = self.join(place, &head, &chain)? else {
+                return record::brief(place, &stored);
+            };
+            (head.sketch, head.value_type) = (None, ValueType::of_string(&value));
+            return Ok(record::encode_entry(&head, &value));
+        }
         let (mut holder, mut passed) = (Slice::clone(&stored), 0);
         while let Some(revision) = record::referred(place, &holder)?.filter(|it| *it > passed) {
             passed = revision;
@@ -99,6 +125,69 @@ impl<'a> Values<'a> {
         }
         (head.sketch, head.value_type) = (None, held.value_type);
         Ok(record::encode_entry(&head, value))
+    }
+
+    /// Returns the record of an entry without its value.
+    pub(crate) fn brief(&mut self, key: &[u8], old: Old) -> Result<Slice, EngineError> {
+        record::brief(
+            Key::Entry(self.id, key),
+            self.replaced.read(self.reader, old)?,
+        )
+    }
+
+    /// Returns the replaced entries of a wanted bitmap, from the `first` on.
+    fn chain(&mut self, key: &[u8], first: Old) -> Result<Vec<Old>, EngineError> {
+        let mut start = u64::MAX;
+        for (key, old) in std::mem::take(&mut self.wanted) {
+            let stored = self.later.read(self.reader, old)?;
+            if let Some((false, _)) = record::as_patch(Key::Entry(self.id, &key), stored)? {
+                start = start.min(old.chunk);
+                self.chains.insert(key, Vec::new());
+            }
+        }
+        if start < u64::MAX {
+            log::visit(self.reader, self.id, start..u64::MAX, false, |change| {
+                if let Some(chain) = self.chains.get_mut(change.key) {
+                    chain.extend(change.old);
+                }
+                CONTINUE
+            })?;
+        }
+        let all = self.chains.get(key).into_iter().flatten();
+        Ok(all.copied().filter(|it| *it >= first).collect())
+    }
+
+    /// Returns the value of the first bitmap in a chain, unless a link is missing.
+    fn join(
+        &mut self,
+        place: Key<'_>,
+        head: &record::EntryHead,
+        chain: &[Old],
+    ) -> Result<Option<Vec<u8>>, EngineError> {
+        let (mut value, mut links) = (None, 0);
+        while value.is_none()
+            && let Some(old) = chain.get(links)
+        {
+            let Some((is_whole, _)) = record::as_patch(place, self.later.read(self.reader, *old)?)?
+            else {
+                return Ok(None);
+            };
+            (value, links) = (is_whole.then(Vec::new), links + 1);
+        }
+        if value.is_none()
+            && let Some(current) = Found::get(self.reader, place)?
+        {
+            value = bits::value_of(self.reader, &current, SHORT_BITMAP)?;
+        }
+        let Some(mut value) = value else {
+            return Ok(None);
+        };
+        value.resize(head.size(&[]).min(SHORT_BITMAP) as usize, 0);
+        for old in chain[..links].iter().rev() {
+            let found = record::as_patch(place, self.later.read(self.reader, *old)?)?;
+            patch::apply(place, found.unwrap_or_default().1, &mut value)?;
+        }
+        Ok(Some(value))
     }
 }
 

@@ -2,11 +2,13 @@
 //!
 //! ```text
 //! BENCH_SUBJECTS   `redis`, or see `Raftnode::start` (each benchmark has its own default)
-//! BENCH_ROUNDS     the number of turns of each subject (5; 7 for the lengths, and 52 for the cache)
-//! BENCH_REQUESTS   the requests of a turn (50000; 25000 for the cache)
+//! BENCH_ROUNDS     the number of turns of each subject (5; 7 for the lengths)
+//! BENCH_REQUESTS   the requests of a turn (50000)
 //! BENCH_QUEUED     the values that pass through the queue (5000000)
-//! BENCH_CACHED     the values that pass through the cache (10000000)
+//! BENCH_BITMAP     the size of the bitmap (16777216)
 //! ```
+
+mod caches;
 
 use std::{process::Command, thread, time::Instant};
 
@@ -19,14 +21,11 @@ use tokio::{
 };
 
 use super::{list, quartiles, setup::Raftnode};
-use crate::{
-    harness::{
-        packages::run,
-        redis_server::Redis,
-        resp::{Client, command},
-        variable,
-    },
-    protocols::hostile::memory_bytes,
+use crate::harness::{
+    packages::run,
+    redis_server::Redis,
+    resp::{Client, command},
+    variable,
 };
 
 /// Counts the calls in a window of a minute.
@@ -268,55 +267,58 @@ async fn streams() {
     );
 }
 
-/// Each cache has its own cluster, because the snapshots of a full one take longer. They fall into few turns, so the ratio
-/// is that of the total times. The default turns span two snapshots.
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench-collections`"]
-async fn a_full_cache() {
-    let requests = variable("BENCH_REQUESTS", 25_000);
-    let writes = variable("BENCH_CACHED", 10_000_000);
-    let set = format!("--dbnum 1 SET key:__rand_int__ {}", "v".repeat(100));
-    println!(
-        "\n| server | full, per second | times an empty one | MiB of data, and of the process, after each fifth |"
+async fn bitmaps() {
+    let (requests, bytes) = (
+        variable("BENCH_REQUESTS", 50_000),
+        variable("BENCH_BITMAP", 16_u64 << 20),
     );
-    println!("|{}", " --- |".repeat(4));
-    for name in list("BENCH_SUBJECTS", "memory")
-        .into_iter()
-        .filter(|it| it != "redis")
-    {
-        let both = [
-            Subject::start(name.clone()).await,
-            Subject::start(name.clone()).await,
-        ];
-        let clusters = both
-            .each_ref()
-            .map(|it| &it.raftnode.as_ref().expect("cluster").cluster);
-        for cluster in clusters {
-            let create = ["-q", "ns", "create", "1", "--max-bytes", "64MiB", "--evict"];
-            cluster.raftctl(0).run(&create).prints("");
+    println!("\n| server | SETBIT, per second | times SET |");
+    println!("|{}", " --- |".repeat(3));
+    for subject in Subject::start_all("memory rocksdb").await {
+        let mut client = subject.client();
+        client.run(&format!("SETBIT bits {} 1", 8 * bytes - 1));
+        for start in (0..bytes).step_by(1 << 20) {
+            let fill = command(&format!("SETRANGE bits {start}"))
+                .arg(vec![1_u8; 1 << 20])
+                .to_owned();
+            assert_eq!(client.pipeline(&[fill]), [bytes.to_string()]);
         }
-        let ([full, empty], mut sizes) = (&both, Vec::new());
-        for _ in 0..5 {
-            full.rate(&set, writes / 5, 16);
-            let data = clusters[0].details(0).await.expect("details").memory_bytes;
-            sizes.push(format!(
-                "{} {}",
-                data >> 20,
-                memory_bytes(clusters[0]) >> 20
+        // `redis-benchmark` pads its numbers with zeros, which is no valid offset.
+        let rate = async |words: fn(u64) -> String| {
+            let began = Instant::now();
+            let connections = (0..64).map(async |_| {
+                let (mut socket, mut reply) = (
+                    TcpStream::connect(&subject.address)
+                        .await
+                        .expect("connection"),
+                    [0; 256],
+                );
+                for _ in 0..requests / 64 {
+                    let request =
+                        command(&words(rand::random_range(0..8 * bytes))).get_packed_command();
+                    socket.write_all(&request).await.expect("command");
+                    assert!(socket.read(&mut reply).await.expect("reply") > 0 && reply[0] != b'-');
+                }
+            });
+            join_all(connections).await;
+            requests as f64 / began.elapsed().as_secs_f64()
+        };
+        let mut rounds = Vec::new();
+        for _ in 0..variable("BENCH_ROUNDS", 5) {
+            rounds.push((
+                rate(|it| format!("SETBIT bits {it} 1")).await,
+                rate(|it| format!("SET {} 1", it % 100_000)).await,
             ));
         }
-        let (rounds, mut seconds) = (variable("BENCH_ROUNDS", 52), [0.0; 2]);
-        for _ in 0..rounds {
-            for (subject, total) in both.iter().zip(&mut seconds) {
-                *total += requests as f64 / subject.rate(&set, requests, 1);
-            }
-            assert_eq!(empty.client().run("SELECT 1; FLUSHDB"), "OK; OK");
-        }
-        let rate = (rounds * requests) as f64 / seconds[0] / 1000.0;
-        println!(
-            "| {name} | {rate:.1}k | {:.2} | {} |",
-            seconds[1] / seconds[0],
-            sizes.join(", ")
-        );
+        print_ratios(&subject.name, &rounds);
     }
+}
+
+/// Prints the median of the first rate of each round, and its ratio to the second.
+fn print_ratios(what: &str, rounds: &[(f64, f64)]) {
+    let rate = quartiles(rounds.iter().map(|it| it.0))[1] / 1000.0;
+    let [low, ratio, high] = quartiles(rounds.iter().map(|it| it.0 / it.1));
+    println!("| {what} | {rate:.1}k | {ratio:.2} ({low:.2} to {high:.2}) |");
 }
