@@ -202,23 +202,22 @@ pub(super) async fn dump(member: &Member, setup: Setup<'_>) -> String {
 pub(super) async fn check_writes(member: &Member) {
     let client = client(member);
     let cache = client.namespace(CACHE);
-    // At level 2, the key with a TTL goes first. From level 3 on, only the last use counts.
-    let is_lru = client
-        .describe_caches(Consistency::Linearizable)
-        .await
-        .expect("caches")[CACHE]
-        .policy
-        .is_some();
-    let order = if is_lru {
-        ["y-snapshot", "z-tail", "y-tail"]
-    } else {
-        ["x-tail", "y-snapshot", "z-tail"]
+    let is_lru = async || {
+        let caches = client.describe_caches(Consistency::Linearizable).await;
+        caches.expect("caches")[CACHE].policy.is_some()
     };
-    for evicted in order {
+    // The old index evicts the key with a TTL first. A restored cluster may replace that index during this write.
+    let was_lru = is_lru().await;
+    cache.put("first", "").await.expect("put");
+    let keeps_expiring = cache.get("x-tail").await.expect("get").is_some();
+    assert!([was_lru, is_lru().await].contains(&keeps_expiring));
+    let by_age = ["y-snapshot", "z-tail", "y-tail"];
+    for evicted in &by_age[usize::from(keeps_expiring)..] {
         let new = format!("after-{evicted}");
         cache.put(new, "").await.expect("put");
-        assert_eq!(cache.get(evicted).await, Ok(None));
+        assert_eq!(cache.get(*evicted).await, Ok(None));
     }
+    assert_eq!(cache.get(by_age[0]).await, Ok(None));
 
     write_etcd(&client, Action::Revoke(LEASES[0])).await;
     let space = client.namespace(grpc::NAMESPACE);
