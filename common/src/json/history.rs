@@ -119,7 +119,7 @@ pub struct Undone<'a> {
     /// Present in a dry run if the history is about to drop these changes, because memory or disk space is low.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub at_risk: bool,
-    /// The number of keys that the namespace has evicted meanwhile, if it is a cache and has evicted any.
+    /// The number of keys that the namespace evicted during the undo, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evicted: Option<u64>,
 }

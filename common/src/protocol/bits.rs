@@ -80,7 +80,7 @@ impl BitOperator {
     }
 }
 
-/// What happens to a number that its field cannot hold.
+/// The behavior of a bit field on overflow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Overflow {
     Wrap,

@@ -226,7 +226,7 @@ pub(crate) fn used_percent(disk: Disk) -> u64 {
 /// Says that a cache has evicted keys during a large write.
 pub(crate) fn evictions(namespace: &str, count: u64) -> String {
     format!(
-        "namespace {namespace:?} is a full cache, and has evicted {} meanwhile",
+        "namespace {namespace:?} is a full cache, and has evicted {} during this command",
         counted(count, "key")
     )
 }

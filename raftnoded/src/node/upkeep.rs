@@ -147,7 +147,7 @@ async fn search(
     })
 }
 
-/// What the leader has done about shortages.
+/// The progress of the leader in freeing space.
 #[derive(Default)]
 struct Relief {
     /// Whether the last search has returned the steps for a lack.

@@ -170,7 +170,7 @@ async fn an_import_and_an_undo_say_what_was_evicted() {
     let lines = (0..2100).map(|key| format!("{{\"key\":\"k{key}\",\"value\":\"v\"}}\n"));
     let warning = |keys| {
         format!(
-            "warning: namespace \"cache\" is a full cache, and has evicted {keys} keys meanwhile\n"
+            "warning: namespace \"cache\" is a full cache, and has evicted {keys} keys during this command\n"
         )
     };
     run("-q import cache", &String::from_iter(lines)).is(0, "", &warning("100"));

@@ -72,7 +72,7 @@ impl Options {
 
 #[derive(Serialize)]
 enum Reply {
-    /// It has the number of keys that a cache has evicted meanwhile.
+    /// It has the number of keys that a cache evicted during the undo.
     Effects(UndoReply, Option<u64>),
     Preview(UndoPreview),
 }

@@ -26,7 +26,7 @@ use crate::{
 /// moment.
 pub(super) const GRACE: Duration = Duration::from_secs(5);
 
-/// What a member tells the others about its space.
+/// The memory and disk capacity that a member reports to the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Capacity {
     scale: u64,
@@ -46,7 +46,7 @@ pub struct Lack {
     is_urgent: bool,
     /// Whether histories must yield, too.
     has_lasted: bool,
-    /// What caches free on top, because they fill the space again.
+    /// The extra bytes that caches free, because they soon grow again.
     headroom: u64,
     /// The size of the data in the largest snapshot that it could install.
     snapshot_room: u64,

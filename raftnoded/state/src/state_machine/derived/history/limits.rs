@@ -270,11 +270,11 @@ pub(crate) fn trimmable(reader: &dyn Reader, id: NamespaceId) -> Result<u64, Eng
 /// The space that caches and histories should give up.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Shortage {
-    /// What histories must free, unless caches can.
+    /// The bytes that histories must free, unless caches can.
     pub bytes: u64,
-    /// What caches must free. They start earlier, so it is no less.
+    /// The bytes that caches must free. Caches shrink first, so this is at least `bytes`.
     pub cache_bytes: u64,
-    /// What all caches together keep in any case.
+    /// The total size below which caches do not shrink.
     pub cache_floor: u64,
     /// Whether writes are about to fail. No large change is spared then.
     pub is_urgent: bool,

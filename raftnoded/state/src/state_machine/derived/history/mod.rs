@@ -79,7 +79,7 @@ pub(crate) struct HistoryRecord {
     pub dropped: Dropped,
 }
 
-/// What is known of the changes below the floor, with [`Feature::LastingHistories`].
+/// A summary of the changes below the floor, with [`Feature::LastingHistories`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Dropped {
     /// The date at which the history last ended before its limits, for lack of space.
