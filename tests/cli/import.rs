@@ -153,7 +153,8 @@ async fn an_export_of_etcd_arrives_with_equal_keys_and_values() {
     etcdctl(b"", &["put", "/app/up", "007", "--lease", lease]);
     let export = etcdctl(b"", &["get", "--prefix", "/app/", "-w", "json"]);
     let imported = raftctl.run_with_input(export.as_bytes(), &["-q", "import", "default"]);
-    let warning = "warning: key \"/app/up\" loses its lease: etcd exports no TTL\n";
+    let warning =
+        "warning: key \"/app/up\" loses its lease: etcd exports no TTL; --leases adds it\n";
     imported.is(0, "", warning);
     let expected = [
         "/app/db=db.local",

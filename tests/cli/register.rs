@@ -147,3 +147,45 @@ async fn two_dashes_before_the_value_of_a_candidate_only_end_the_options() {
         Some(2)
     );
 }
+
+#[tokio::test]
+async fn a_service_is_no_longer_listed_when_it_gets_sigterm() {
+    let (cluster, raftctl, _) = single().await;
+    let space = cluster.client().await.namespace("default");
+    let script =
+        "trap 'echo draining' TERM; trap 'exit 7' USR1; echo up; while :; do sleep 0.05; done";
+    let mut service = Running::start(
+        &raftctl,
+        &[
+            "register", "default", "web/1", "a", "--", "sh", "-c", script,
+        ],
+    );
+    service.shows("up").await;
+    service.send(Signal::TERM);
+    service.shows("draining").await;
+    assert_eq!(space.get("web/1").await.expect("get"), None);
+    service.send(Signal::USR1);
+    assert_eq!(service.exit_code().await, Some(7));
+}
+
+#[tokio::test]
+async fn commands_can_wait_for_the_cluster() {
+    let (mut cluster, raftctl, _) = single().await;
+    cluster.kill_all();
+    let mut impatient = start(&raftctl, "lock default a --wait-for-cluster 100ms");
+    assert_ne!(impatient.exit_code().await, Some(0));
+    let lines = [
+        "exec default --watch",
+        "lock default a",
+        "elect default b v",
+        "register default c v",
+    ];
+    let mut all = lines.map(|line| start(&raftctl, &format!("{line} --wait-for-cluster 2m")));
+    for waiting in &all {
+        waiting.notes("for the cluster").await;
+    }
+    cluster.start_all();
+    for started in &mut all {
+        started.shows("up").await;
+    }
+}

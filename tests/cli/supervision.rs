@@ -81,6 +81,64 @@ async fn no_process_survives_a_restart_or_a_killed_raftctl() {
     all_end(&all).await;
 }
 
+/// Counts the signals that arrive while it drains.
+const SERVER: &str = "trap 'n=$((n + 1))' TERM; echo up; until [ $n ]; do sleep 0.02; done; \
+    for _ in 1 2 3 4 5 6 7 8; do sleep 0.05; done; echo signals $n";
+
+#[tokio::test]
+async fn a_server_gets_one_sigterm_through_any_start_script() {
+    let (_cluster, raftctl, _) = single().await;
+    let scripts = [
+        r#"sh -c "$0"; exit"#,
+        r#"trap 'sleep 0.1; kill $!; wait' TERM; sh -c "$0" & wait"#,
+        r#"trap 'kill $!; sleep 0.1; exit' TERM; sh -c "$0" & wait"#,
+        // npm signals only a shell, which does not forward.
+        r#"trap 'kill $!; wait' TERM; sh -c 'sh -c "$0"; exit' "$0" & wait"#,
+        r#"exec "$1" exec default none/ --watch -- sh -c "$0""#,
+        // These keep the signal for themselves.
+        r#"trap exit TERM; sh -c "$0" & wait"#,
+        r#"trap exit TERM; sh -c "$0""#,
+    ];
+    let check = async |number, script: &str, line: &str| {
+        let mut command = raftctl.command();
+        let program = command.get_program().to_owned();
+        command.args(line.replace('#', &format!("{number}")).split(' '));
+        command
+            .args(["--grace=6s", "--", "sh", "-c", script, SERVER])
+            .arg(program);
+        let mut running = Running::spawn(&mut command);
+        running.shows("up").await;
+        if line.starts_with("exec") {
+            done(&raftctl, &format!("put default {number}/a 1"));
+            return running.prints("up\nsignals 1\nup\n").await;
+        }
+        running.send(Signal::TERM);
+        running.exit_code().await;
+        assert_eq!(running.stdout(), "up\nsignals 1\n", "{line}: {script}");
+    };
+    let lines = ["exec default #/ --watch", "register default web# a"];
+    let cases = scripts
+        .iter()
+        .enumerate()
+        .flat_map(|(number, script)| lines.map(|line| check(number, script, line)));
+    futures::future::join_all(cases).await;
+}
+
+#[tokio::test]
+async fn a_command_that_does_not_stop_is_ended() {
+    let (_cluster, raftctl, _) = single().await;
+    for (line, trap, code) in [
+        ("lock default a --grace=100ms", "", 137),
+        ("lock default b", "exit 7", 7),
+    ] {
+        let script = format!("trap '{trap}' TERM; sh -c 'echo up; exec sleep 300'");
+        let mut running = start(&raftctl, line, &script);
+        running.shows("up").await;
+        running.send(Signal::TERM);
+        assert_eq!(running.exit_code().await, Some(code));
+    }
+}
+
 #[tokio::test]
 async fn no_process_survives_its_command() {
     let (_cluster, raftctl, _) = single().await;

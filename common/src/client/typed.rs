@@ -7,11 +7,10 @@ use crate::{
     error::Error,
     protocol::{
         Command, Payload, ReadSteps, Run, Step, StepResult, TypedList, TypedPage, TypedPut,
-        mismatch,
     },
     types::{
-        Comparison, Condition, Consistency, Entry, Get, List, Moment, Operation, PutReply,
-        Rejection, Target, Txn, TxnResult, ValueType,
+        Comparison, Condition, Consistency, Delete, Entry, Get, List, Moment, Operation, PutReply,
+        Rejection, Revision, Target, Txn, TxnResult, ValueType,
     },
 };
 
@@ -27,11 +26,22 @@ impl Client {
     /// The only condition that a put may have is [`Condition::Absent`].
     pub async fn put_all(
         &self,
-        mut compare: Vec<Comparison>,
-        mut puts: Vec<TypedPut>,
+        compare: Vec<Comparison>,
+        puts: Vec<TypedPut>,
     ) -> Result<Option<Vec<PutReply>>, Error> {
+        let changed = self.change_all(compare, None, puts).await?;
+        Ok(changed.map(|(_, replies)| replies))
+    }
+
+    /// Like [`Client::put_all`], but deletes keys first. Also returns the revision.
+    pub async fn change_all(
+        &self,
+        mut compare: Vec<Comparison>,
+        delete: Option<Delete>,
+        mut puts: Vec<TypedPut>,
+    ) -> Result<Option<(Revision, Vec<PutReply>)>, Error> {
         if puts.iter().all(|it| it.value_type.is_none()) {
-            return self.put_in_txn(compare, puts).await;
+            return self.change_in_txn(compare, delete, puts).await;
         }
         // Only a run can have types. It would continue after a failed condition.
         for TypedPut { put, .. } in &mut puts {
@@ -42,36 +52,49 @@ impl Client {
                 target: Target::Exists(false),
             }));
         }
+        let delete = delete.map(Step::Delete).into_iter();
         let run = Run {
             compare,
-            steps: puts.into_iter().map(Step::from).collect(),
+            steps: delete.chain(puts.into_iter().map(Step::from)).collect(),
             all_or_none: true,
         };
-        let results = self.request(run).await?.results;
-        let replies = |all: Vec<_>| all.into_iter().map(<TypedPut as Payload<Step>>::reply);
-        results.map(|all| replies(all).collect()).transpose()
+        let reply = self.request(run).await?;
+        let Some(results) = reply.results else {
+            return Ok(None);
+        };
+        let puts = results
+            .into_iter()
+            .filter(|it| !matches!(it, StepResult::Deleted(_)));
+        let replies: Result<_, _> = puts.map(<TypedPut as Payload<Step>>::reply).collect();
+        Ok(Some((reply.revision, replies?)))
     }
 
     /// Stores values without types. Unlike a run, a transaction is atomic at every feature level.
-    async fn put_in_txn(
+    async fn change_in_txn(
         &self,
         compare: Vec<Comparison>,
+        delete: Option<Delete>,
         puts: Vec<TypedPut>,
-    ) -> Result<Option<Vec<PutReply>>, Error> {
+    ) -> Result<Option<(Revision, Vec<PutReply>)>, Error> {
+        let puts = puts.into_iter().map(|it| Operation::Put(it.put));
         let txn = Txn {
             compare,
-            then: puts.into_iter().map(|it| Operation::Put(it.put)).collect(),
+            then: delete
+                .map(Operation::Delete)
+                .into_iter()
+                .chain(puts)
+                .collect(),
             otherwise: Vec::new(),
         };
         let reply = match self.write(txn).await {
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => return Ok(None),
             reply => reply?,
         };
-        let replies = reply.results.into_iter().map(|result| match result {
-            TxnResult::Put(reply) => Ok(reply),
-            _ => Err(mismatch()),
+        let replies = reply.results.into_iter().filter_map(|result| match result {
+            TxnResult::Put(reply) => Some(reply),
+            _ => None,
         });
-        reply.succeeded.then(|| replies.collect()).transpose()
+        Ok(reply.succeeded.then(|| (reply.revision, replies.collect())))
     }
 
     /// Reads a key like [`Get`], and the type of its value.

@@ -9,7 +9,7 @@ use common::{
     types::{Entry, WatchTarget},
 };
 
-use super::Invocation;
+use super::{Invocation, program::ProgramArgs};
 use crate::{
     cli::args::{bytes, parse_duration, parse_lease_ttl},
     connection::{follow::Follow, hold::Claim, tenure::Kind},
@@ -59,6 +59,8 @@ pub(crate) struct Args {
     /// Print the leader and every change
     #[arg(long, conflicts_with_all = ["value", "text", "ttl", "wait"])]
     observe: bool,
+    #[command(flatten)]
+    program: ProgramArgs,
     /// Command to run while leading, after VALUE and --
     #[arg(last = true, value_name = "CMD", value_parser = bytes())]
     command: Vec<Bytes>,
@@ -106,7 +108,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             "to run a command, write `raftctl elect NS NAME VALUE -- CMD`",
         )
     })?;
-    let client = invocation.connect().await?;
+
     let claim = Claim {
         output: &invocation.output,
         kind: Kind::Election,
@@ -115,12 +117,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         ttl: args.ttl,
     };
     let Some(value) = words.value else {
+        let client = args.program.startup.connect(invocation).await?;
         return observe(&claim, &client, &mut Signals::listen()?).await;
     };
     if args.name.is_some() && words.command.len() < args.command.len() && !value.starts_with(b"-") {
         crate::output::warning("the word after -- is the value; to run it, give a value before --");
     }
-    claim.hold(&client, value, args.wait, words.command).await
+    let (mut supervisor, client) = args.program.begin(invocation).await?;
+    claim
+        .hold(&client, value, args.wait, words.command, &mut supervisor)
+        .await
 }
 
 /// Prints the leader and every change.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Invocation;
+use super::{Invocation, program::ProgramArgs};
 use crate::{
     cli::args::{bytes, parse_duration, parse_lease_ttl},
     connection::{hold::Claim, tenure::Kind},
@@ -21,7 +21,7 @@ RAFTNODE_LOCK_KEY, RAFTNODE_LOCK_NAMESPACE and RAFTNODE_LOCK_NAME.
 
 Nothing of CMD runs when the next holder has the lock. When CMD exits, raftctl stops the \
 background processes that CMD left and releases the lock. If raftctl cannot renew the lock, it \
-stops CMD before --ttl has passed: CMD and its processes get SIGTERM, and SIGKILL after 5 s, or \
+stops CMD before --ttl has passed: CMD gets SIGTERM, and all its processes SIGKILL after 5 s, or \
 after a quarter of a TTL below 10 s. The exit code is then 1. On systems other than Linux, this reaches only CMD itself.
 
 A holder that was suspended may notice too late that it has lost the lock. To be safe, CMD passes \
@@ -50,6 +50,8 @@ pub(crate) struct Args {
     /// Print who holds the lock
     #[arg(long, conflicts_with_all = ["command", "ttl", "wait"])]
     show: bool,
+    #[command(flatten)]
+    program: ProgramArgs,
     /// Command to run, after --
     #[arg(last = true, value_name = "CMD", value_parser = bytes())]
     command: Vec<Bytes>,
@@ -64,8 +66,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         name: &args.name,
         ttl: args.ttl,
     };
-    let client = invocation.connect().await?;
     if args.show {
+        let client = args.program.startup.connect(invocation).await?;
         let holder = client
             .namespace(&args.namespace)
             .holder(args.name.as_bytes())
@@ -87,5 +89,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .to_string_lossy()
         .into_owned();
     let value = Bytes::from(format!("{host} pid {}", std::process::id()));
-    claim.hold(&client, &value, args.wait, &args.command).await
+    let (mut supervisor, client) = args.program.begin(invocation).await?;
+    claim
+        .hold(&client, &value, args.wait, &args.command, &mut supervisor)
+        .await
 }

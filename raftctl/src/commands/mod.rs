@@ -36,6 +36,7 @@ pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod members;
 pub(crate) mod ns;
+mod program;
 pub(crate) mod put;
 pub(crate) mod register;
 pub(crate) mod role;

@@ -3,7 +3,7 @@
 //! Only the first write replaces a value, so two processes with one key do not fight over it. The key is removed
 //! through its lease, so the key of a successor stays.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, future::pending, time::Duration};
 
 use bytes::Bytes;
 use common::{
@@ -11,23 +11,25 @@ use common::{
     types::{LeaseId, Lifetime, Put},
 };
 
-use super::Invocation;
+use super::{Invocation, program::ProgramArgs};
 use crate::{
-    cli::args::{KeyArgs, bytes, parse_lease_ttl},
+    cli::args::{KeyArgs, bytes, parse_duration, parse_lease_ttl},
     connection::{
+        folder,
         follow::Outage,
-        tenure::{self, Kind, Tenure},
+        tenure::{Kind, Tenure},
         typo,
     },
     output::{Failure, Output, Value, text::quote},
-    system::signals::Signals,
+    system::child::supervisor::{self, Wake},
 };
 
 /// The pause before a failed request is repeated, and between two writes of the key.
 const PAUSE: Duration = Duration::from_millis(250);
 
 const DETAILS: &str = "\
-Stores the key, runs CMD, and removes the key when CMD exits. CMD gets the signals of raftctl, and \
+Stores the key, runs CMD, and removes the key when CMD exits. At SIGTERM, raftctl removes the key \
+first and then forwards the signal, so that no client finds a service that is stopping. \
 raftctl exits with the exit code of CMD. If raftctl is killed, CMD ends and the key expires.
 
 An outage never stops CMD. If the key expires or is deleted, raftctl stores it again. If somebody \
@@ -50,23 +52,32 @@ pub(crate) struct Args {
     /// Expire the key if it is not renewed for this long
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_lease_ttl)]
     ttl: Duration,
+    /// Time between the removal of the key and SIGTERM, for clients that cache addresses
+    #[arg(long, value_name = "DURATION", requires = "command", value_parser = parse_duration)]
+    stop_delay: Option<Duration>,
+    #[command(flatten)]
+    program: ProgramArgs,
     /// Command to run, after --
     #[arg(last = true, value_name = "CMD", value_parser = bytes())]
     command: Vec<Bytes>,
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let client = invocation.connect_for(&args.at).await?;
-    let mut signals = Signals::listen_to_all()?;
+    let (mut supervisor, client) = args.program.begin(invocation).await?;
+    folder::check(
+        &args.at.namespace,
+        &args.at.key,
+        &client,
+        &invocation.output,
+    )
+    .await;
     let tenure = Tenure {
         kind: Kind::Registration,
         name: &args.at.key,
         ttl: args.ttl,
     };
-    let lease = tokio::select! {
-        lease = client.grant_lease(args.ttl) => lease?.id,
-        caught = signals.next() => return Err(caught.into()),
-    };
+    let grant = async { Ok(client.grant_lease(args.ttl).await?.id) };
+    let lease = supervisor.prepare(grant).await?;
     let registration = Registration {
         args,
         value: args.value.clone().or(args.text.clone()).unwrap_or_default(),
@@ -74,32 +85,37 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         client,
         output: &invocation.output,
     };
-    let stored = tokio::select! {
-        stored = registration.store() => stored,
-        never = registration.renew() => never,
-        caught = signals.next() => Err(caught.into()),
-    };
-    if stored.is_err() {
-        tenure.release(registration.remove(), &mut signals).await;
-        return stored;
-    }
-    let keep = async |it: &Registration<'_>| {
+    let store = async {
         tokio::select! {
-            never = it.renew() => never,
-            never = it.repair() => never,
+            stored = registration.store() => stored?,
+            never = registration.renew() => never,
+        }
+        match args.command[..] {
+            [] => registration.keep().await,
+            _ => Ok(supervisor::command(&args.command)),
         }
     };
-    let command = tenure::command(&args.command);
-    tenure
-        .run(
-            command,
-            &mut signals,
-            registration,
-            keep,
-            async |_| std::future::pending().await,
-            Registration::remove,
-        )
+    let command = supervisor.prepare(store).await;
+    let mut child = match command.and_then(|it| supervisor.start(it)) {
+        Ok(child) => child,
+        Err(failure) => {
+            tenure
+                .release(registration.remove(), supervisor.signals.next())
+                .await;
+            return Err(failure);
+        }
+    };
+    let Wake::End(request) = supervisor.wait(&mut child, registration.keep()).await;
+    // Further signals belong to the command, so they do not cancel this.
+    tenure.release(registration.remove(), pending::<()>()).await;
+    if let Some(delay) = args.stop_delay {
+        // A second request ends the delay.
+        supervisor.wait(&mut child, tokio::time::sleep(delay)).await;
+    }
+    supervisor
+        .stop(&mut child, request, pending())
         .await
+        .result()
 }
 
 struct Registration<'a> {
@@ -137,6 +153,13 @@ impl Registration<'_> {
                 .done(&record.field("lease", Value::Id(self.lease.get())))?;
         }
         self.output.flush()
+    }
+
+    async fn keep(&self) -> ! {
+        tokio::select! {
+            never = self.renew() => never,
+            never = self.repair() => never,
+        }
     }
 
     /// Keeps the current lease alive.

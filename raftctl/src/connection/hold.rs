@@ -1,13 +1,14 @@
 //! Shared by `lock` and `elect`: joins a queue, and leaves it at the end.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use common::{Client, Error, Rejection, client::Contender};
+use futures::FutureExt;
 
 use super::{
     follow::Outage,
-    tenure::{self, Kind, RELEASE_TIMEOUT, Tenure},
+    tenure::{Kind, RELEASE_TIMEOUT, Tenure},
     typo,
 };
 use crate::{
@@ -15,11 +16,23 @@ use crate::{
         Exit, Failure, Output, Record, Tone, Value,
         text::{exact, quote},
     },
-    system::signals::Signals,
+    system::{
+        child::{
+            GRACE,
+            supervisor::{self, Supervisor, Wake},
+        },
+        signals::Signals,
+    },
 };
 
 /// The pause before a failed request is repeated.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// The time before the end of a lease that SIGKILL needs to take effect, unless the TTL is short.
+const KILL_TIME: Duration = Duration::from_millis(200);
+
+/// The code of the failure for a name that is no longer held.
+const LOST: &str = "lease_lost";
 
 /// A name that only one process holds at a time.
 pub(crate) struct Claim<'a> {
@@ -140,7 +153,9 @@ impl Claim<'_> {
     }
 
     async fn release(&self, contender: Contender, signals: &mut Signals) {
-        self.tenure().release(contender.release(), signals).await;
+        self.tenure()
+            .release(contender.release(), signals.next())
+            .await;
     }
 
     /// Returns the failure if the lease has expired.
@@ -149,7 +164,7 @@ impl Claim<'_> {
         let message = format!(
             "{title} was lost: its lease of {ttl} was not renewed in time, or its key was removed by a delete, a revocation or a restore"
         );
-        Failure::new(Exit::ERROR, "lease_lost", message).with_hint(
+        Failure::new(Exit::ERROR, LOST, message).with_hint(
             "a longer --ttl outlasts a longer outage; `raftctl status` shows the cluster",
         )
     }
@@ -169,49 +184,84 @@ impl Claim<'_> {
     /// until a signal arrives.
     ///
     /// # Errors
-    /// Those of [`Claim::acquire`] and [`Tenure::run`].
+    /// Those of [`Claim::acquire`] and [`Claim::run`].
     pub(crate) async fn hold(
         &self,
         client: &Client,
         value: &Bytes,
         wait: Option<Duration>,
         command: &[Bytes],
+        supervisor: &mut Supervisor<'_>,
     ) -> Result<(), Failure> {
-        let signals = &mut Signals::listen_to_all()?;
-        let contender = self.acquire(client, value.clone(), wait, signals).await?;
-        let (token, key) = (contender.token(), contender.key());
-        let mut command = tenure::command(command);
-        if let Some(command) = &mut command {
-            command
-                .env("RAFTNODE_FENCING_TOKEN", token.to_string())
-                .env("RAFTNODE_LOCK_KEY", &*String::from_utf8_lossy(key))
-                .env("RAFTNODE_LOCK_NAMESPACE", self.namespace)
-                .env("RAFTNODE_LOCK_NAME", self.name);
-        } else {
-            let printed = self.output.print(&self.record(Some((token, key, value))));
-            if let Err(failure) = printed.and_then(|()| self.output.flush()) {
-                self.release(contender, signals).await;
-                return Err(failure);
-            }
+        let contender = self
+            .acquire(client, value.clone(), wait, &mut supervisor.signals)
+            .await?;
+        let idle = async || {
+            self.output
+                .print(&self.record(Some((contender.token(), contender.key(), value))))?;
+            self.output.flush()?;
+            contender.lost().await;
+            Err(self.lost())
+        };
+        let ended = match command {
+            [] => supervisor.prepare(idle()).await,
+            _ => self.run(&contender, command, supervisor).await,
+        };
+        if !ended.as_ref().is_err_and(|failure| failure.code() == LOST) {
+            self.release(contender, &mut supervisor.signals).await;
         }
-        let (tenure, has_command) = (self.tenure(), command.is_some());
-        let lost = async |contender: &Contender| {
+        ended
+    }
+
+    /// Runs a command. Nothing that it has started runs afterwards, or after the end of the lease.
+    ///
+    /// # Errors
+    /// The exit code of the command, or the loss of the name.
+    async fn run(
+        &self,
+        contender: &Contender,
+        words: &[Bytes],
+        supervisor: &mut Supervisor<'_>,
+    ) -> Result<(), Failure> {
+        let mut command = supervisor::command(words);
+        command
+            .env("RAFTNODE_FENCING_TOKEN", contender.token().to_string())
+            .env(
+                "RAFTNODE_LOCK_KEY",
+                &*String::from_utf8_lossy(contender.key()),
+            )
+            .env("RAFTNODE_LOCK_NAMESPACE", self.namespace)
+            .env("RAFTNODE_LOCK_NAME", self.name);
+        let mut child = supervisor.start(command)?;
+        let kill_margin = KILL_TIME.min(self.ttl / 20);
+        // A short TTL is mostly needed for renewals.
+        let share = if self.ttl >= 2 * GRACE { 2 } else { 4 };
+        let stop_margin = supervisor.grace.min(self.ttl / share) + kill_margin;
+        let lost = async {
             tokio::select! {
                 () = contender.lost() => {}
-                () = contender.expires_within(tenure.stop_margin()), if has_command => {}
+                () = contender.expires_within(stop_margin) => {}
             }
-            self.lost()
         };
-        let must_end = async |it: &Contender| it.expires_within(tenure.kill_margin()).await;
-        tenure
-            .run(
-                command,
-                signals,
-                contender,
-                lost,
-                must_end,
-                Contender::release,
-            )
-            .await
+        let mut lost = pin!(lost.fuse());
+        let (request, mut is_lost) = match supervisor.wait(&mut child, &mut lost).await {
+            Wake::End(request) => (request, false),
+            Wake::Event(()) => (None, true),
+        };
+        let hurry = async {
+            lost.await;
+            is_lost = request.is_some();
+        };
+        let exit = tokio::select! {
+            biased;
+            exit = supervisor.stop(&mut child, request, hurry) => Some(exit),
+            () = contender.expires_within(kill_margin) => None,
+        };
+        if exit.is_none() {
+            child.kill_all().await;
+        }
+        exit.filter(|_| !is_lost)
+            .ok_or_else(|| self.lost())?
+            .result()
     }
 }

@@ -10,7 +10,8 @@ use common::{
     Client, Error, HyperLogLog,
     client::{Start, WatchItem, WatchOptions},
     types::{
-        CloseView, Cursor, Entry, EventKind, List, Moment, OpenView, Revision, ViewId, WatchTarget,
+        CloseView, Cursor, Entry, EventKind, List, Moment, OpenView, Revision, ValueType, ViewId,
+        WatchTarget,
     },
 };
 use futures::{Stream, stream};
@@ -20,7 +21,7 @@ use super::{follow::Outage, large};
 use crate::output::{Exit, Failure, Output, text::size};
 
 /// The maximum memory for the keys.
-const MAX_BYTES: u64 = 256 << 20;
+pub(crate) const MAX_BYTES: u64 = 256 << 20;
 
 /// How often a read starts if the leader changes.
 const ATTEMPTS: u32 = 10;
@@ -35,9 +36,19 @@ const LONGEST_SET: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The keys with a prefix at one revision.
+#[derive(Default)]
 pub(crate) struct State {
     pub(crate) entries: Vec<Entry>,
+    /// The type of each entry.
+    pub(crate) types: Vec<Option<ValueType>>,
     pub(crate) revision: Revision,
+}
+
+/// Whether a key is neither a sketch nor a collection.
+pub(crate) fn is_plain(entry: &Entry) -> bool {
+    entry.bloom.is_none()
+        && entry.collection().is_none()
+        && HyperLogLog::parse(&entry.value).is_none()
 }
 
 /// A prefix in a namespace.
@@ -94,17 +105,16 @@ impl Prefix {
             view,
             ..List::default()
         };
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let (mut entries, mut types, mut bytes) = (Vec::new(), Vec::new(), 0);
         loop {
-            let read = async || match moment {
-                Some(moment) => {
-                    self.client
-                        .read_at(list.clone(), moment, Default::default())
-                        .await
-                }
-                None => self.client.read(list.clone(), Default::default()).await,
+            let read = async || {
+                self.client
+                    .list_typed(list.clone(), moment, Default::default())
+                    .await
             };
-            let page = large::outlast(output, read).await?;
+            let typed = large::outlast(output, read).await?;
+            types.extend(typed.types);
+            let page = typed.page;
             let revision = page.revision;
             moment = moment.and(Some(Moment::Revision(revision)));
             for entry in page.entries {
@@ -118,7 +128,11 @@ impl Prefix {
             }
             list.page = page.next;
             if list.page.is_none() {
-                return Ok(State { entries, revision });
+                return Ok(State {
+                    entries,
+                    types,
+                    revision,
+                });
             }
         }
     }
@@ -182,11 +196,6 @@ impl Prefix {
             ..List::default()
         };
         let page = self.client.read(list, Default::default()).await?;
-        let is_plain = |it: &Entry| {
-            it.bloom.is_none()
-                && it.collection().is_none()
-                && HyperLogLog::parse(&it.value).is_none()
-        };
         Ok(page.entries.iter().any(is_plain))
     }
 

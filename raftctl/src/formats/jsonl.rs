@@ -25,7 +25,7 @@ use super::{
     FilterPart, Item, MAX_RECORD_BYTES,
     collection::Parts,
     read::{
-        self, Sink,
+        self, MARK, Sink,
         record::{Dialect, Object, cause, check_type},
     },
 };
@@ -215,6 +215,10 @@ impl<R: BufRead> Reader<R> {
                     return Err(self.invalid("another export starts here"));
                 }
                 self.is_export = true;
+                let header: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
+                let prefix = header["prefix"].as_str().map(Vec::from);
+                let prefix = prefix.or_else(|| from_base64(header["prefix_b64"].as_str()?));
+                sink.start_export(&prefix.unwrap_or_default())?;
             } else if line.end {
                 let keys = self.keys.to_string();
                 if !self.is_export || line.keys.as_ref() != Some(&keys) {
@@ -312,6 +316,7 @@ impl<R: BufRead> Reader<R> {
             Ok(length) if length > MAX_RECORD_BYTES => {
                 Err(self.invalid("the line is longer than 128 MiB"))
             }
+            Ok(_) if text.starts_with(MARK.as_bytes()) => Ok(text.split_off(MARK.len())),
             Ok(_) => Ok(text),
         }
     }

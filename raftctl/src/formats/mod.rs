@@ -9,6 +9,7 @@ mod collection;
 mod fuzz;
 pub(crate) mod jsonl;
 pub(crate) mod read;
+pub(crate) mod shape;
 #[cfg(test)]
 mod tests;
 pub(crate) mod write;
@@ -40,6 +41,9 @@ pub(crate) struct Item {
     pub(crate) key: Bytes,
     pub(crate) value: Bytes,
     pub(crate) value_type: Option<ValueType>,
+    /// Whether it comes from a document with types, where a value without one is a string.
+    pub(crate) is_leaf: bool,
+    /// A lease is one of etcd.
     pub(crate) lifetime: Lifetime,
     /// A part of a Bloom filter, which has no value.
     pub(crate) filter: Option<FilterPart>,
@@ -64,10 +68,25 @@ impl Item {
             key: key.into(),
             value: value.into(),
             value_type: None,
+            is_leaf: false,
             lifetime: Lifetime::Default,
             filter: None,
             collection: None,
             is_repeat: false,
+        }
+    }
+
+    /// Creates a value of a nested document. A literal is any value but a string.
+    fn leaf(line: u64, key: String, value: impl Into<Bytes>, is_literal: bool) -> Self {
+        let value = value.into();
+        let value_type = match is_literal {
+            true => Some(ValueType::Json),
+            false => shape::is_empty_container(&value).then_some(ValueType::Text),
+        };
+        Self {
+            value_type,
+            is_leaf: true,
+            ..Self::new(line, key, value)
         }
     }
 
@@ -84,7 +103,7 @@ impl Item {
     }
 
     /// Whether this needs a separate batch, because no transaction can write it.
-    fn is_part(&self) -> bool {
+    pub(crate) fn is_part(&self) -> bool {
         self.filter.is_some() || self.collection.is_some()
     }
 
@@ -95,7 +114,7 @@ impl Item {
 }
 
 /// Groups items into batches that each fit into a transaction.
-struct Batches {
+pub(crate) struct Batches {
     /// The maximum number of keys in a batch.
     limit: usize,
     batch: Vec<Item>,
@@ -104,7 +123,7 @@ struct Batches {
 }
 
 impl Batches {
-    fn new(limit: usize) -> Self {
+    pub(crate) fn new(limit: usize) -> Self {
         Self {
             limit,
             batch: Vec::new(),
@@ -114,7 +133,7 @@ impl Batches {
     }
 
     /// Adds an item. Returns the batch before it if it does not fit. No key comes twice in a batch.
-    fn push(&mut self, item: Item) -> Option<Vec<Item>> {
+    pub(crate) fn push(&mut self, item: Item) -> Option<Vec<Item>> {
         if let ([first], Some(next)) = (&mut self.batch[..], &item.filter)
             && let Some(part) = &mut first.filter
             && !part.blocks.is_empty()
@@ -138,7 +157,7 @@ impl Batches {
     }
 
     /// Ends the current batch.
-    fn take(&mut self) -> Vec<Item> {
+    pub(crate) fn take(&mut self) -> Vec<Item> {
         self.keys.clear();
         self.size = 0;
         std::mem::take(&mut self.batch)

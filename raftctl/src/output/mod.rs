@@ -6,6 +6,7 @@ pub(crate) mod diff;
 pub(crate) mod error;
 mod record;
 pub(crate) mod shell;
+mod tally;
 pub(crate) mod text;
 
 use std::{
@@ -26,6 +27,7 @@ use rustix::{
 
 pub(crate) use error::{Exit, Failure, read_only_advice};
 pub(crate) use record::{Record, Table, Value};
+pub(crate) use tally::Tally;
 use text::escape_for_terminal;
 
 /// How often a progress bar is drawn.
@@ -261,6 +263,10 @@ impl Output {
             Format::Json => format!("{}\n", serde_json::json!({ "next_page": token })),
             Format::Table | Format::Plain => format!("next page: --page {token}\n"),
         });
+    }
+
+    pub(crate) fn is_verbose(&self) -> bool {
+        self.verbose
     }
 
     /// Prints a step on stderr, with `--verbose`.

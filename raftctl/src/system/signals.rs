@@ -126,13 +126,14 @@ impl Signals {
     /// If the operating system refuses.
     pub(crate) fn listen_to_all() -> Result<Self, Failure> {
         // A shell notices Ctrl-Z only if this program is suspended, too. Process 1 never is.
-        let is_job = !getpid().is_init() && File::open("/dev/tty").is_ok();
+        let is_job = !getpid().is_init() && has_terminal();
         let mut signals = all();
         signals.retain(|it| !(OWN.contains(it) || is_job && JOB_CONTROL.contains(it)));
         Self::listen_to(signals)
     }
 
-    fn listen_to(mut handled: Vec<Signal>) -> Result<Self, Failure> {
+    /// Starts to receive these signals.
+    pub(crate) fn listen_to(mut handled: Vec<Signal>) -> Result<Self, Failure> {
         // An ignored signal stays ignored, also for a command: under nohup, both continue without their
         // terminal. A shell ignores SIGINT and SIGQUIT in each background job, so that says nothing about the user.
         let (ignored, always) = (ignored(), [Signal::INT, Signal::QUIT, Signal::TERM]);
@@ -198,6 +199,11 @@ impl Signals {
         }
         Some(caught)
     }
+}
+
+/// Whether this process has a controlling terminal.
+pub(crate) fn has_terminal() -> bool {
+    File::open("/dev/tty").is_ok()
 }
 
 /// Returns the signals of this system.

@@ -23,8 +23,8 @@ async fn a_folder_stays_current_when_the_leader_dies() {
     done(&admin, "put default app/../outside x");
     let folder = cluster.directory().join("config");
     let path = folder.to_str().expect("path");
-    // A command that fails does not end the watch.
-    let reload = format!("--exec=cat '{path}/db/host'; exit 1");
+
+    let reload = format!("--exec=cat '{path}/db/host'");
     let line = [
         "-q",
         "export",
@@ -52,6 +52,26 @@ async fn a_folder_stays_current_when_the_leader_dies() {
     export.prints("abc").await;
     export.send(Signal::TERM);
     assert_eq!(export.exit_code().await, Some(143));
+}
+
+#[tokio::test]
+async fn a_watch_retries_its_command_and_restores_its_file() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "a", "1").await;
+    let file = cluster.directory().join("app.env");
+    let mut command = raftctl.command();
+    command.args("-q export default app.env --format=docker --watch --exec".split(' '));
+    command
+        .arg("! mkdir failed && cat app.env")
+        .current_dir(cluster.directory());
+    let export = Running::spawn(&mut command);
+    export.notes("exited with 1").await;
+    export.prints("A=1\n").await;
+    fs::remove_file(&file).expect("file");
+    export.prints("A=1\nA=1\n").await;
+    fs::write(&file, "edited").expect("file");
+    export.send(Signal::HUP);
+    export.prints("A=1\nA=1\nA=1\n").await;
 }
 
 #[tokio::test]

@@ -1,14 +1,12 @@
-//! `raftctl export --format`: writes keys as configuration, and keeps it current.
+//! `raftctl export --format`: writes keys as configuration.
 
 use std::{
     fs,
     path::{Path, PathBuf},
-    pin::pin,
-    time::Duration,
 };
 
 use bytes::Bytes;
-use futures::StreamExt;
+use common::types::ValueType;
 
 use super::{
     Args, Invocation, announce_emptying, confirm,
@@ -16,9 +14,10 @@ use super::{
     select::{SelectArgs, Selection},
 };
 use crate::{
+    commands::program::StartupArgs,
     connection::prefix::{Prefix, State},
     formats::write::{Pair, Written, csv, dialect::Dialect, dir, env, json, yaml},
-    output::{self, Exit, Failure, Output},
+    output::{self, Failure, Output},
     system::{
         file::{self, Destination},
         folder,
@@ -26,9 +25,6 @@ use crate::{
         signals::Signals,
     },
 };
-
-/// The pause before a failed update is tried again.
-const RETRY: Duration = Duration::from_secs(2);
 
 /// The format of a configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -49,11 +45,16 @@ pub(super) struct ConfigArgs {
     /// Write the values as configuration for other programs
     #[arg(long, value_enum)]
     pub(super) format: Option<Format>,
+    /// Write JSON or YAML with tables, lists, numbers, booleans and nulls
+    #[arg(long, requires = "format")]
+    nested: bool,
     /// Keep FILE current until Ctrl-C
     #[arg(long, requires = "format", conflicts_with_all = ["revision", "at"])]
     watch: bool,
     #[command(flatten)]
     reload: ReloadArgs,
+    #[command(flatten)]
+    pub(super) startup: StartupArgs,
     /// Permissions of the files, such as 640 [default: 600, or those of an existing file]
     #[arg(long, value_name = "OCTAL", requires = "format", value_parser = parse_mode)]
     mode: Option<u32>,
@@ -87,13 +88,20 @@ impl Content {
 }
 
 impl Format {
-    fn write(self, pairs: &[Pair], select: &SelectArgs) -> Result<Written<Content>, Failure> {
-        let variables = |dialect| env::write(pairs, select.naming(), dialect);
+    fn write(
+        self,
+        pairs: &[Pair],
+        types: &[Option<ValueType>],
+        config: &ConfigArgs,
+    ) -> Result<Written<Content>, Failure> {
+        let variables = |dialect| env::write(pairs, config.select.naming(), dialect);
         let text = match self {
             Self::Env => variables(Dialect::Shell)?,
             Self::Docker => variables(Dialect::Docker)?,
             Self::Systemd => variables(Dialect::Systemd)?,
             Self::Dotenv => variables(Dialect::Dotenv)?,
+            Self::Json if config.nested => json::nested(pairs, types),
+            Self::Yaml if config.nested => yaml::nested(pairs, types),
             Self::Json => json::write(pairs),
             Self::Yaml => yaml::write(pairs),
             Self::Csv => csv::write(pairs)?,
@@ -116,8 +124,14 @@ pub(super) async fn run(
             "name the file or folder after the namespace",
         ));
     }
+    if config.nested && !matches!(format, Format::Json | Format::Yaml) {
+        return Err(Failure::usage(
+            "this format cannot be nested",
+            "use --format json or yaml, or omit --nested",
+        ));
+    }
     let source = Prefix {
-        client: invocation.connect().await?,
+        client: config.startup.connect(invocation).await?,
         namespace: args.namespace.clone(),
         prefix: args.prefix.clone().unwrap_or_default(),
     };
@@ -127,7 +141,7 @@ pub(super) async fn run(
         path,
         output,
         prompt: invocation.prompt,
-        selection: Selection::new(&config.select, &source.prefix),
+        selection: Selection::new(&config.select, &source.prefix, output),
         written: None,
     };
     let state = source.read(args.past.moment(), output).await?;
@@ -135,9 +149,9 @@ pub(super) async fn run(
         output::warning("there are no keys to export");
     }
     if config.watch {
-        return watch(&source, state, target).await;
+        return super::watch::run(&source, state, target, &config.reload).await;
     }
-    target.update(&state).await?;
+    target.update(&state, false).await?;
     if config.reload.has_command() {
         config.reload.run(false, &mut Signals::listen()?).await?;
     }
@@ -145,23 +159,37 @@ pub(super) async fn run(
 }
 
 /// The file or folder of an export.
-struct Target<'a> {
+pub(super) struct Target<'a> {
     args: &'a Args,
     format: Format,
     path: Option<&'a Path>,
-    output: &'a Output,
+    pub(super) output: &'a Output,
     prompt: Prompt,
-    selection: Selection<'a>,
+    pub(super) selection: Selection<'a>,
     written: Option<Content>,
 }
 
 impl Target<'_> {
-    /// Writes a state, unless that would change nothing. Returns whether it was written.
-    async fn update(&mut self, state: &State) -> Result<bool, Failure> {
+    /// Whether a file that was written is gone.
+    pub(super) fn is_missing(&self) -> bool {
+        let is_gone = |path: &Path| path.try_exists().is_ok_and(|exists| !exists);
+        match (self.path, &self.written) {
+            (Some(path), Some(Content::Files(files))) => {
+                is_gone(path) || files.iter().any(|(name, _)| is_gone(&path.join(name)))
+            }
+            (path, _) => path.is_some_and(is_gone),
+        }
+    }
+
+    /// Writes a state if it differs from the last one, or `is_forced`. Returns whether it was written.
+    pub(super) async fn update(&mut self, state: &State, is_forced: bool) -> Result<bool, Failure> {
         let (config, format) = (&self.args.config, self.format);
-        let write = |pairs: &[Pair]| format.write(pairs, &config.select);
-        let (content, keys) = self.selection.convert(&state.entries, write)?;
-        if self.written.as_ref() == Some(&content) {
+        let (content, keys) = self
+            .selection
+            .convert(state, config.nested, |pairs, types| {
+                format.write(pairs, types, config)
+            })?;
+        if self.written.as_ref() == Some(&content) && !is_forced {
             return Ok(false);
         }
         if let Some(path) = self.path.filter(|path| keys == 0 && content.empties(path)) {
@@ -192,38 +220,5 @@ impl Target<'_> {
         let _ = confirm(self.args, keys, state.revision, is_file, self.output)
             .and_then(|()| self.output.flush());
         Ok(true)
-    }
-}
-
-/// Writes a state and all later ones, until a signal arrives or the token is refused.
-async fn watch(source: &Prefix, first: State, mut target: Target<'_>) -> Result<(), Failure> {
-    let mut signals = Signals::listen()?;
-    let mut states = pin!(source.states(first.revision, target.output));
-    let mut is_changed = target.update(&first).await?;
-    drop(first);
-    let mut unwritten = None;
-    loop {
-        if is_changed {
-            match target.args.config.reload.run(true, &mut signals).await {
-                Err(ended @ Failure::Silent(_)) => return Err(ended),
-                Err(failure) => output::warning(&failure.in_full()),
-                Ok(()) => {}
-            }
-        }
-        let next = tokio::select! {
-            Some(next) = states.next() => next.map(|state| unwritten = Some(state)),
-            () = tokio::time::sleep(RETRY), if unwritten.is_some() => Ok(()),
-            caught = signals.next() => return Err(caught.into()),
-        };
-        let updated = match (next, &unwritten) {
-            (Err(failure), _) if failure.exit() == Exit::NOT_PERMITTED => return Err(failure),
-            (Err(failure), _) => Err(failure),
-            (Ok(()), Some(state)) => target.update(state).await,
-            (Ok(()), None) => Ok(false),
-        };
-        if updated.is_ok() {
-            unwritten = None;
-        }
-        is_changed = target.selection.tolerate(updated).unwrap_or(false);
     }
 }

@@ -4,6 +4,7 @@ mod config;
 pub(crate) mod lines;
 mod reload;
 pub(super) mod select;
+mod watch;
 
 use std::{
     fs::File,
@@ -48,7 +49,7 @@ bloom_b64, and its blocks follow. A collection has its type and length, and its 
   docker   the same for docker --env-file and kubectl --from-env-file
   systemd  the same for EnvironmentFile=
   dotenv   the same for dotenv libraries, node --env-file and Compose
-  json     a flat map of strings
+  json     a flat map of strings; with --nested, the document that was imported
   yaml     the same in YAML
   csv      a table of keys and values, in which no cell is a formula
   dir      a folder with one file for each key; it must have no other files
@@ -57,7 +58,8 @@ A key that the format cannot hold is an error. env, json, yaml and dir skip it w
 instead. An existing FILE keeps its permissions, owner, ACL and links.
 
 --watch replaces FILE after each set of changes, and then runs --exec. FILE stays as it is while \
-the cluster is down. A command that exceeds --exec-timeout is stopped, and the watch continues.";
+the cluster is down. A command that fails or exceeds --exec-timeout is retried, and a removed FILE \
+is written again. SIGHUP writes FILE and runs the command at once.";
 
 /// The arguments of `raftctl export`.
 #[derive(clap::Args, Debug)]
@@ -102,7 +104,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         ));
     }
     let output = &invocation.output;
-    let client = invocation.connect().await?;
+    let client = args.config.startup.connect(invocation).await?;
     let mut file = Destination::open(args.path())?;
     let is_file = file.is_file();
     let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");

@@ -11,7 +11,7 @@ use crate::{
     cli::args::duration,
     output::{self, Exit, Failure, text::exact},
     system::{
-        child::{Child, exit_code},
+        child::{Child, GRACE, exit_code},
         signals::Signals,
     },
 };
@@ -21,9 +21,6 @@ const SLOW: Duration = Duration::from_secs(10);
 
 /// The default time limit in a watch.
 const WATCH_LIMIT: Duration = Duration::from_secs(30);
-
-/// How long a command may take to exit after SIGTERM.
-const GRACE: Duration = Duration::from_secs(5);
 
 /// The options of the command.
 #[derive(clap::Args, Debug)]

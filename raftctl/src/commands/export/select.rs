@@ -2,12 +2,19 @@
 
 use std::{collections::HashSet, time::Duration};
 
-use common::{HyperLogLog, types::Entry};
+use common::types::ValueType;
 
 use crate::{
-    formats::write::{Pair, Problem, Written, env::Naming, holders},
+    connection::{
+        folder::is_separator,
+        prefix::{State, is_plain},
+    },
+    formats::{
+        shape,
+        write::{Pair, Problem, Written, env::Naming, holders},
+    },
     output::{
-        self, Exit, Failure,
+        self, Exit, Failure, Output, Tally,
         text::{counted, quote},
     },
 };
@@ -44,6 +51,8 @@ impl SelectArgs {
 /// Converts the states of a prefix. It does not repeat a warning while its cause lasts.
 pub(crate) struct Selection<'a> {
     args: &'a SelectArgs,
+    prefix: &'a [u8],
+    output: &'a Output,
     /// The start of each key that is not part of its name.
     removed: &'a [u8],
     warnings: HashSet<String>,
@@ -51,9 +60,11 @@ pub(crate) struct Selection<'a> {
 }
 
 impl<'a> Selection<'a> {
-    pub(crate) fn new(args: &'a SelectArgs, prefix: &'a [u8]) -> Self {
+    pub(crate) fn new(args: &'a SelectArgs, prefix: &'a [u8], output: &'a Output) -> Self {
         Self {
             args,
+            prefix,
+            output,
             removed: if args.keep_prefix { &[] } else { stem(prefix) },
             warnings: HashSet::new(),
             problem: None,
@@ -66,27 +77,33 @@ impl<'a> Selection<'a> {
     /// If the format fails or refuses a key, a key is skipped with `--strict`, or none is left with `--require-keys`.
     pub(crate) fn convert<T>(
         &mut self,
-        entries: &[Entry],
-        format: impl FnOnce(&[Pair]) -> Result<Written<T>, Failure>,
+        state: &State,
+        is_nested: bool,
+        format: impl FnOnce(&[Pair], &[Option<ValueType>]) -> Result<Written<T>, Failure>,
     ) -> Result<(T, u64), Failure> {
-        let (mut pairs, mut skipped) = (Vec::new(), Vec::new());
-        for entry in entries {
+        let entries = &state.entries[..];
+        let (mut pairs, mut types, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
+        for (entry, value_type) in entries.iter().zip(&state.types) {
             let key = entry.key.slice(self.removed.len().min(entry.key.len())..);
-            let reason = if entry.bloom.is_some() || HyperLogLog::parse(&entry.value).is_some() {
-                "it is a sketch"
+            let reason = if shape::is_names_key(&key) && !is_nested {
+                continue;
             } else if entry.collection().is_some() {
                 "it is a collection"
+            } else if !is_plain(entry) {
+                "it is a sketch"
             } else if entry.ttl == Some(Duration::ZERO) {
                 "its TTL has passed"
-            } else if key.is_empty() {
+            } else if key.is_empty() && !is_nested {
                 "it has no name after the prefix"
             } else {
                 pairs.push((key, entry.value.clone()));
+                types.push(*value_type);
                 continue;
             };
             skipped.push(Problem::new(&key, reason));
         }
-        let written = format(&pairs)?;
+        let written = format(&pairs, &types)?;
+        let keys = (pairs.len() - written.skipped.len()) as u64;
         skipped.extend(written.skipped);
         let describe = |it: &Problem| {
             let key = quote([self.removed, &it.key[..]].concat());
@@ -111,13 +128,24 @@ impl<'a> Selection<'a> {
             let message = format!("cannot use {}", describe(first));
             return Err(Failure::new(Exit::ERROR, "key_skipped", message).with_hint(hint));
         }
-        let skips = skipped.iter().map(|it| format!("skipped {}", describe(it)));
-        let warnings: Vec<String> = skips.chain(written.misread.iter().map(describe)).collect();
-        for new in warnings.iter().filter(|it| !self.warnings.contains(*it)) {
-            output::warning(new);
+        let skips = skipped
+            .iter()
+            .map(|it| (it, format!("skipped {}", describe(it))));
+        let problems = skips.chain(written.misread.iter().map(|it| (it, describe(it))));
+        let problems = problems.map(|(it, text)| (it.kind.unwrap_or(&it.reason), text));
+        let neighbours = entries.iter().filter(|it| is_neighbour(&it.key, self.prefix)).map(|it| {
+let (prefix, key) = (quote(self.prefix), quote(&it.key));
+("neighbour", format!("the prefix {prefix} also matches key {key}; end it with its separator, such as /"))
+});
+        let (known, mut new) = (std::mem::take(&mut self.warnings), Tally::default());
+        for (kind, text) in neighbours.chain(problems) {
+            if !known.contains(&text) {
+                self.output.verbose(&text);
+                new.add(kind, &text);
+            }
+            self.warnings.insert(text);
         }
-        self.warnings = warnings.into_iter().collect();
-        let keys = (entries.len() - skipped.len()) as u64;
+        new.lines().for_each(|line| output::warning(&line));
         if keys == 0 && self.args.require_keys {
             let (message, hint) = match entries {
                 [] => ("there are no keys", "check the namespace and the prefix"),
@@ -149,9 +177,30 @@ fn stem(prefix: &[u8]) -> &[u8] {
     &prefix[..slash.map_or(0, |slash| slash + 1)]
 }
 
+/// Whether a key continues the last word or folder of a prefix, as `app2/x` and `app-test/x` continue `app`.
+fn is_neighbour(key: &[u8], prefix: &[u8]) -> bool {
+    match key.strip_prefix(prefix) {
+        Some([next, rest @ ..]) if stem(prefix) != prefix && !is_separator(next) => {
+            !next.is_ascii_punctuation() || *next == b'-' || rest.iter().any(is_separator)
+        }
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_neighbour_continues_a_word_or_a_folder() {
+        for key in ["app2/x", "app-test/x", "app_old:x", "apple"] {
+            assert!(is_neighbour(key.as_bytes(), b"app"), "{key}");
+        }
+        for key in ["app", "app/db/x", "app:x", "app.port", "app_port"] {
+            assert!(!is_neighbour(key.as_bytes(), b"app"), "{key}");
+        }
+        assert!(!is_neighbour(b"app/x", b"app/") && !is_neighbour(b"app", b""));
+    }
 
     #[test]
     fn a_name_loses_only_whole_words() {

@@ -20,7 +20,7 @@ use common::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::{Args, OnConflict, place::Unit};
+use super::{Args, OnConflict, place::Unit, plan::Plan};
 use crate::{
     formats::Item,
     output::{Failure, text::size},
@@ -30,7 +30,7 @@ use crate::{
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A key that the namespace has.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Stored {
     size: u64,
     /// The hash of its value, and of whether it expires. A dry run compares it.
@@ -91,7 +91,10 @@ impl<'a> Check<'a> {
         });
         Ok(Self {
             needs_lookup: has_keys
-                && (has_quota || args.dry_run || args.on_conflict == OnConflict::Fail),
+                && (has_quota
+                    || args.dry_run
+                    || args.replace
+                    || args.on_conflict == OnConflict::Fail),
             client,
             args,
             unit,
@@ -167,10 +170,11 @@ impl<'a> Check<'a> {
 
     /// Whether the import would store what a key already has.
     pub(super) fn is_same(&self, item: &Item, stored: Stored) -> bool {
-        let expires = matches!(item.lifetime, Lifetime::Ttl(_));
+        let expires = matches!(item.lifetime, Lifetime::Ttl(_) | Lifetime::Lease(_));
         item.filter.is_none()
             && item.collection.is_none()
-            && stored.value_type == item.value_type
+            // A value that only gains a type keeps its bytes.
+&& (stored.value_type == item.value_type || item.is_leaf && stored.value_type.is_none())
             && stored.content == self.seed.hash_one((&item.value, expires))
     }
 
@@ -183,7 +187,7 @@ impl<'a> Check<'a> {
         let before = self.space.as_ref().map(|space| (space.keys, space.bytes));
         for (item, stored) in batch.iter().zip(stored).filter(|it| !it.0.is_block()) {
             // A dry run lists such keys instead.
-            if stored.is_some() && self.args.on_conflict == OnConflict::Fail && !self.args.dry_run {
+            if stored.is_some() && self.args.rule() == OnConflict::Fail && !self.args.dry_run {
                 return Err(self.unit.exists(item));
             }
             let checked = self.item(item, *stored);
@@ -203,6 +207,30 @@ impl<'a> Check<'a> {
         let checked =
             grown.try_for_each(|(quota, _, wanted, limit)| self.quota(quota, wanted, limit));
         checked.map_err(|error| self.unit.refused(batch, error))
+    }
+
+    /// Makes the whole check for `--replace`.
+    pub(super) async fn plan(mut self, plan: &Plan<'_>) -> Result<(), Failure> {
+        // A transaction deletes first.
+        for old in plan.deletes.iter().filter(|_| plan.is_small()) {
+            let freed = old.key.len() as u64 + old.size;
+            self.growth -= freed as i64;
+            if let Some(space) = &mut self.space {
+                space.keys = space.keys.saturating_sub(1);
+                space.bytes = space.bytes.saturating_sub(freed);
+            }
+        }
+        let stored = |size| Stored {
+            size,
+            ..Stored::default()
+        };
+        let puts = plan
+            .puts
+            .iter()
+            .map(|(new, old)| (new.clone(), old.map(|it| stored(it.size))));
+        let (items, stored): (Vec<_>, Vec<_>) = puts.unzip();
+        self.batch(&items, &stored)?;
+        self.finish().await
     }
 
     fn item(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Error> {

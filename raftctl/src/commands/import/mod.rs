@@ -1,26 +1,29 @@
 //! `raftctl import`: writes keys from a file, a folder or Redis.
 
 mod check;
+mod etcd;
+mod lists;
 mod place;
+mod plan;
 mod preview;
+mod replace;
 mod source;
 mod write;
 
 use std::{path::PathBuf, time::Duration};
 
+use bytes::Bytes;
 use clap::ValueEnum;
-use common::{
-    Client, Error, ErrorCode,
-    types::{Consistency, DescribeNamespace, Revision},
-};
+use common::ErrorCode;
 
 use self::{source::Source, write::Import};
 use super::Invocation;
 use crate::{
+    cli::args::bytes,
     cluster,
     connection::typo,
-    formats::read::Format,
-    output::{Exit, Failure, Record, Value},
+    formats::read::{Format, Target, leases},
+    output::{Exit, Failure, Record, Value, shell::option},
     system::signals::Signals,
 };
 
@@ -33,10 +36,13 @@ exports of etcd and Consul, a folder of files, or a running Redis. The format is
 formats would read the text differently, --format must choose. Nested names are joined \
 with /, and values stay as typed. For etcd, pipe in `etcdctl get --prefix / -w json`.
 
+--replace makes the prefix equal to the source. It shows the differences and writes only those, in \
+one transaction if they fit. `raftctl export --nested` turns the keys into JSON or YAML again.
+
 JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
-Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace gets \
-no keys that have a TTL or a lease.
+Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace skips \
+keys with a TTL, and keys with a lease that --leases does not describe.
 
 A file or a folder is checked before the first write, so a refused one stores nothing. JSON and \
 tables from a pipe are written as they arrive. Then an error names the last line that is stored.
@@ -46,7 +52,8 @@ applied twice.
 
 The command that reverts the import is printed on stderr, also after an error.
 
-Plain output: IMPORTED, SKIPPED, REVISION. With --dry-run: ACTION, KEY, VALUE, TTL_MS.";
+Plain output: IMPORTED, SKIPPED, REVISION, and with --replace DELETED, UNCHANGED. With --dry-run: \
+ACTION, KEY, VALUE, TTL_MS, and with --replace BEFORE.";
 
 /// The arguments of `raftctl import`.
 #[derive(clap::Args, Debug)]
@@ -63,6 +70,15 @@ pub(crate) struct Args {
     /// Documents of a YAML or properties file, from 1 and in order; a later one overrides an earlier one
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
     document: Vec<u32>,
+    /// Put this before each key, such as app/
+    #[arg(long, value_name = "P", allow_hyphen_values = true, value_parser = bytes())]
+    prefix: Option<Bytes>,
+    /// Make the keys with the prefix equal to the source; this deletes the others
+    #[arg(long)]
+    replace: bool,
+    /// Output of `etcdctl lease timetolive -w json` for the leases of an etcd export
+    #[arg(long, value_name = "FILE", conflicts_with = "replace")]
+    leases: Option<PathBuf>,
     /// Show what would be added, changed or refused, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -88,26 +104,42 @@ enum OnConflict {
     Fail,
 }
 
-/// Returns the revision that created a namespace, if it is for etcd clients.
-async fn etcd_since(namespace: &str, client: &Client) -> Result<Option<Revision>, Error> {
-    let mut consistency = Consistency::Linearizable;
-    let tenants = match client.etcd_tenants(consistency).await {
-        // The import itself waits for a leader.
-        Err(error) if error.is_retryable() => {
-            consistency = Consistency::Stale { max_age: None };
-            client.etcd_tenants(consistency).await?
+impl Args {
+    /// Returns the rule for keys that exist. With `--replace`, `--on-conflict` is only for keys that come twice.
+    fn rule(&self) -> OnConflict {
+        if self.replace {
+            OnConflict::Overwrite
+        } else {
+            self.on_conflict
         }
-        tenants => tenants?,
-    };
-    let Some(name) = tenants.namespaces.into_iter().find(|it| it == namespace) else {
-        return Ok(None);
-    };
-    let info = client.read(DescribeNamespace { name }, consistency).await?;
-    Ok(Some(info.create_revision))
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if let Some(prefix) = self
+            .prefix
+            .as_ref()
+            .filter(|it| it.last().is_some_and(|last| !last.is_ascii_punctuation()))
+        {
+            let hint = format!("use{}", option("prefix", [prefix, &b"/"[..]].concat()));
+            return Err(Failure::usage(
+                "the prefix must end with a separator, or it would also match its neighbours",
+                hint,
+            ));
+        }
+        match self.replace && self.on_conflict == OnConflict::Skip {
+            true => Err(Failure::usage(
+                "--replace cannot skip keys that exist",
+                "omit --replace or --on-conflict",
+            )),
+            false => Ok(()),
+        }
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
+    args.check()?;
+    let leases = args.leases.as_deref().map(leases::read).transpose()?;
     let source = Source::open(args)?;
     let name = source.name();
     let client = invocation
@@ -117,10 +149,27 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             }
         })
         .await?;
-    let etcd = etcd_since(&args.namespace, &client.with_timeout(invocation.timeout)).await?;
-    let mut reader = source.start(args, etcd, output);
+    // Only the import itself waits long for a cluster that is down.
+    let impatient = client.with_timeout(invocation.timeout);
+    let target = Target {
+        etcd: etcd::created(&args.namespace, &impatient).await?,
+        prefix: args.prefix.clone().unwrap_or_default(),
+        is_replaced: args.replace,
+        // Released command lines store no further keys.
+        records_names: args.replace || args.prefix.is_some(),
+        leases: leases.unwrap_or_default().into(),
+    };
+    let mut reader = source.start(args, target, output);
+    let mut import = Import::new(&client, args, &reader);
+    let work = async {
+        match (args.replace, args.dry_run) {
+            (true, _) => replace::run(&mut import, &mut reader, &client, args, invocation).await,
+            (false, true) => preview::run(&mut reader, &client, args, output).await,
+            (false, false) => import.run(&mut reader, args, output).await,
+        }
+    };
     if args.dry_run {
-        let shown = preview::run(&mut reader, &client, args, output).await;
+        let shown = work.await;
         reader.bar.finish_and_clear();
         return shown.map_err(|failure| match failure {
             Failure::Other { .. } => {
@@ -130,26 +179,29 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             other => other,
         });
     }
-    let evictions = client
-        .with_timeout(invocation.timeout)
-        .count_evictions(&args.namespace)
-        .await;
+    let evictions = impatient.count_evictions(&args.namespace).await;
     let mut signals = Signals::listen()?;
-    let mut import = Import::new(&client, args, reader.unit);
+
     let ended = tokio::select! {
-        ended = import.run(&mut reader, args, output) => ended.map(|()| None),
+        ended = work => ended.map(|()| None),
         caught = signals.next() => Ok(Some(caught)),
     };
     reader.bar.finish_and_clear();
+    import.skipped += reader.skipped;
+    if matches!(ended, Ok(None)) && !args.replace && !import.created_namespace {
+        tokio::select! {
+            () = reader.lists.check(&impatient, args, output) => {}
+            _ = signals.next() => {}
+        }
+    }
     if import.created_namespace {
         typo::note_created(&args.namespace, &client, output).await;
     }
-    let resume = match args.on_conflict {
+    let resume = match args.rule() {
         OnConflict::Overwrite => "run the same command again to import the rest",
         OnConflict::Skip | OnConflict::Fail => "import the rest with --on-conflict skip",
     };
-    // The cluster may be down, and the user must not wait for it again.
-    let impatient = client.with_timeout(invocation.timeout);
+
     // After an error, even a quiet import says how to revert its part.
     let is_wanted = !output.is_quiet() || ended.is_err();
     let offer = async {
@@ -169,9 +221,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Err(caught.into());
         }
         Err(failure) => {
-            let (exit, code) = match import.in_doubt {
-                Some(_) => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
-                None => (failure.exit(), failure.code()),
+            let (exit, code) = match import.is_in_doubt() {
+                true => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
+                false => (failure.exit(), failure.code()),
             };
             let cause = match import.has_written() {
                 true => failure.cause(),
@@ -182,7 +234,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 Some(hint) if code == "invalid_input" && import.imported > 0 => {
                     format!("{hint}, then {resume}")
                 }
-                Some(hint) if import.in_doubt.is_none() => hint,
+                Some(hint) if !import.is_in_doubt() => hint,
                 _ if !import.has_written() => String::new(),
                 _ => resume.to_owned(),
             };
@@ -197,6 +249,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("imported", Value::Count(import.imported))
         .field("skipped", Value::Count(import.skipped))
         .field("revision", import.revision.map(Value::Id));
+    let record = match args.replace {
+        true => record
+            .field("deleted", Value::Count(import.deleted))
+            .field("unchanged", Value::Count(import.unchanged)),
+        false => record,
+    };
     output.done(&record)?;
     output.flush()?;
     if let Some(count) = evictions.count().await {

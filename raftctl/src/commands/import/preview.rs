@@ -1,10 +1,12 @@
 //! `raftctl import --dry-run`: compares a source with the namespace.
 
+use bytes::Bytes;
 use common::{Client, types::Lifetime};
 
 use super::{Args, OnConflict, check::Check, source::Reader};
 use crate::{
     commands::elements::summary,
+    formats::Item,
     output::{Failure, Output, Record, Table, Tone, Value, text::counted, warning},
 };
 
@@ -25,24 +27,16 @@ pub(super) async fn run(
         let keys = batch.iter().zip(stored);
         for (item, stored) in keys.filter(|(item, _)| item.ends_key() && !item.is_block()) {
             let is_same = !item.is_repeat && stored.is_some_and(|it| check.is_same(item, it));
-            let (count, action, tone) = match stored {
-                None if !item.is_repeat => (&mut added, "add", Tone::Good),
-                _ if is_same || args.on_conflict == OnConflict::Skip => {
+            let exists = stored.is_some() || item.is_repeat;
+            match exists {
+                false => added += 1,
+                true if is_same || args.on_conflict == OnConflict::Skip => {
                     kept += 1;
                     continue;
                 }
-                _ => (&mut changed, "change", Tone::Warning),
-            };
-            *count += 1;
-            let ttl = match item.lifetime {
-                Lifetime::Ttl(ttl) => Some(ttl),
-                _ => None,
-            };
-            let record = Record::new().field("action", action).tone(tone);
-            let record = record.field("key", &item.key).tone(Tone::Accent);
-            let shown = item.collection.as_ref().map(|part| summary(part.so_far));
-            let record = record.field("value", &item.value).shown(shown).last();
-            records.push(record.field("ttl_ms", ttl.map(Value::Millis)));
+                true => changed += 1,
+            }
+            records.push(change(&item.key, Some(item), exists));
         }
         if !records.is_empty() {
             reader.bar.suspend(|| output.list(&mut table, &records))?;
@@ -52,6 +46,7 @@ pub(super) async fn run(
     output.flush()?;
     checked?;
     check.finish().await?;
+    reader.lists.check(client, args, output).await;
     output.note(&format!(
         "nothing was written: the import would add {}, change {changed} and keep {kept}",
         counted(added, "key")
@@ -64,4 +59,25 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Describes the change of a key.
+pub(super) fn change(key: &Bytes, new: Option<&Item>, exists: bool) -> Record {
+    let (action, tone) = match (new, exists) {
+        (None, _) => ("delete", Tone::Bad),
+        (_, false) => ("add", Tone::Good),
+        (_, true) => ("change", Tone::Warning),
+    };
+    let ttl = match new.map(|it| it.lifetime) {
+        Some(Lifetime::Ttl(ttl)) => Some(Value::Millis(ttl)),
+        _ => None,
+    };
+    let shown = new.and_then(|it| Some(summary(it.collection.as_ref()?.so_far)));
+    let record = Record::new().field("action", action).tone(tone);
+    let record = record.field("key", key).tone(Tone::Accent);
+    let record = record
+        .field("value", new.map(|it| &it.value))
+        .shown(shown)
+        .last();
+    record.field("ttl_ms", ttl)
 }

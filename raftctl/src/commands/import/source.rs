@@ -11,18 +11,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::types::Revision;
+
 use indicatif::ProgressBar;
 use tokio::{
     sync::mpsc::{self, Receiver},
     task::{self, JoinHandle},
 };
 
-use super::{Args, OnConflict, place::Unit};
+use super::{Args, OnConflict, lists::Lists, place::Unit};
 use crate::{
     formats::{
         Item,
-        read::{self, Event, Format, Options, Rule, Sink, folder, redis::Server},
+        read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis::Server},
     },
     output::{Exit, Failure, Output, warning},
     system::input,
@@ -130,12 +130,11 @@ impl Source {
         }
     }
 
-    /// See [`Sink::set_etcd`] for `etcd`.
-    pub(super) fn start(self, args: &Args, etcd: Option<Revision>, output: &Output) -> Reader {
-        self.read(args, etcd, true, output)
+    pub(super) fn start(self, args: &Args, target: Target, output: &Output) -> Reader {
+        self.read(args, target, true, output)
     }
 
-    fn read(self, args: &Args, etcd: Option<Revision>, is_first: bool, output: &Output) -> Reader {
+    fn read(self, args: &Args, target: Target, is_first: bool, output: &Output) -> Reader {
         let (unit, again) = match &self {
             Self::Stream(stream) => (
                 Unit::Line,
@@ -166,13 +165,15 @@ impl Source {
         };
         let (name, progress, limit) = (self.name(), bar.clone(), args.batch as usize);
         let (sender, events) = mpsc::channel(2);
+        let (copy, is_verbose) = (target.clone(), output.is_verbose());
         let thread = task::spawn_blocking(move || {
             let mut send = |event| {
                 match &event {
                     Event::Batch(batch) if unit != Unit::Line => {
                         progress.inc(batch.iter().filter(|item| item.ends_key()).count() as u64);
                     }
-                    Event::Batch(_) => {}
+                    Event::Batch(_) | Event::Skipped | Event::Document(_) => {}
+                    Event::Detail(_) if !is_verbose => return true,
                     _ if is_first => {}
                     // The first reading has made these remarks.
                     _ => return true,
@@ -180,7 +181,7 @@ impl Source {
                 sender.blocking_send(event).is_ok()
             };
             Sink::run(limit, &mut send, |sink| {
-                sink.set_etcd(etcd);
+                sink.target = copy;
                 match self {
                     Self::Stream(stream) => {
                         read::stream(progress.wrap_read(stream.reader), &options, sink)
@@ -194,7 +195,9 @@ impl Source {
             bar,
             unit,
             name,
-            etcd,
+            target,
+            skipped: 0,
+            lists: Lists::default(),
             again,
             events,
             thread,
@@ -208,8 +211,10 @@ pub(super) struct Reader {
     pub(super) bar: ProgressBar,
     pub(super) unit: Unit,
     name: String,
-    /// See [`Sink::set_etcd`].
-    pub(super) etcd: Option<Revision>,
+    /// The number of keys that the reader has left out.
+    pub(super) skipped: u64,
+    pub(super) lists: Lists,
+    pub(super) target: Target,
     again: Option<Again>,
     events: Receiver<Event>,
     thread: JoinHandle<Result<(), Failure>>,
@@ -223,9 +228,16 @@ impl Reader {
             match event {
                 Event::Batch(batch) => {
                     self.is_empty = false;
+                    let is_document = matches!(self.again, Some(Again::Document(_)));
+                    batch
+                        .iter()
+                        .filter(|it| it.is_leaf || is_document)
+                        .for_each(|it| self.lists.add(it));
                     return Ok(Some(batch));
                 }
                 Event::Document(text) => self.again = Some(Again::Document(text)),
+                Event::Skipped => self.skipped += 1,
+                Event::Detail(text) => self.bar.suspend(|| output.verbose(&text)),
                 Event::Note(text) => self.bar.suspend(|| output.note(&text)),
                 Event::Warning(text) => self.bar.suspend(|| warning(&text)),
             }
@@ -249,7 +261,7 @@ impl Reader {
             self.bar.finish_and_clear();
             *self = again
                 .open(self.name.clone())?
-                .read(args, self.etcd, false, output);
+                .read(args, self.target.clone(), false, output);
         }
         Ok(())
     }

@@ -8,18 +8,18 @@ use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode, Rejection,
     client::Loader,
-    protocol::{Command, Outcome, TypedPut, etcd},
+    protocol::TypedPut,
     types::{
-        AddItems, Condition, Delete, Get, GetMany, LoadElements, LoadFilter, Operator, Put,
-        PutReply, ReadElements, Revision, Run, Step,
+        AddItems, Comparison, Condition, Delete, Get, GetMany, LoadElements, LoadFilter, Put,
+        ReadElements, Revision, Run, Step,
     },
 };
 use tokio::time::timeout;
 
-use super::{Args, OnConflict, check::Check, place::Unit, source::Reader};
+use super::{Args, OnConflict, check::Check, etcd, place::Unit, source::Reader};
 use crate::{
     commands::undo::offer::{Extent, Written},
-    formats::{CollectionPart, FilterPart, Item},
+    formats::{CollectionPart, FilterPart, Item, read::Target},
     output::{
         self, Failure, Output,
         text::{counted, grouped, quote},
@@ -37,15 +37,19 @@ pub(super) struct Import<'a> {
     unit: Unit,
     pub(super) imported: u64,
     pub(super) skipped: u64,
+    pub(super) deleted: u64,
+    pub(super) unchanged: u64,
     pub(super) revision: Option<Revision>,
     /// All lines up to this one are stored or skipped.
     line: u64,
     /// The first and last line of a batch that may be stored.
-    pub(super) in_doubt: Option<(u64, u64)>,
+    in_doubt: Option<(u64, u64)>,
+    /// Whether a transaction of `--replace` may be stored.
+    is_change_in_doubt: bool,
     pub(super) created_namespace: bool,
     /// False once the cluster has refused the type of a value.
     stores_types: bool,
-    is_for_etcd: bool,
+    target: Target,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,
     /// The collection whose further parts follow.
@@ -74,20 +78,23 @@ enum Unfinished {
 }
 
 impl<'a> Import<'a> {
-    pub(super) fn new(client: &'a Client, args: &'a Args, unit: Unit) -> Self {
+    pub(super) fn new(client: &'a Client, args: &'a Args, reader: &Reader) -> Self {
         Self {
             client,
             namespace: &args.namespace,
-            on_conflict: args.on_conflict,
-            unit,
+            on_conflict: args.rule(),
+            unit: reader.unit,
             imported: 0,
             skipped: 0,
+            deleted: 0,
+            unchanged: 0,
             revision: None,
             line: 0,
             in_doubt: None,
+            is_change_in_doubt: false,
             created_namespace: false,
             stores_types: true,
-            is_for_etcd: false,
+            target: reader.target.clone(),
             skipped_filter: None,
             unfinished: None,
             remains: None,
@@ -104,7 +111,6 @@ impl<'a> Import<'a> {
         args: &Args,
         output: &Output,
     ) -> Result<(), Failure> {
-        self.is_for_etcd = reader.etcd.is_some();
         let mut next = reader.next(output).await?;
         if next.is_some() && reader.can_restart() {
             let started = Check::start(self.client, args, self.unit);
@@ -126,7 +132,7 @@ impl<'a> Import<'a> {
     }
 
     /// Writes a batch, in halves if it is too large.
-    async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
+    pub(super) async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
             let (Some(first), Some(last)) = (part.first(), part.last()) else {
@@ -182,22 +188,8 @@ impl<'a> Import<'a> {
             return self.write_collection(item, part).await;
         }
         while !items.is_empty() {
-            match self.put_all(items).await {
-                Ok(Some(replies)) => {
-                    self.created_namespace |= replies.iter().any(|it| it.namespace_created);
-                    self.revision = replies.last().map(|it| it.revision);
-                    self.imported += items.len() as u64;
-                    return Ok(None);
-                }
-                Ok(None) => {}
-                Err(Error::UpgradeRequired { .. }) if self.stores_types => {
-                    self.stores_types = false;
-                    output::warning(
-                        "the values are stored without their types, because the cluster's upgrade is not finished",
-                    );
-                    continue;
-                }
-                Err(error) => return Err(error),
+            if self.commit(Vec::new(), &[], items).await? {
+                return Ok(None);
             }
             // The reply may end early. The next attempt then finds the other keys.
             let keys = items
@@ -221,69 +213,93 @@ impl<'a> Import<'a> {
         Ok(None)
     }
 
-    /// Stores all values or none. Returns `None` if a key exists and must not.
-    async fn put_all(&self, items: &[Item]) -> Result<Option<Vec<PutReply>>, Error> {
+    /// Deletes and writes keys in one transaction. Returns false if a comparison fails.
+    pub(super) async fn change(
+        &mut self,
+        compare: Vec<Comparison>,
+        deletes: &[Bytes],
+        items: &[Item],
+    ) -> Result<bool, Error> {
+        self.is_change_in_doubt = true;
+        self.widen(deletes.iter().chain(items.iter().map(|it| &it.key)));
+        let changed = self.commit(compare, deletes, items).await;
+        self.is_change_in_doubt = matches!(changed, Err(Error::OutcomeUnknown { .. }));
+        self.first_revision = self.first_revision.or(self.revision);
+        changed
+    }
+
+    /// Sends a transaction, and counts its keys. Returns false if a comparison fails, or a key exists and must not.
+    async fn commit(
+        &mut self,
+        compare: Vec<Comparison>,
+        deletes: &[Bytes],
+        items: &[Item],
+    ) -> Result<bool, Error> {
+        let mut sent = self.send(&compare, deletes, items).await;
+        if matches!(sent, Err(Error::UpgradeRequired { .. }))
+            && std::mem::take(&mut self.stores_types)
+        {
+            output::warning(
+                "the values are stored without their types, because the cluster's upgrade is not finished",
+            );
+            sent = self.send(&compare, deletes, items).await;
+        }
+        let Some(revision) = sent? else {
+            return Ok(false);
+        };
+        self.revision = Some(revision);
+        self.imported += items.len() as u64;
+        self.deleted += deletes.len() as u64;
+        Ok(true)
+    }
+
+    async fn send(
+        &mut self,
+        compare: &[Comparison],
+        deletes: &[Bytes],
+        items: &[Item],
+    ) -> Result<Option<Revision>, Error> {
+        let must_be_new = self.on_conflict != OnConflict::Overwrite;
         let typed = |item: &Item| TypedPut {
             put: Put {
                 lifetime: item.lifetime,
-                condition: (self.on_conflict != OnConflict::Overwrite).then_some(Condition::Absent),
+                condition: must_be_new.then_some(Condition::Absent),
                 ..Put::new(self.namespace, item.key.clone(), item.value.clone())
             },
             value_type: item.value_type.filter(|_| self.stores_types),
         };
-        let [item] = items else {
-            return self
-                .client
-                .put_all(Vec::new(), items.iter().map(typed).collect())
-                .await;
+        let as_etcd = || {
+            etcd::put_all(
+                self.client,
+                self.namespace,
+                items,
+                &self.target.leases,
+                must_be_new,
+            )
         };
-        // The largest value fits into a put, but not into a transaction.
-        match self.client.put_typed(typed(item)).await {
-            Err(Error::Rejected(Rejection::ConditionFailed { .. })) => Ok(None),
-            Err(Error::TooLarge { .. }) if self.is_for_etcd => self.put_for_etcd(item).await,
-            reply => Ok(Some(vec![reply?])),
-        }
-    }
-
-    /// Stores a value like an etcd client, whose values may be larger.
-    async fn put_for_etcd(&self, item: &Item) -> Result<Option<Vec<PutReply>>, Error> {
-        let is_absent = etcd::Test {
-            field: etcd::Field::Version,
-            operator: Operator::Equal,
-            number: 0,
-            bytes: Bytes::new(),
+        let changed = match (compare, deletes, items) {
+            // `--leases` excludes `--replace`, so there are only puts.
+            _ if items.iter().any(|it| etcd::lease(it).is_some()) => return as_etcd().await,
+            // The largest value fits into a put, but not into a transaction.
+            ([], [], [item]) => match self.client.put_typed(typed(item)).await {
+                Err(Error::Rejected(Rejection::ConditionFailed { .. })) => None,
+                Err(Error::TooLarge { .. }) if self.target.etcd.is_some() => {
+                    return as_etcd().await;
+                }
+                reply => Some(reply.map(|it| (it.revision, vec![it]))?),
+            },
+            _ => {
+                let delete =
+                    (!deletes.is_empty()).then(|| Delete::new(self.namespace, deletes.to_vec()));
+                self.client
+                    .change_all(compare.to_vec(), delete, items.iter().map(typed).collect())
+                    .await?
+            }
         };
-        let compare = (self.on_conflict != OnConflict::Overwrite)
-            .then(|| (etcd::Keys::one(item.key.clone()), is_absent));
-        let branch = etcd::Branch {
-            compare: Vec::from_iter(compare),
-            then: 1,
-            otherwise: 0,
-        };
-        let put = etcd::Put {
-            key: item.key.clone(),
-            value: Some(item.value.clone()),
-            lease: Some(0),
-            previous: false,
-        };
-        let write = etcd::Write {
-            namespace: self.namespace.to_owned(),
-            action: etcd::Action::Txn(etcd::Txn(vec![
-                etcd::Operation::Branch(branch),
-                etcd::Operation::Put(put),
-            ])),
-        };
-        let Outcome::Etcd(reply) = self.client.submit(&Command::Etcd(write)).await? else {
-            let message = "the reply belongs to another request".to_owned();
-            return Err(Error::Internal { message });
-        };
-        let stored = PutReply {
-            revision: reply.revision,
-            version: 0,
-            namespace_created: false,
-            previous: None,
-        };
-        Ok((reply.answers.len() > 1).then(|| vec![stored]))
+        Ok(changed.map(|(revision, replies)| {
+            self.created_namespace |= replies.iter().any(|it| it.namespace_created);
+            revision
+        }))
     }
 
     /// Writes a part of a Bloom filter. A filter from the same export gets the bits that it lacks, so an
@@ -413,34 +429,40 @@ impl<'a> Import<'a> {
 
     /// Notes that these items may have been written.
     fn cover(&mut self, items: &[Item]) {
-        self.has_parts |= items
-            .iter()
-            .any(|it| it.filter.is_some() || it.collection.is_some());
-        let keys = items
-            .iter()
-            .map(|it| &it.key)
-            .chain(self.bounds.iter().flatten());
-        let bounds = keys.clone().min().cloned().zip(keys.max().cloned());
+        self.has_parts |= items.iter().any(Item::is_part);
+        self.widen(items.iter().map(|it| &it.key));
+    }
+
+    fn widen<'k>(&mut self, keys: impl Iterator<Item = &'k Bytes> + Clone) {
+        let keys = keys
+            .cloned()
+            .chain(self.bounds.take().into_iter().flatten());
+        let bounds = keys.clone().min().zip(keys.max());
         self.bounds = bounds.map(Into::into);
     }
 
     /// Returns what an undo has to cover, if a write was confirmed.
     pub(super) fn written(&self) -> Option<Written<'_>> {
-        let is_counted = !self.has_parts && self.in_doubt.is_none();
+        let is_counted = !self.has_parts && !self.is_in_doubt();
         Some(Written {
             namespace: self.namespace,
             keys: self.bounds.as_ref()?,
             first: self.first_revision?,
             extent: match is_counted && self.first_revision == self.revision {
                 true => Extent::One,
-                false => Extent::Several(is_counted.then_some(self.imported)),
+                false => Extent::Several(is_counted.then_some(self.imported + self.deleted)),
             },
         })
     }
 
     /// Returns whether the import may have changed something.
     pub(super) fn has_written(&self) -> bool {
-        self.imported > 0 || self.remains.is_some() || self.in_doubt.is_some()
+        self.imported + self.deleted > 0 || self.remains.is_some() || self.is_in_doubt()
+    }
+
+    /// Returns whether the outcome of a write is unknown.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.in_doubt.is_some() || self.is_change_in_doubt
     }
 
     /// Describes the progress: "imported 12 keys (up to line 12)".
@@ -449,8 +471,14 @@ impl<'a> Import<'a> {
         if self.skipped > 0 {
             text.push_str(&format!(", skipped {}", grouped(self.skipped)));
         }
+        if self.deleted > 0 {
+            text.push_str(&format!(", deleted {}", grouped(self.deleted)));
+        }
         if self.line > 0 {
             text.push_str(&format!(" (up to {} {})", self.unit, self.line));
+        }
+        if self.is_change_in_doubt {
+            text.push_str("; the last transaction may be stored");
         }
         if let Some(lines) = self.in_doubt {
             text.push_str(&format!("; {} may be stored", self.unit.range(lines)));
@@ -470,7 +498,11 @@ impl<'a> Import<'a> {
 }
 
 /// Awaits a request, and tells the user if that takes long.
-async fn patiently<T>(request: impl Future<Output = T>, reader: &Reader, output: &Output) -> T {
+pub(super) async fn patiently<T>(
+    request: impl Future<Output = T>,
+    reader: &Reader,
+    output: &Output,
+) -> T {
     tokio::pin!(request);
     if let Ok(reply) = timeout(SILENCE, &mut request).await {
         return reply;

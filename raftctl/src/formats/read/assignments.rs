@@ -32,7 +32,7 @@ impl<'a, 'b> Assignments<'a, 'b> {
                 let key = excerpt(name);
                 let text =
                     format!("line {line} replaces the value of line {earlier} for key {key}");
-                self.sink.warn(text);
+                self.sink.warn_of("repeat", text);
             }
         } else if self.last.line(name).is_none_or(|last| last == line) {
             self.sink.item(Item::new(line, name.to_owned(), value))?;

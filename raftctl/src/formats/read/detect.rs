@@ -59,7 +59,7 @@ pub(super) fn format(
     path: Option<&Path>,
     sink: &mut Sink,
 ) -> Result<Option<Format>, Failure> {
-    let text = String::from_utf8_lossy(head);
+    let text = String::from_utf8_lossy(head).replace(super::MARK, "");
     if has_lines(head) {
         // One line with `key` and `value` is also a valid object of two names.
         if path.and_then(by_name) == Some(Format::Json) && !text.contains("raftnode_export") {
@@ -69,7 +69,7 @@ pub(super) fn format(
     } else if head.contains(&0) {
         Err(invalid(1, "the input is not text")
             .with_hint("unpack it, or save it as UTF-8; `raftctl put --file` stores any bytes"))
-    } else if is_etcd(&text) {
+    } else if is_etcd(&text, sink) {
         Ok(Some(Format::Etcd))
     } else if let Some(format) = path.and_then(|it| by_name(it).or_else(|| ini_by_name(it, &text)))
     {
@@ -84,16 +84,26 @@ pub(super) fn format(
 }
 
 /// Whether the text starts a reply of etcd. Its members may have any order.
-fn is_etcd(text: &str) -> bool {
+fn is_etcd(text: &str, sink: &mut Sink) -> bool {
     let mut json = Vec::new();
     // The text may end within a comment.
     let _ = WithoutComments::new(text.as_bytes()).read_to_end(&mut json);
     let (names, _) = names(&json);
     let has = |member: &str, field| names.iter().any(|it| it == member) && text.contains(field);
-    names
+    if !names
         .iter()
         .all(|it| ["header", "kvs", "count", "more"].contains(&it.as_str()))
-        && (has("header", "\"cluster_id\"") || has("kvs", "\"mod_revision\""))
+    {
+        return false;
+    }
+    let is_certain = has("header", "\"cluster_id\"") || has("kvs", "\"mod_revision\"");
+    if !is_certain && has("kvs", "\"key\"") {
+        sink.warn_in(
+            1,
+            "`kvs` is read as a nested list; if it has the keys of etcd, add --format etcd",
+        );
+    }
+    is_certain
 }
 
 fn by_name(path: &Path) -> Option<Format> {

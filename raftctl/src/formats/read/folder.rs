@@ -39,17 +39,15 @@ pub(crate) fn read(root: &Path, sink: &mut Sink) -> Result<(), Failure> {
             .symlink_metadata()
             .map_err(|error| failure(&path, &error))?;
         let is_inside = || path.canonicalize().is_ok_and(|it| it.starts_with(&root));
+        let mut skip = |reason| sink.warn_of(reason, format!("skipped {}: {reason}", quote(key)));
         if is_reserved(&name) {
-            let key = quote(key);
-            sink.warn(format!(
-                "skipped {key}: it belongs to an export or to the file system"
-            ));
+            skip("it belongs to an export or to the file system");
         } else if kind.is_dir() && name.ends_with(".git") {
-            sink.warn(format!("skipped {}: it belongs to Git", quote(key)));
+            skip("it belongs to Git");
         } else if kind.is_dir() {
             open.extend(entries(&path, &name)?);
         } else if !path.is_file() || kind.is_symlink() && !is_inside() {
-            sink.warn(format!("skipped {}: not a file in this folder", quote(key)));
+            skip("not a file in this folder");
         } else {
             let value = content(&path).map_err(|error| failure(&path, &error))?;
             number += 1;

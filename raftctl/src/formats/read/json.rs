@@ -13,13 +13,17 @@ use serde_json::value::RawValue;
 use super::{
     MAX_DEPTH, Sink,
     comments::WithoutComments,
-    invalid, join, lines,
+    invalid, lines,
     meter::Meter,
+    names::Container,
     record::{self, Dialect, Object, cause},
     seen::Seen,
     too_deep, twice,
 };
-use crate::{formats::Item, output::Failure};
+use crate::{
+    formats::{Item, shape::NameKind},
+    output::Failure,
+};
 
 const EXPECTED: &str = "an object or an array";
 
@@ -123,7 +127,7 @@ impl Reader<'_, '_> {
                 let children = Children {
                     number: self.containers,
                     reader: self,
-                    key: &key,
+                    container: Container::new(Some(&key)),
                     rest: text,
                     line,
                     depth,
@@ -133,7 +137,12 @@ impl Reader<'_, '_> {
             }
             _ => record::text(value).map_err(|message| invalid(line, message))?,
         };
-        self.sink.item(Item::new(line, key, value.into_owned()))
+        self.sink.item(Item::leaf(
+            line,
+            key,
+            value.into_owned(),
+            !text.starts_with('"'),
+        ))
     }
 }
 
@@ -142,7 +151,7 @@ struct Children<'r, 'a, 'b> {
     reader: &'r mut Reader<'a, 'b>,
     /// Tells the names of this container from those of others.
     number: u64,
-    key: &'r str,
+    container: Container<'r>,
     /// The text from the latest child on, which starts in `line`.
     rest: &'r str,
     line: u64,
@@ -159,7 +168,13 @@ impl Children<'_, '_, '_> {
             self.reader
                 .check_name(self.number, name, value, self.line)?;
         }
-        let key = join(Some(self.key), name, self.line)?;
+        let key = self.container.child(
+            name,
+            is_member.then_some(NameKind::Text),
+            false,
+            self.line,
+            self.reader.sink,
+        )?;
         self.reader.flatten(key, value, self.line, self.depth + 1)
     }
 }
@@ -186,7 +201,8 @@ impl<'de> Visitor<'de> for Children<'_, '_, '_> {
             let read = self.child(&name, value, true);
             self.reader.finish::<A::Error>(read)?;
         }
-        Ok(())
+        let finished = self.container.finish(self.reader.sink);
+        self.reader.finish(finished)
     }
 }
 
@@ -211,6 +227,7 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        let mut top = Container::new(None);
         while let Some(name) = members.next_key::<String>()? {
             if self.dialect == Some(Dialect::Etcd) && name == "kvs" {
                 members.next_value_seed(&mut *self)?;
@@ -222,7 +239,12 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
                 (None | Some(Dialect::Plain), _) => {
                     let line = self.line(&value);
                     let checked = self.check_name(0, &name, &value, line);
-                    checked.and_then(|()| self.flatten(name, &value, line, 1))
+                    let is_string = value.get().starts_with('"');
+                    checked
+                        .and_then(|()| {
+                            top.child(&name, Some(NameKind::Text), is_string, line, self.sink)
+                        })
+                        .and_then(|key| self.flatten(key, &value, line, 1))
                 }
                 (Some(Dialect::Etcd), "header") => self.sink.check_etcd_revision(revision(&value)),
                 (Some(Dialect::Etcd), "count" | "more") => {
@@ -236,7 +258,8 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
             };
             self.finish::<A::Error>(read)?;
         }
-        Ok(())
+        let finished = top.finish(self.sink);
+        self.finish(finished)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The sources of `raftctl import`, one file each.
 //!
-//! A reader blocks, and passes keys to a [`Sink`]. It never interprets a value: `007` and `no` stay text. JSON,
+//! A reader blocks, and passes keys to a [`Sink`]. It never rewrites a value: `007` stays `007`. JSON,
 //! tables, folders and Redis stream. The other formats are read whole, up to [`MAX_DOCUMENT_BYTES`].
 //!
 //! A few bytes of input can describe many keys, so a reader never collects its items. One that builds a tree limits
@@ -14,8 +14,10 @@ pub(crate) mod folder;
 mod guess;
 mod ini;
 mod json;
+pub(crate) mod leases;
 mod lines;
 mod meter;
+mod names;
 mod properties;
 mod quotes;
 pub(super) mod record;
@@ -42,16 +44,16 @@ use common::{Error, types::MAX_KEY_BYTES};
 use self::record::Dialect;
 pub(crate) use self::{
     repeats::Rule,
-    sink::{Event, Sink},
+    sink::{Event, Sink, Target},
 };
-use super::jsonl;
+use super::{jsonl, shape::MAX_DEPTH};
 use crate::output::{Exit, Failure, error::reason, text::quote};
 
 /// The maximum size of a source that is read whole.
 const MAX_DOCUMENT_BYTES: u64 = 64 << 20;
 
-/// The maximum number of levels in a document.
-const MAX_DEPTH: usize = 64;
+/// The byte order mark. `cat` leaves one at the start of each file that it joins.
+pub(super) const MARK: &str = "\u{feff}";
 
 /// The format of a source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -125,7 +127,8 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
         _ => {
             let bytes = whole(input)?;
             sink.document(bytes.clone());
-            let format = format.map_or_else(|| guess::format(utf8(&bytes)?), Ok)?;
+            let format =
+                format.map_or_else(|| guess::format(&utf8(&bytes)?.replace(MARK, "")), Ok)?;
             allow_documents(format, options)?;
             document(&bytes, format, &options.documents, sink)
         }
@@ -134,6 +137,11 @@ pub(crate) fn stream(input: impl Read, options: &Options, sink: &mut Sink) -> Re
 
 /// Reads an input that is in memory.
 fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Result<(), Failure> {
+    let unmarked = str::from_utf8(bytes)
+        .ok()
+        .filter(|it| it.contains(MARK))
+        .map(|it| unmark(it, format, sink));
+    let bytes = unmarked.as_ref().map_or(bytes, String::as_bytes);
     match format {
         Format::Env => env::read(utf8(bytes)?, sink),
         Format::Docker => env::docker::read(utf8(bytes)?, sink),
@@ -149,6 +157,30 @@ fn document(bytes: &[u8], format: Format, chosen: &[u32], sink: &mut Sink) -> Re
         Format::Json | Format::Jsonl | Format::Etcd | Format::Consul | Format::Dir => {
             json::read(bytes, None, sink)
         }
+    }
+}
+
+/// Removes the byte order marks at the start of lines, and warns of others.
+fn unmark(text: &str, format: Format, sink: &mut Sink) -> String {
+    for (line, text) in lines::numbered(text) {
+        check_marks(text.trim_start_matches(MARK), line, sink);
+    }
+    match format {
+        // An export may start a line within quotes with one, so these readers decide.
+        Format::Env | Format::Csv | Format::Tsv => text.to_owned(),
+        _ => text
+            .split_inclusive(['\n', '\r'])
+            .map(|it| it.trim_start_matches(MARK))
+            .collect(),
+    }
+}
+
+fn check_marks(text: &str, line: u64, sink: &mut Sink) {
+    if text.contains(MARK) {
+        sink.warn_in(
+            line,
+            "a byte order mark is kept; if another file starts there, add a line break before it",
+        );
     }
 }
 

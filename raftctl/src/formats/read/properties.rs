@@ -24,14 +24,15 @@ pub(super) fn read(bytes: &[u8], chosen: &[u32], sink: &mut Sink) -> Result<(), 
             }
             let (name, value) = split(entry);
             if value.len() > 1 && value.starts_with('"') && value.ends_with('"') {
-                assignments.sink.warn(format!(
-                    "line {line}: the quotes are part of the value, as in Java"
-                ));
+                assignments
+                    .sink
+                    .warn_in(line, "the quotes are part of the value, as in Java");
             }
             if name.starts_with(['<', '[', '{', '}']) || value == "{" {
-                assignments.sink.warn(format!(
-                    "line {line} looks like another format, but is read as a property"
-                ));
+                assignments.sink.warn_of(
+                    "format",
+                    format!("line {line} looks like another format, but is read as a property"),
+                );
             }
             let unescape = |text| unescape(text).map_err(|message| invalid(line, message));
             assignments.set(line, &unescape(name)?, unescape(value)?)

@@ -10,9 +10,9 @@ use serde::{
 };
 use serde_json::value::RawValue;
 
-use super::{Event, Sink, excerpt, invalid};
+use super::{Sink, excerpt, invalid};
 use crate::{
-    formats::Item,
+    formats::{Item, shape},
     output::{Failure, text::from_base64},
 };
 
@@ -54,6 +54,44 @@ pub(crate) enum Dialect {
     Etcd,
     /// The value is base64.
     Consul,
+}
+
+/// Notices records of etcd or Consul that lack the optional fields by which they are recognized.
+#[derive(Default)]
+pub(super) struct Encodings {
+    /// The first record that is kept as it is, although it is the base64 of a text, and its likely format.
+    suspect: Option<(u64, &'static str)>,
+    has_plain_text: bool,
+}
+
+impl Encodings {
+    fn add(&mut self, item: &Item, dialect: Dialect) {
+        if dialect != Dialect::Plain || self.has_plain_text {
+            return;
+        }
+        let decode = |bytes| from_base64(str::from_utf8(bytes).ok()?);
+        let is_text = |bytes: Vec<u8>| {
+            String::from_utf8(bytes).is_ok_and(|it| {
+                !it.is_empty() && it.chars().all(|it| it.is_whitespace() || !it.is_control())
+            })
+        };
+        match decode(&item.value).map(is_text) {
+            None => self.has_plain_text = true,
+            Some(false) => {}
+            Some(true) => {
+                let is_etcd = decode(&item.key).is_some_and(is_text);
+                self.suspect
+                    .get_or_insert((item.line, if is_etcd { "etcd" } else { "consul" }));
+            }
+        }
+    }
+
+    pub(super) fn doubt(&self) -> Option<String> {
+        let (line, format) = self.suspect.filter(|_| !self.has_plain_text)?;
+        Some(format!(
+            "line {line}: the values look like base64, but are kept as they are; --format {format} decodes them"
+        ))
+    }
 }
 
 /// The members of a JSON object in their order, with unparsed values.
@@ -123,7 +161,7 @@ impl Object<'_> {
     ) -> Result<(), Failure> {
         let dialect = chosen.unwrap_or_else(|| self.dialect());
         let item = self.item(line, dialect);
-        let item = item.map_err(|message| invalid(line, message))?;
+        let mut item = item.map_err(|message| invalid(line, message))?;
         // Many short words are valid base64.
         if chosen.is_none() && dialect == Dialect::Consul && str::from_utf8(&item.value).is_err() {
             return Err(
@@ -134,21 +172,47 @@ impl Object<'_> {
         }
         if chosen.is_none() && dialect != Dialect::Plain {
             let text = "the fields are those of etcd or Consul, so their base64 is decoded";
-            sink.remark(Event::Note, text.to_owned());
+            sink.note("base64", text.to_owned());
+        }
+        if chosen.is_none() {
+            sink.encodings.add(&item, dialect);
         }
         let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
-        if is_set("lease") && dialect == Dialect::Etcd {
-            if sink.skips_expiring() {
-                return Ok(());
+        // The gateway of etcd sends numbers as strings.
+        let lease = self.get("lease").map(|it| it.get().trim_matches('"'));
+        if let Some(lease) = lease.filter(|it| *it != "0" && dialect == Dialect::Etcd) {
+            let known = lease
+                .parse()
+                .ok()
+                .and_then(|id| sink.target.leases.get_key_value(&id));
+            match (known, sink.target.etcd) {
+                (Some((id, _)), Some(_)) => item.lifetime = Lifetime::Lease(id.cast_unsigned()),
+                (Some((_, ttl)), None) => item.lifetime = Lifetime::Ttl(*ttl),
+                (None, None) if sink.target.leases.is_empty() => {
+                    let key = excerpt(&item.key);
+                    sink.warn_of(
+                        "lease",
+                        format!("key {key} loses its lease: etcd exports no TTL; --leases adds it"),
+                    );
+                }
+                (None, _) => {
+                    let reason = match sink.target.leases.is_empty() {
+                        true => "it has a lease, and etcd exports no TTL; --leases keeps such keys",
+                        false => "its lease has expired, or is missing from --leases",
+                    };
+                    sink.skip(&item.key, reason);
+                    return Ok(());
+                }
             }
-            let key = excerpt(&item.key);
-            sink.warn(format!("key {key} loses its lease: etcd exports no TTL"));
         }
         for (name, _) in &self.0 {
             let is = |known: &&str| name.eq_ignore_ascii_case(known);
             let is_unused = dialect == Dialect::Consul && is(&"flags") && !is_set("flags");
             if !FIELDS.iter().chain(&METADATA).any(is) && !is_unused {
-                sink.warn(format!("the unknown field {} is ignored", excerpt(name)));
+                sink.warn_of(
+                    "field",
+                    format!("the unknown field {} is ignored", excerpt(name)),
+                );
             }
         }
         sink.item(item)
@@ -190,7 +254,8 @@ impl Object<'_> {
 
 /// Checks that a value fits its field `value_type`.
 pub(crate) fn check_type(value_type: Option<ValueType>, value: &[u8]) -> Result<(), String> {
-    match value_type.filter(|it| !it.admits(value)) {
+    let is_yaml = |it| it == ValueType::Json && str::from_utf8(value).is_ok_and(shape::is_literal);
+    match value_type.filter(|it| !it.admits(value) && !is_yaml(*it)) {
         Some(it) => Err(format!(
             "`value_type` is {}, but the value is not {}",
             it.as_str(),

@@ -1,18 +1,35 @@
 //! Takes the keys and remarks of a reader.
 
-use std::collections::HashSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use common::types::{Lifetime, Revision};
 
-use super::repeats::{Repeats, Rule};
+use super::{
+    excerpt,
+    leases::Leases,
+    record::Encodings,
+    repeats::{Repeats, Rule},
+    seen::Seen,
+};
 use crate::{
     formats::{Batches, Item},
-    output::{Exit, Failure},
+    output::{Exit, Failure, Tally, shell::option},
 };
 
-/// The maximum number of remarks about a source.
-const MAX_REMARKS: usize = 100;
+/// The place that the keys go to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Target {
+    /// The revision that has created the namespace, if it is for etcd clients.
+    pub(crate) etcd: Option<Revision>,
+    /// It goes before each key.
+    pub(crate) prefix: Bytes,
+    /// Whether the source replaces all keys with the prefix.
+    pub(crate) is_replaced: bool,
+    /// Whether a table may get a [key for its names](crate::formats::shape).
+    pub(crate) records_names: bool,
+    pub(crate) leases: Arc<Leases>,
+}
 
 /// A result of a reader.
 #[derive(Debug)]
@@ -25,14 +42,25 @@ pub(crate) enum Event {
     Note(String),
     /// A part of the source that is not imported.
     Warning(String),
+    /// One of the cases that a warning at the end counts.
+    Detail(String),
+    /// A key that is left out.
+    Skipped,
 }
 
 /// Receives the keys of a reader, and passes them on in batches.
 pub(crate) struct Sink<'a> {
     batches: Batches,
     repeats: Option<Repeats>,
-    remarks: HashSet<String>,
-    etcd: Option<Revision>,
+    pub(crate) target: Target,
+    /// Some readers parse a text twice, but each remark counts once.
+    remarks: Seen,
+    warnings: Tally,
+    /// The place of the last name in each nested path.
+    pub(super) paths: Seen,
+    pub(super) encodings: Encodings,
+    /// Whether all keys so far begin with the prefix of the target on their own.
+    repeats_prefix: Option<bool>,
     /// Returns false if the import has ended.
     send: &'a mut dyn FnMut(Event) -> bool,
 }
@@ -50,12 +78,28 @@ impl<'a> Sink<'a> {
         let mut sink = Self {
             batches: Batches::new(limit),
             repeats: None,
-            remarks: HashSet::new(),
-            etcd: None,
+            target: Target::default(),
+            remarks: Seen::default(),
+            warnings: Tally::default(),
+            paths: Seen::default(),
+            encodings: Encodings::default(),
+            repeats_prefix: None,
             send,
         };
-        read(&mut sink)?;
-        sink.flush()
+        let ended = read(&mut sink);
+        for line in std::mem::take(&mut sink.warnings)
+            .lines()
+            .chain(sink.encodings.doubt())
+        {
+            (sink.send)(Event::Warning(line));
+        }
+        if sink.repeats_prefix == Some(true) {
+            let prefix = excerpt(&sink.target.prefix);
+            sink.warn(format!(
+                "all names already begin with {prefix}, and --prefix adds that once more"
+            ));
+        }
+        ended.and_then(|()| sink.flush())
     }
 
     /// Looks for keys that come twice, or stops that.
@@ -63,24 +107,35 @@ impl<'a> Sink<'a> {
         self.repeats = rule.map(Repeats::new);
     }
 
-    /// Notes that the keys go to an etcd namespace, if there is a revision that has created it.
-    pub(crate) fn set_etcd(&mut self, created: Option<Revision>) {
-        self.etcd = created;
+    /// Notes that the source is an export of a prefix, with whole keys.
+    pub(in crate::formats) fn start_export(&mut self, exported: &[u8]) -> Result<(), Failure> {
+        let Some(rest) = exported.strip_prefix(&self.target.prefix[..]) else {
+            return Ok(());
+        };
+        if self.target.is_replaced && !rest.is_empty() {
+            let message = format!(
+                "the export has only the prefix {}, so --replace would delete all other keys",
+                excerpt(exported)
+            );
+            return Err(Failure::usage(
+                message,
+                format!("use{}", option("prefix", exported)),
+            ));
+        }
+        self.target.prefix.clear();
+        Ok(())
     }
 
-    /// Returns whether a key that expires is left out. An etcd namespace could only keep it forever.
-    pub(super) fn skips_expiring(&mut self) -> bool {
-        if self.etcd.is_some() {
-            let text = "keys with a lease or a TTL are skipped; their owners must write them again";
-            self.warn(text.to_owned());
-        }
-        self.etcd.is_some()
+    /// Leaves a key out.
+    pub(super) fn skip(&mut self, key: &[u8], reason: &str) {
+        (self.send)(Event::Skipped);
+        self.warn_of(reason, format!("skipped {}: {reason}", excerpt(key)));
     }
 
     /// Fails if the clients of an etcd with this revision would see the revision go back. Their watches would silently
     /// get nothing.
     pub(super) fn check_etcd_revision(&self, theirs: Revision) -> Result<(), Failure> {
-        let Some(ours) = self.etcd.filter(|ours| *ours <= theirs) else {
+        let Some(ours) = self.target.etcd.filter(|ours| *ours <= theirs) else {
             return Ok(());
         };
         let message = format!(
@@ -93,13 +148,23 @@ impl<'a> Sink<'a> {
     }
 
     pub(in crate::formats) fn item(&mut self, mut item: Item) -> Result<(), Failure> {
-        if matches!(item.lifetime, Lifetime::Ttl(_)) && self.skips_expiring() {
+        if matches!(item.lifetime, Lifetime::Ttl(_)) && self.target.etcd.is_some() {
+            if item.ends_key() && !item.is_block() {
+                self.skip(
+                    &item.key,
+                    "an etcd namespace has no TTLs; its owner must write it again",
+                );
+            }
             return Ok(());
+        }
+        if let prefix @ [_, ..] = &self.target.prefix[..] {
+            *self.repeats_prefix.get_or_insert(true) &= item.key.starts_with(prefix);
+            item.key = [prefix, &item.key].concat().into();
         }
         if let Some(repeats) = &mut self.repeats
             && let Some(warning) = repeats.check(&mut item)?
         {
-            self.warn(warning);
+            self.warn_of(if item.is_repeat { "repeat" } else { "limit" }, warning);
         }
         let full = self.batches.push(item);
         full.map_or(Ok(()), |batch| self.batch(batch))
@@ -122,18 +187,28 @@ impl<'a> Sink<'a> {
         (self.send)(Event::Document(text));
     }
 
+    /// Warns of something that a source has only once.
     pub(super) fn warn(&mut self, text: String) {
-        self.remark(Event::Warning, text);
+        (self.send)(Event::Warning(text));
     }
 
-    /// Passes on each text once.
-    pub(super) fn remark(&mut self, kind: fn(String) -> Event, text: String) {
-        if self.remarks.len() > MAX_REMARKS || !self.remarks.insert(text.clone()) {
-            return;
+    /// Counts a warning. Each kind gets one line at the end.
+    pub(super) fn warn_of(&mut self, kind: &str, text: String) {
+        if self.remarks.replace(&text, 0).is_none() {
+            self.warnings.add(kind, &text);
+            (self.send)(Event::Detail(text));
         }
-        (self.send)(match self.remarks.len() > MAX_REMARKS {
-            true => Event::Warning("further warnings are not shown".to_owned()),
-            false => kind(text),
-        });
+    }
+
+    /// Counts a warning that differs only in its line.
+    pub(super) fn warn_in(&mut self, line: u64, text: &str) {
+        self.warn_of(text, format!("line {line}: {text}"));
+    }
+
+    /// Passes on the first note of a kind.
+    pub(super) fn note(&mut self, kind: &str, text: String) {
+        if self.remarks.replace(kind, 0).is_none() && !self.remarks.is_full() {
+            (self.send)(Event::Note(text));
+        }
     }
 }

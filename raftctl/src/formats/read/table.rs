@@ -5,8 +5,8 @@ use std::io::{self, BufRead, Read};
 use csv::{ErrorKind, ReaderBuilder, StringRecord, Trim};
 
 use super::{
-    Sink, detect::HEAD_BYTES, excerpt, invalid, lines, meter::Meter, quotes::StrictQuotes,
-    record::lifetime, unreadable,
+    MARK, Sink, check_marks, detect::HEAD_BYTES, excerpt, invalid, lines, meter::Meter,
+    quotes::StrictQuotes, record::lifetime, unreadable,
 };
 use crate::{
     formats::{Item, cell},
@@ -43,6 +43,22 @@ impl Header {
         lines.take(MAX_HEADER_LINE).find_map(|(line, end)| {
             let mut delimiters = b",;\t|".iter();
             delimiters.find_map(|delimiter| Self::parse(line, *delimiter, end))
+        })
+    }
+
+    /// Returns whether a row that is a header, as in joined files, has the same columns.
+    fn is_repeated_by(&self, row: &StringRecord) -> Option<bool> {
+        let cells = || {
+            row.iter()
+                .map(|it| it.trim_start_matches(MARK).trim_matches([' ', '"']))
+        };
+        let has = |name: &str| cells().any(|it| it.eq_ignore_ascii_case(name));
+        let is_header =
+            has("value") && has(&self.names[self.key]) && (!self.is_own || has(cell::HEADER[2]));
+        is_header.then(|| {
+            cells()
+                .map(str::to_lowercase)
+                .eq(self.names.iter().cloned())
         })
     }
 
@@ -131,6 +147,24 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         if !is_exact && row.as_slice().trim().is_empty() {
             continue;
         }
+        if !header.is_own && row.as_slice().starts_with(MARK) && !row.as_slice().contains('"') {
+            row = row
+                .iter()
+                .map(|cell| cell.trim_start_matches(MARK))
+                .collect();
+        }
+        match header.is_repeated_by(&row) {
+            Some(true) => {
+                sink.warn_in(line, "skipped: it repeats the header");
+                continue;
+            }
+            Some(false) => {
+                return Err(invalid(line, "another header starts here")
+                    .with_hint("import each table separately"));
+            }
+            None if header.is_own => {}
+            None => check_marks(row.as_slice(), line, sink),
+        }
         // A quote after a space does not open a quoted cell.
         if header.is_padded && row.iter().any(|cell| cell.starts_with('"')) {
             return Err(invalid(line, "remove the space before the opening quote"));
@@ -138,7 +172,10 @@ pub(super) fn read(head: &[u8], input: impl BufRead, sink: &mut Sink) -> Result<
         for (index, cell) in row.iter().enumerate() {
             match header.names.get(index) {
                 _ if cell.is_empty() || used.contains(&Some(index)) => {}
-                Some(name) => sink.warn(format!("the unknown column {} is ignored", excerpt(name))),
+                Some(name) => sink.warn_of(
+                    "column",
+                    format!("the unknown column {} is ignored", excerpt(name)),
+                ),
                 None => {
                     let message = "the row is longer than the header; put the value in quotes";
                     return Err(invalid(line, message));

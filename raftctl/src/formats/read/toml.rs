@@ -6,7 +6,10 @@ use toml::de::{DeTable, DeValue, Error};
 use toml_parser::{Source, lexer::TokenKind};
 
 use super::{SPLIT, Sink, invalid, join, lines, twice};
-use crate::{formats::Item, output::Failure};
+use crate::{
+    formats::{Item, shape},
+    output::Failure,
+};
 
 /// The memory that the parser may take.
 const MAX_TREE_BYTES: usize = 768 << 20;
@@ -44,7 +47,14 @@ pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
     for (node, value) in values {
         line += lines::ends(&text[counted..node.span.start]);
         counted = node.span.start;
-        sink.item(Item::new(line, key(node, &nodes, line)?, value.to_owned()))?;
+        let is_literal = !matches!(node.value, DeValue::String(_))
+            && (shape::is_literal(value) || shape::is_empty_container(value.as_bytes()));
+        sink.item(Item::leaf(
+            line,
+            key(node, &nodes, line)?,
+            value.to_owned(),
+            is_literal,
+        ))?;
     }
     Ok(())
 }

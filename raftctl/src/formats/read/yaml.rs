@@ -1,4 +1,4 @@
-//! YAML, with aliases and merge keys. Scalars are never resolved to types, so `no` stays `no`.
+//! YAML, with aliases and merge keys. Scalars keep their spelling, so `no` stays `no`.
 //!
 //! Aliases share their nodes. Each node knows its expanded size, so a document that expands too much fails
 //! before it yields a key.
@@ -11,9 +11,12 @@ use std::{
 use bytes::Bytes;
 use granit_parser::{Event, Parser, ScalarStyle, StrInput, Tag, options};
 
-use super::{MAX_DEPTH, SPLIT, Sink, check_choice, invalid, join, too_deep, twice};
+use super::{MAX_DEPTH, SPLIT, Sink, check_choice, invalid, names::Container, too_deep, twice};
 use crate::{
-    formats::Item,
+    formats::{
+        Item,
+        shape::{self, NameKind},
+    },
     output::{
         Failure,
         text::{from_base64, grouped},
@@ -29,8 +32,8 @@ const NODE_BYTES: usize = 16;
 /// The maximum number of names and values. Each takes about 200 bytes.
 const MAX_NODES: u64 = 3_000_000;
 
-/// The tags of the standard that do not change the text of a value.
-const PLAIN_TAGS: &str = "str int float bool null timestamp seq map set omap pairs merge";
+/// The tags of the standard.
+const TAGS: &str = "str binary int float bool null timestamp seq map set omap pairs merge";
 
 struct Node {
     /// The value of a node without children.
@@ -45,6 +48,8 @@ struct Node {
 #[derive(Clone)]
 struct Child {
     name: Rc<str>,
+    /// An element has none.
+    name_kind: Option<NameKind>,
     /// The line of the name, or of the element.
     line: u64,
     node: Rc<Node>,
@@ -52,7 +57,9 @@ struct Child {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    Scalar,
+    Text,
+    /// A number, a boolean, a date or null.
+    Literal,
     /// Base64 with the tag `!!binary`.
     Binary,
     /// `<<` without quotes.
@@ -71,6 +78,7 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
         alias_bytes: 0,
         nodes: 0,
         is_chosen: true,
+        lost_tag: None,
     };
     let (mut starts, mut roots) = (Vec::new(), Vec::new());
     loop {
@@ -79,7 +87,7 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
             break;
         };
         match root.kind {
-            Kind::Scalar if root.text.is_empty() => continue,
+            Kind::Text | Kind::Literal if root.text.is_empty() => continue,
             _ if !loader.is_chosen => {}
             Kind::Mapping => roots.push(root),
             _ => return Err(invalid(line, "expected lines of `name: value`")),
@@ -87,6 +95,12 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
         starts.push(line);
     }
     check_choice(&starts, chosen, sink)?;
+    if let Some(line) = loader.lost_tag.filter(|_| sink.target.records_names) {
+        sink.note(
+            "tag",
+            format!("line {line}: the value is stored without its tag"),
+        );
+    }
     if !chosen.is_empty() {
         roots = Vec::from_iter(overlay(&roots));
     }
@@ -102,10 +116,17 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
 }
 
 fn flatten(parent: Option<&str>, node: &Node, line: u64, sink: &mut Sink) -> Result<(), Failure> {
+    let mut container = Container::new(parent);
     for child in &node.children {
         // The target of an alias is further up.
         let (node, line) = (&child.node, line.max(child.line));
-        let key = join(parent, &child.name, line)?;
+        let key = container.child(
+            &child.name,
+            child.name_kind,
+            node.kind == Kind::Text,
+            line,
+            sink,
+        )?;
         let value = match node.kind {
             _ if !node.children.is_empty() => {
                 flatten(Some(&key), node, line, sink)?;
@@ -116,9 +137,10 @@ fn flatten(parent: Option<&str>, node: &Node, line: u64, sink: &mut Sink) -> Res
                 .into(),
             _ => Bytes::from(node.text.to_string()),
         };
-        sink.item(Item::new(line, key, value))?;
+        let is_literal = matches!(node.kind, Kind::Literal | Kind::Sequence | Kind::Mapping);
+        sink.item(Item::leaf(line, key, value, is_literal))?;
     }
-    Ok(())
+    container.finish(sink)
 }
 
 /// Merges the mappings at the end of `layers`. Any other value replaces all before it, as a list does in Spring.
@@ -143,6 +165,7 @@ fn overlay(layers: &[Rc<Node>]) -> Option<Rc<Node>> {
         let is_merged = layers.len() > 1 && child.node.kind == Kind::Mapping;
         Some(Child {
             name: Rc::clone(&child.name),
+            name_kind: child.name_kind,
             line: if is_merged { 0 } else { child.line },
             node: overlay(&layers)?,
         })
@@ -176,6 +199,8 @@ struct Loader<'a> {
     nodes: u64,
     /// Whether the current document is imported.
     is_chosen: bool,
+    /// The first line with a tag that an export may not restore.
+    lost_tag: Option<u64>,
 }
 
 impl Loader<'_> {
@@ -194,7 +219,10 @@ impl Loader<'_> {
             if event.is_node() {
                 self.count(1, line)?;
             }
-            let is_binary = self.is_chosen && is_binary(event.tag(), line)?;
+            let tag = tag_name(event.tag().filter(|_| self.is_chosen), line)?;
+            if let Some("set" | "omap" | "pairs" | "float" | "binary") = tag {
+                self.lost_tag.get_or_insert(line);
+            }
             break match event {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. } => {
                     return Ok(None);
@@ -210,12 +238,15 @@ impl Loader<'_> {
                     ..
                 } => {
                     let is_plain = matches!(style, ScalarStyle::Plain { .. });
-                    let (kind, text) = match &*value {
-                        text if is_binary => (Kind::Binary, text),
-                        "<<" if is_plain => (Kind::Merge, "<<"),
-                        // The parser writes `~` for a value that is left out.
-                        _ if style.is_omitted() => (Kind::Scalar, ""),
-                        text => (Kind::Scalar, text),
+                    // The parser writes `~` for a value that is left out.
+                    let text = if style.is_omitted() { "" } else { &*value };
+                    let kind = match tag {
+                        Some("binary") => Kind::Binary,
+                        _ if is_plain && text == "<<" => Kind::Merge,
+                        Some("str") => Kind::Text,
+                        None if !is_plain && !style.is_omitted() => Kind::Text,
+                        _ if shape::is_literal(text) => Kind::Literal,
+                        _ => Kind::Text,
                     };
                     (line, anchor_id, Node::new(kind, text.into(), Vec::new()))
                 }
@@ -223,7 +254,12 @@ impl Loader<'_> {
                     let mut elements = Vec::new();
                     while let Some((line, node)) = self.node(depth + 1)? {
                         let name = elements.len().to_string().into();
-                        elements.push(Child { name, line, node });
+                        elements.push(Child {
+                            name,
+                            name_kind: None,
+                            line,
+                            node,
+                        });
                     }
                     (
                         line,
@@ -284,13 +320,26 @@ impl Loader<'_> {
                     merged.extend(node.children.iter().map(|it| (line, Rc::clone(&it.node))));
                 }
                 Kind::Merge => merged.push((line, node)),
-                Kind::Scalar => {
+                Kind::Text | Kind::Literal => {
+                    // Nobody means a boolean by these names.
+                    let is_text =
+                        name.kind == Kind::Text || ["", "y", "n", "Y", "N"].contains(&&*name.text);
+                    let name_kind = Some(if is_text {
+                        NameKind::Text
+                    } else {
+                        NameKind::Literal
+                    });
                     let name = Rc::<str>::from(&*name.text);
                     if !names.insert(Rc::clone(&name)) && self.is_chosen {
                         let earlier = members.iter().find(|it| it.name == name);
                         return Err(twice(&name, line, earlier.map_or(line, |it| it.line)));
                     }
-                    members.push(Child { name, line, node });
+                    members.push(Child {
+                        name,
+                        name_kind,
+                        line,
+                        node,
+                    });
                 }
                 _ if !self.is_chosen => {}
                 _ => return Err(invalid(line, "a name must be text; is this a template?")),
@@ -322,17 +371,16 @@ impl Loader<'_> {
     }
 }
 
-/// Returns whether a tag is `!!binary`.
+/// Returns the name of a standard tag.
 ///
 /// # Errors
 /// If only the program of the file knows its meaning, as for `!include`.
-fn is_binary(tag: Option<&Tag>, line: u64) -> Result<bool, Failure> {
-    let Some(tag) = tag.filter(|tag| tag.original() != "!") else {
-        return Ok(false);
-    };
-    match tag.suffix_in_namespace("tag:yaml.org,2002:").as_deref() {
-        Some("binary") => Ok(true),
-        Some(name) if PLAIN_TAGS.split(' ').any(|plain| plain == name) => Ok(false),
+fn tag_name(tag: Option<&Tag>, line: u64) -> Result<Option<&'static str>, Failure> {
+    let Some(tag) = tag else { return Ok(None) };
+    let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
+    match TAGS.split(' ').find(|it| name.as_deref() == Some(it)) {
+        known @ Some(_) => Ok(known),
+        _ if tag.original() == "!" => Ok(Some("str")),
         _ => Err(invalid(
             line,
             "the value has a tag, which only its own program can resolve",

@@ -131,7 +131,10 @@ fn convert<T>(
                 "{name} changes how programs run; if you trust all who can write the key, add \
                  --allow {name}"
             );
-            protected.push(Problem::new(key, reason));
+            protected.push(Problem {
+                kind: Some("protected"),
+                ..Problem::new(key, reason)
+            });
             return Ok(None);
         }
         if let Some(other) = keys.insert(name.clone(), key) {

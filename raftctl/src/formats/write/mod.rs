@@ -8,6 +8,7 @@ pub(crate) mod dialect;
 pub(crate) mod dir;
 pub(crate) mod env;
 pub(crate) mod json;
+pub(crate) mod tree;
 pub(crate) mod yaml;
 
 use bytes::Bytes;
@@ -22,6 +23,8 @@ pub(crate) type Pair = (Bytes, Bytes);
 pub(crate) struct Problem {
     pub(crate) key: Bytes,
     pub(crate) reason: String,
+    /// It groups the warnings, if their reasons differ from key to key.
+    pub(crate) kind: Option<&'static str>,
 }
 
 impl Problem {
@@ -29,6 +32,7 @@ impl Problem {
         Self {
             key: key.clone(),
             reason: reason.into(),
+            kind: None,
         }
     }
 }

@@ -52,14 +52,14 @@ impl Family {
     }
 
     /// Returns the members that run.
-    pub(super) fn search(&mut self) -> Vec<Identity> {
+    pub(super) fn search(&mut self) -> Vec<Process> {
         let all = Process::all();
         // If it still runs, its id was its own throughout.
         self.adopter = self.adopter.filter(Identity::is_running);
         self.select(&all)
     }
 
-    fn select(&mut self, all: &[Process]) -> Vec<Identity> {
+    fn select(&mut self, all: &[Process]) -> Vec<Process> {
         let mut children = HashMap::<_, Vec<_>>::new();
         for process in all {
             children.entry(process.parent).or_default().push(process);
@@ -76,7 +76,7 @@ impl Family {
             if !self.members.insert(member.identity) {
                 continue;
             }
-            running.extend(member.is_running.then_some(member.identity));
+            running.extend(member.is_running.then_some(*member));
             let children = children.remove(&Some(member.identity.id));
             open.extend(children.into_iter().flatten().filter(|child| {
                 // An older process had another parent with the same id.
@@ -93,7 +93,7 @@ impl Family {
         let mut suspended = HashSet::new();
         for _ in 0..ROUNDS {
             let before = suspended.len();
-            let members = self.search().into_iter();
+            let members = self.search().into_iter().map(|it| it.identity);
             suspended.extend(members.filter(|member| member.send(Signal::STOP)));
             if suspended.len() == before {
                 break;
@@ -123,12 +123,16 @@ mod tests {
             session: None,
             is_running: true,
             mark: None,
+            handled: 0,
         }
     }
 
     fn ids(family: &mut Family, all: &[Process]) -> Vec<i32> {
         let members = family.select(all);
-        let mut ids: Vec<_> = members.iter().map(|it| it.id.as_raw_pid()).collect();
+        let mut ids: Vec<_> = members
+            .iter()
+            .map(|it| it.identity.id.as_raw_pid())
+            .collect();
         ids.sort_unstable();
         ids
     }

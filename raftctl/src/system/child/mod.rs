@@ -1,7 +1,8 @@
 //! Runs a command, forwards signals to it, and stops the processes that it has started.
 //!
 //! The command is a direct child, and stays in the process group of raftctl. So it keeps the terminal, Ctrl-C and job
-//! control. [`family`] finds its processes, and [`guard`] kills them if raftctl is killed.
+//! control. [`family`] finds its processes, [`stop`] gives each one SIGTERM, and [`guard`] kills them if raftctl is
+//! killed.
 //!
 //! # Caveats
 //!
@@ -11,9 +12,10 @@
 mod family;
 pub(crate) mod guard;
 mod process;
+mod stop;
+pub(crate) mod supervisor;
 
 use std::{
-    cell::{Cell, RefCell},
     io,
     os::unix::process::ExitStatusExt,
     process::{Command, ExitStatus, Stdio},
@@ -33,16 +35,23 @@ use crate::output::{self, Exit};
 use family::Family;
 use guard::Guard;
 use process::Process;
+use stop::Stop;
 
 /// The pause between two looks at processes that are about to exit.
 const PAUSE: Duration = Duration::from_millis(20);
+
+/// The default time between SIGTERM and SIGKILL.
+pub(crate) const GRACE: Duration = Duration::from_secs(5);
 
 /// A running command. If it is dropped, the command continues.
 pub(crate) struct Child {
     /// It cannot be reused until the command is reaped, which sets `status`.
     id: Pid,
-    status: Cell<Option<ExitStatus>>,
-    family: RefCell<Family>,
+    status: Option<ExitStatus>,
+    family: Family,
+    stop: Option<Stop>,
+    /// The end of the grace time, once it has begun.
+    deadline: Option<Instant>,
     exits: unix::Signal,
     interruption: Option<Signal>,
 }
@@ -78,7 +87,7 @@ impl Child {
     ///
     /// # Errors
     /// As [`Child::start`].
-    pub(crate) fn supervise(mut command: Command) -> io::Result<Self> {
+    fn supervise(mut command: Command) -> io::Result<Self> {
         let exits = unix::signal(SignalKind::child())?;
         let guard = Guard::get();
         let started = guard.spawn(&mut command)?;
@@ -90,8 +99,10 @@ impl Child {
         family.extend(Process::read(id).map(|command| command.identity));
         Self {
             id,
-            status: Cell::new(None),
-            family: RefCell::new(family),
+            status: None,
+            family,
+            stop: None,
+            deadline: None,
             exits,
             interruption: None,
         }
@@ -107,16 +118,20 @@ impl Child {
         }
     }
 
-    /// Like [`Child::wait`], but the processes receive the first signal, and the second one kills them.
+    /// Like [`Child::wait`], but the first signal stops the processes, and the second one kills them.
     pub(crate) async fn finish(&mut self, signals: &mut Signals) -> ExitStatus {
         loop {
+            let ended = async {
+                self.stopped(GRACE).await;
+                self.wait().await
+            };
             let caught = tokio::select! {
                 biased;
                 caught = signals.next_any() => caught,
-                status = self.wait() => return status,
+                status = ended => return status,
             };
             if self.interruption.replace(caught.signal).is_none() {
-                self.forward_to_all(caught);
+                self.request_stop(caught);
             } else {
                 self.kill();
             }
@@ -129,45 +144,49 @@ impl Child {
     }
 
     /// Reaps the children that have exited. Returns the status of the command if it has.
-    fn reap(&self) -> Option<ExitStatus> {
+    fn reap(&mut self) -> Option<ExitStatus> {
         while let Ok(Some((id, status))) = wait(WaitOptions::NOHANG) {
-            if id == self.id && self.status.get().is_none() {
-                self.status.set(Some(ExitStatus::from_raw(status.as_raw())));
+            if id == self.id && self.status.is_none() {
+                self.status = Some(ExitStatus::from_raw(status.as_raw()));
             }
         }
-        self.status.get()
+        self.status
     }
 
     /// Sends a signal to the command alone. Returns whether that was possible.
     pub(crate) fn send(&self, signal: Signal) -> bool {
-        self.status.get().is_none() && kill_process(self.id, signal).is_ok()
-    }
-
-    /// Sends signals to the command and its processes.
-    fn send_to_all(&self, signals: &[Signal]) {
-        // The search comes first, because the children of an exited process lose their parent.
-        let mut others = self.family.borrow_mut().search();
-        others.retain(|it| it.id != self.id || self.status.get().is_some());
-        for &signal in signals {
-            self.send(signal);
-            for process in &others {
-                process.send(signal);
-            }
-        }
+        self.status.is_none() && kill_process(self.id, signal).is_ok()
     }
 
     /// Forwards a signal to the command alone, unless the terminal has sent it there, too.
-    pub(crate) fn forward(&self, caught: Caught) {
+    fn forward(&self, caught: Caught) {
         if !self.has_received(caught) {
             self.send(caught.signal);
         }
     }
 
-    /// Like [`Child::forward`], but to all processes of the command.
-    pub(crate) fn forward_to_all(&self, caught: Caught) {
-        if !self.has_received(caught) {
-            self.send_to_all(&[caught.signal]);
+    /// Forwards a signal that asks the command to stop. [`Child::stopped`] takes care of its other processes.
+    fn request_stop(&mut self, caught: Caught) {
+        if self.is_stopping(caught.signal) {
+            return self.forward(caught);
         }
+        // The search comes first, because the children of an exited process lose their parent.
+        let running = self.family.search();
+        let mut stop = Stop::new(caught.signal, self.id, &running);
+        if self.has_received(caught) {
+            stop.note_group(Process::current().and_then(|it| it.group));
+        } else if self.send(caught.signal) && caught.signal == Signal::INT {
+            stop.signal_children(self.id);
+        }
+        // A suspended process handles no signal.
+        for process in running.iter().filter(|_| caught.signal == Signal::TERM) {
+            process.identity.send(Signal::CONT);
+        }
+        self.stop = Some(stop);
+    }
+
+    fn is_stopping(&self, signal: Signal) -> bool {
+        self.stop.as_ref().is_some_and(|it| it.signal == signal)
     }
 
     /// A terminal signals a whole process group, but reports a hangup only to the leader of its session.
@@ -183,47 +202,82 @@ impl Child {
     }
 
     /// Kills the command and its processes. Returns whether there was one that may be killed.
-    fn kill(&self) -> bool {
-        let is_killed = self.family.borrow_mut().kill();
+    fn kill(&mut self) -> bool {
+        let is_killed = self.family.kill();
         self.send(Signal::KILL) || is_killed
     }
 
     /// Stops the command and its processes: with SIGTERM, and after `grace` with SIGKILL.
-    pub(crate) async fn stop(&self, grace: Duration) {
+    pub(crate) async fn stop(&mut self, grace: Duration) {
+        self.terminate(grace);
+        self.stopped(grace).await;
+    }
+
+    /// Starts the grace time, and sends SIGTERM unless the command has it.
+    fn terminate(&mut self, grace: Duration) {
+        self.limit(grace);
         // Most commands leave nothing behind, and then need no search.
-        if self.reap().is_some() && self.family.borrow().has_adopter() && !has_children() {
-            return;
+        let is_gone = self.reap().is_some() && self.family.has_adopter() && !has_children();
+        if !is_gone && !self.is_stopping(Signal::TERM) {
+            self.request_stop(Caught {
+                signal: Signal::TERM,
+                is_from_terminal: false,
+            });
         }
-        let deadline = Instant::now() + grace;
-        // A suspended process handles no signal.
-        self.send_to_all(&[Signal::TERM, Signal::CONT]);
-        let mut left = Vec::new();
-        while Instant::now() < deadline {
+    }
+
+    /// Starts the grace time, unless it has begun.
+    fn limit(&mut self, grace: Duration) {
+        self.deadline.get_or_insert(Instant::now() + grace);
+    }
+
+    /// Ends the programs that keep a shell from running its trap. Returns whether there was one.
+    fn unblock(&mut self) -> bool {
+        let running = self.family.search();
+        self.stop
+            .as_mut()
+            .is_some_and(|stop| stop.terminate(&stop.blockers(&running)))
+    }
+
+    /// Completes a stop, if one was requested. The grace time begins when the command exits, at the latest. Cancel safe.
+    async fn stopped(&mut self, grace: Duration) {
+        let mut running = Vec::<Process>::new();
+        loop {
             let has_exited = self.reap().is_some();
-            // A search reads all processes of the machine, so it runs only when the known ones are gone.
-            left.retain(process::Identity::is_running);
-            if left.is_empty() {
-                left = self.family.borrow_mut().search();
+            let Some(stop) = &mut self.stop else { return };
+            // A search reads all processes of the machine, so it runs only after a known one has exited.
+            if running.is_empty() || !running.iter().all(|it| it.identity.is_running()) {
+                running = self.family.search();
+                stop.terminate(&stop.orphans(&running));
             }
-            if has_exited && left.is_empty() {
+            if has_exited && running.is_empty() {
                 // One may have exited during the search, and others may look for its id.
                 self.reap();
                 return;
             }
+            if self.deadline.is_some_and(|it| it <= Instant::now()) {
+                // Their parents may have kept the signal from them.
+                if !stop.terminate(&running) {
+                    return self.kill_all().await;
+                }
+                self.deadline = Some(Instant::now() + grace / 2);
+            }
+            if has_exited {
+                self.limit(grace);
+            }
             sleep(PAUSE).await;
         }
-        self.kill_all().await;
     }
 
     /// Kills the command and its processes, and waits for their end. Warns about those that this program may not signal.
-    pub(crate) async fn kill_all(&self) {
+    pub(crate) async fn kill_all(&mut self) {
         while self.kill() {
             sleep(PAUSE).await;
             self.reap();
         }
         self.reap();
-        for survivor in self.family.borrow_mut().search() {
-            let id = survivor.id.as_raw_pid();
+        for survivor in self.family.search() {
+            let id = survivor.identity.id.as_raw_pid();
             output::warning(&format!(
                 "process {id} continues: it belongs to another user, so raftctl may not stop it"
             ));

@@ -64,6 +64,8 @@ pub(super) struct Process {
     pub(super) is_running: bool,
     /// Its limit of file locks, where the [guard](super::guard) puts its mark.
     pub(super) mark: Option<u64>,
+    /// The signals that it catches or blocks, with bit 0 for signal 1.
+    pub(super) handled: u64,
 }
 
 impl Process {
@@ -88,6 +90,11 @@ impl Process {
         // The numbers are those of proc_pid_stat(5).
         let field = |number: usize| fields.get(number - 3).copied();
         let start = field(22)?.parse().ok()?;
+        let mask = |number| {
+            field(number)
+                .and_then(|it| it.parse::<u64>().ok())
+                .unwrap_or(0)
+        };
         let locks = limits.split_once("Max file locks");
         Some(Self {
             identity: Identity { id, start },
@@ -97,7 +104,19 @@ impl Process {
             // The state is that of the first thread, which may exit before the others.
             is_running: !["Z", "X"].contains(&field(3)?) || !["0", "1"].contains(&field(20)?),
             mark: locks.and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok()),
+            handled: mask(32) | mask(34),
         })
+    }
+
+    /// Whether it can react to a standard signal, for example by forwarding it.
+    pub(super) fn handles(&self, signal: Signal) -> bool {
+        self.handled >> (signal.as_raw() - 1) & 1 == 1
+    }
+
+    pub(super) fn is_shell(&self) -> bool {
+        const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"];
+        let program = fs::read_link(format!("/proc/{}/exe", self.identity.id.as_raw_pid()));
+        program.is_ok_and(|program| SHELLS.iter().any(|name| program.ends_with(name)))
     }
 
     /// Returns all processes.
@@ -129,7 +148,9 @@ mod tests {
     fn a_name_cannot_forge_the_state() {
         let id = Pid::from_raw(7).unwrap();
         let parse = |state: &str, threads: u32| {
-            let rest = format!("{state} 5 6 0 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 99 1 1\n");
+            let rest = format!(
+                "{state} 5 6 0 0 -1 0 0 0 0 0 0 0 0 0 20 0 {threads} 0 99 1 1 0 0 0 0 0 0 0 1 2 4\n"
+            );
             let stat = [b"7 (\xff) Z 1 1\n) ", rest.as_bytes()].concat();
             Process::parse(id, &stat, "Max file locks  42  unlimited  locks\n").unwrap()
         };
@@ -140,6 +161,7 @@ mod tests {
             session: None,
             is_running: true,
             mark: Some(42),
+            handled: 5,
         };
         assert_eq!(parse("S", 1), expected);
         assert_eq!(parse("Z", 2), expected);

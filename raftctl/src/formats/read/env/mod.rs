@@ -8,7 +8,7 @@ pub(super) mod systemd;
 
 use std::borrow::Cow;
 
-use super::{Sink, assignments::Assignments, invalid};
+use super::{MARK, Sink, assignments::Assignments, invalid};
 use crate::output::Failure;
 
 const BLANKS: [char; 2] = [' ', '\t'];
@@ -26,20 +26,22 @@ pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
         let (mut rest, mut line) = (&*text, 1);
         let mut escapes_quotes = false;
         while !rest.is_empty() {
+            rest = rest.trim_start_matches(MARK);
             let (first, mut after) = split_line(rest);
             if !first.trim().is_empty() && !first.trim_start().starts_with('#') {
                 let (name, value);
                 (name, value, after) = assignment(rest, &mut escapes_quotes)
                     .map_err(|message| invalid(line, message).with_hint(HINT))?;
                 if value.has_variable {
-                    let text = format!("line {line}: `$` is kept as typed, and not expanded");
-                    assignments.sink.warn(text);
+                    assignments
+                        .sink
+                        .warn_in(line, "`$` is kept as typed, and not expanded");
                 }
                 if value.has_shell_syntax {
-                    let text = format!(
-                        "line {line}: the value is kept as typed; a shell would read it differently"
+                    assignments.sink.warn_in(
+                        line,
+                        "the value is kept as typed; a shell would read it differently",
                     );
-                    assignments.sink.warn(text);
                 }
                 assignments.set(line, name, value.text)?;
             }

@@ -15,7 +15,7 @@ pub(crate) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
         while !rest.is_empty() {
             let (first, mut after) = lines::split(rest);
             let start = first.trim_start_matches(BLANKS);
-            let mut warn = |text| assignments.sink.warn(format!("line {line}: {text}"));
+            let mut warn = |text| assignments.sink.warn_in(line, text);
             if start.starts_with(['#', ';']) {
                 if start.ends_with('\\') {
                     warn("the comment ends here; before version 254, systemd continued it");

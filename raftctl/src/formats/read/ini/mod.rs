@@ -38,9 +38,10 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
         if let Some(header) = text.strip_prefix('[') {
             let name = section_name(header).map_err(|message| invalid(line, message))?;
             if name == "DEFAULT" && matches!(dialect, Dialect::Common | Dialect::Python) {
-                sink.warn(format!(
-                    "line {line}: the keys of DEFAULT are not copied into other sections"
-                ));
+                sink.warn_in(
+                    line,
+                    "the keys of DEFAULT are not copied into other sections",
+                );
             }
             section = Some(name);
             continue;
@@ -84,14 +85,13 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
         };
         // The file may belong to none of the dialects.
         if let Some(what) = foreign(typed).filter(|_| value.starts_with(typed)) {
-            sink.warn(format!(
-                "line {line}: {what} is kept as a part of the value"
-            ));
+            sink.warn_of(
+                what,
+                format!("line {line}: {what} is kept as a part of the value"),
+            );
         }
         if value.contains("${") || value.contains("%(") {
-            sink.warn(format!(
-                "line {line}: a reference is kept as typed, and not expanded"
-            ));
+            sink.warn_in(line, "a reference is kept as typed, and not expanded");
         }
         sink.item(Item::new(line, key, value))?;
     }

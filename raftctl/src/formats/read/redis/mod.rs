@@ -205,9 +205,10 @@ impl Server {
                 .strip_prefix("db")
                 .and_then(|it| it.parse::<i64>().ok());
             if let Some(other) = database.filter(|database| *database != own) {
-                sink.warn(format!(
-                    "skipped database {other}; a URL that ends with /{other} imports it"
-                ));
+                sink.warn_of(
+                    "database",
+                    format!("skipped database {other}; a URL that ends with /{other} imports it"),
+                );
             } else if (name, value) == ("cluster_enabled", "1") {
                 sink.warn("this is one node of a Redis Cluster; import each primary".to_owned());
             }

@@ -35,7 +35,7 @@ impl Outcome {
             match event {
                 Event::Batch(batch) => batches.push(batch),
                 Event::Warning(text) => warnings.push(text),
-                Event::Note(_) | Event::Document(_) => {}
+                _ => {}
             }
             true
         };
@@ -204,6 +204,62 @@ fn an_invalid_document_names_line_and_cause_and_yields_nothing() {
         let found = outcome.ended.unwrap_err();
         assert!(found.contains(message), "{found}");
     }
+}
+
+#[test]
+fn joined_files_lose_their_byte_order_marks() {
+    for (format, first, second) in [
+        (Format::Env, "a=1", "# b\nb=2"),
+        (Format::Docker, "a=1", "b=2"),
+        (Format::Systemd, "a=1", "b=2"),
+        (Format::Properties, "a=1", "b=2"),
+        (Format::Ini, "a=1", "b=2"),
+        (Format::Toml, "a=1", "b=2"),
+        (Format::Yaml, "a: 1", "b: 2"),
+        (Format::Csv, "key,value\na,1", "\"key\",value\nb,2"),
+        (
+            Format::Jsonl,
+            r#"{"key":"a","value":1}"#,
+            r#"{"key":"b","value":2}"#,
+        ),
+    ] {
+        let joined = read_as(format, &format!("{MARK}{first}\r\n{MARK}{second}\r\n"));
+        assert_eq!(joined.pairs(), ["a=1", "b=2"], "{format}");
+        let glued = read_as(format, &format!("{first}{MARK}{second}"));
+        assert!(
+            glued.ended.is_err() || !glued.warnings.is_empty(),
+            "{format}"
+        );
+    }
+}
+
+#[test]
+fn records_without_the_optional_fields_of_their_tool_get_a_warning() {
+    for (text, advice) in [
+        (r#"[{"key":"a","value":"MDA3"}]"#, "--format consul"),
+        (
+            r#"[{"key":"a","flags":0,"value":"MDA3"},{"key":"b","value":"bm8="}]"#,
+            "--format consul",
+        ),
+        (r#"[{"key":"YS9i","value":"MDA3"}]"#, "--format etcd"),
+        (
+            r#"{"kvs":[{"key":"YS9i","value":"MDA3"}]}"#,
+            "--format etcd",
+        ),
+    ] {
+        assert!(read(text).warnings.concat().contains(advice), "{text}");
+    }
+    assert_eq!(read(r#"[{"key":"a","value":"true"}]"#).warnings, [""; 0]);
+}
+
+#[test]
+fn each_kind_of_warning_has_one_line() {
+    let text = String::from_iter((0..300).map(|it| format!("A{it}=$HOME\n"))) + "A0=1";
+    let expected = [
+        "line 1: `$` is kept as typed, and not expanded (300 of this kind; --verbose lists them)",
+        "line 301 replaces the value of line 1 for key \"A0\"",
+    ];
+    assert_eq!(read(&text).warnings, expected);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Each format that `export` writes is read back unchanged.
 
+mod nested;
+
 use std::{collections::BTreeMap, fs};
 
 use clap::ValueEnum;

@@ -1,0 +1,151 @@
+//! The changes that make a prefix equal to a source.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, ValueType};
+
+use crate::{
+    connection::prefix::{State, is_plain},
+    formats::{Item, write::tree::Node},
+};
+
+/// The keys of a source.
+pub(super) type Wanted = BTreeMap<Bytes, Item>;
+
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    /// The keys to write, with what they replace.
+    pub(super) puts: Vec<(Item, Option<&'a Entry>)>,
+    pub(super) deletes: Vec<&'a Entry>,
+    pub(super) unchanged: Vec<&'a Entry>,
+    /// The keys that stay although the source lacks them, and why.
+    pub(super) spared: Vec<(&'a Entry, &'static str)>,
+}
+
+impl<'a> Plan<'a> {
+    pub(super) fn new(mut wanted: Wanted, state: &'a State) -> Self {
+        let mut plan = Self::default();
+        for (old, &old_type) in state.entries.iter().zip(&state.types) {
+            let Some(mut new) = take(&mut wanted, old, old_type, state) else {
+                match old {
+                    _ if old.lease.is_some() => plan
+                        .spared
+                        .push((old, "it has a lease, so a running program owns it")),
+                    _ if !is_plain(old) => plan
+                        .spared
+                        .push((old, "no file of settings holds a collection or a sketch")),
+                    _ => plan.deletes.push(old),
+                }
+                continue;
+            };
+            if new.lifetime == Lifetime::Default
+                || new.lifetime == Lifetime::Forever && old.ttl.is_none()
+                || old.lease.is_some()
+            {
+                new.lifetime = Lifetime::Keep;
+            }
+            if !new.is_leaf && new.value_type.is_none() {
+                // The source knows no types, so a number stays one.
+                new.value_type =
+                    old_type.filter(|it| new.value == old.value || it.admits(&new.value));
+            }
+            let has_same_type = || {
+                new.value_type == old_type
+                    || Node::of(&new.value, new.value_type) == Node::of(&old.value, old_type)
+            };
+            match new.value == old.value
+                && old.bloom.is_none()
+                && new.lifetime == Lifetime::Keep
+                && has_same_type()
+            {
+                true => plan.unchanged.push(old),
+                false => plan.puts.push((new, Some(old))),
+            }
+        }
+        plan.puts
+            .extend(wanted.into_values().map(|new| (new, None)));
+        plan.puts.sort_by_key(|(new, _)| new.line);
+        plan
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.puts.is_empty() && self.deletes.is_empty()
+    }
+
+    /// Returns the keys that both the prefix and the source have.
+    pub(super) fn shared(&self) -> impl Iterator<Item = &'a Entry> {
+        self.unchanged
+            .iter()
+            .copied()
+            .chain(self.puts.iter().filter_map(|(_, old)| *old))
+    }
+
+    /// Whether the changes fit into a transaction with the default limit.
+    pub(super) fn is_small(&self) -> bool {
+        let puts = self
+            .puts
+            .iter()
+            .map(|(it, _)| it.key.len() + it.value.len());
+        puts.chain(self.deletes.iter().map(|it| it.key.len()))
+            .sum::<usize>()
+            <= MAX_DELETE_BYTES
+    }
+}
+
+/// Takes the new value of a key from the source.
+///
+/// A nested export unfolds a value of the type `json` or `hash`. Its readers expect one key, so it is folded again.
+fn take(
+    wanted: &mut Wanted,
+    old: &Entry,
+    old_type: Option<ValueType>,
+    state: &State,
+) -> Option<Item> {
+    let same = wanted.remove(&old.key);
+    let Some(old_type @ (ValueType::Json | ValueType::Hash)) = old_type else {
+        return same;
+    };
+    let stored = Node::of(&old.value, Some(old_type));
+    let (line, new) = match (&same, &stored) {
+        (Some(new), Node::Text(_)) if new.is_leaf && old_type.admits(&old.value) => {
+            (new.line, Node::of(&new.value, new.value_type))
+        }
+        (None, Node::List(_) | Node::Table(_)) if !stored.is_empty() => {
+            // `0` follows `/`.
+            let [start, end] = [b"/", b"0"].map(|it| Bytes::from([&old.key, &it[..]].concat()));
+            let is_separate = |key: &Bytes| {
+                state
+                    .entries
+                    .binary_search_by_key(&key, |it| &it.key)
+                    .is_ok()
+            };
+            let parts = wanted
+                .range(start.clone()..end)
+                .filter(|(key, it)| it.is_leaf && !is_separate(key));
+            let parts = Vec::from_iter(parts.map(|(_, it)| it.clone()));
+            let leaves = parts.iter().filter_map(|it| {
+                let rest = str::from_utf8(&it.key[start.len()..]).ok()?;
+                wanted.remove(&it.key);
+                Some((rest, Node::of(&it.value, it.value_type)))
+            });
+            (parts.first()?.line, Node::build(leaves.collect(), 1))
+        }
+        _ => return same,
+    };
+    let value = match new == stored {
+        true => old.value.clone(),
+        false => serde_json::to_vec(&new)
+            .expect("all names are strings")
+            .into(),
+    };
+    let value_type = Some(if old_type.admits(&value) {
+        old_type
+    } else {
+        ValueType::Json
+    });
+    Some(Item {
+        value_type,
+        ..Item::new(line, old.key.clone(), value)
+    })
+}

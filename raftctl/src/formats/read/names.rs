@@ -1,0 +1,118 @@
+//! Finds the names of a table that its keys [do not tell](shape).
+
+use super::{Sink, excerpt, join};
+use crate::{
+    formats::{
+        Item,
+        shape::{self, NameKind, Names},
+    },
+    output::Failure,
+};
+
+/// A table or a list that is being read.
+pub(super) struct Container<'a> {
+    /// The top level has none.
+    key: Option<&'a str>,
+    names: Names,
+    /// The first of `names`, and its line.
+    first: Option<(u64, String)>,
+    line: u64,
+    members: usize,
+    /// The highest name, if all are indexes.
+    highest: Option<usize>,
+    /// Whether it looks like an export without `--nested`, whose names are whole keys.
+    is_flat: bool,
+}
+
+impl<'a> Container<'a> {
+    pub(super) fn new(key: Option<&'a str>) -> Self {
+        Self {
+            key,
+            names: Names::new(),
+            first: None,
+            line: 0,
+            members: 0,
+            highest: key.map(|_| 0),
+            is_flat: key.is_none(),
+        }
+    }
+
+    /// Notes a member, or without a kind an element. Returns its key.
+    pub(super) fn child(
+        &mut self,
+        name: &str,
+        kind: Option<NameKind>,
+        is_string: bool,
+        line: u64,
+        sink: &mut Sink,
+    ) -> Result<String, Failure> {
+        let key = join(self.key, name, line)?;
+        if sink.target.records_names {
+            check_overlap(&key, key.len() - name.len(), line, sink);
+        }
+        let Some(kind) = kind else { return Ok(key) };
+        (self.line, self.members) = (line, self.members + 1);
+        self.highest = self
+            .highest
+            .and_then(|it| Some(it.max(shape::index(name)?)));
+        self.is_flat &= is_string && kind == NameKind::Text;
+        if kind == NameKind::Literal || name.contains('/') {
+            self.add(name, kind, sink);
+        }
+        Ok(key)
+    }
+
+    fn add(&mut self, name: &str, kind: NameKind, sink: &Sink) {
+        self.first.get_or_insert_with(|| (self.line, excerpt(name)));
+        if sink.target.records_names {
+            self.names.entry(name.to_owned()).or_insert(kind);
+        }
+    }
+
+    /// Passes on the key for the names, if they need one.
+    pub(super) fn finish(mut self, sink: &mut Sink) -> Result<(), Failure> {
+        if self
+            .highest
+            .is_some_and(|it| Some(it) == self.members.checked_sub(1))
+        {
+            self.add("0", NameKind::Text, sink);
+        }
+        let Some((line, first)) = self.first else {
+            return Ok(());
+        };
+        match (self.is_flat, sink.target.records_names) {
+            (true, false) => {}
+            (true, true) => sink.note("flat", format!("line {line}: the file is flat, so a name such as {first} is read as a path")),
+            (false, false) => sink.note("names", format!(
+                "line {line}: `export --nested` restores a name such as {first} only after an import with --prefix or --replace"
+            )),
+            (false, true) => {
+                let (name, value) = shape::names_key(&self.names);
+                let key = join(self.key, &name, line)?;
+                // Several documents may have the same names.
+                if sink.paths.replace(&key, 0).is_none() {
+                    sink.item(Item::leaf(self.line, key, value, false))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Warns if two containers lead to one path, as in `{"a/b": .., "a": {"b": ..}}`. The name begins at `start`.
+fn check_overlap(key: &str, start: usize, line: u64, sink: &mut Sink) {
+    let ends = key[start..].match_indices('/').map(|(at, _)| start + at);
+    for path in ends.chain([key.len()]).map(|end| &key[..end]) {
+        if sink
+            .paths
+            .replace(path, start as u64)
+            .is_some_and(|it| it != start as u64)
+        {
+            let text = format!(
+                "line {line}: two names lead to {}, so `export --nested` may merge their tables",
+                excerpt(path)
+            );
+            sink.warn_of("overlap", text);
+        }
+    }
+}

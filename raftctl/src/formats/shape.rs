@@ -1,0 +1,66 @@
+//! The facts that keys need besides their bytes to become a nested document again.
+//!
+//! A value that is no string has the type `json`, and keeps its spelling, such as the `yes` of YAML.
+//!
+//! A key does not tell the name `a/b` from two levels, or the name `0` from an index. Escapes would change the keys
+//! that programs read. So a table with such names gets one more key, which lists them.
+
+use std::{collections::BTreeMap, sync::LazyLock};
+
+use regex::Regex;
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of levels in a document.
+pub(super) const MAX_DEPTH: usize = 64;
+
+/// The start of the name of a key with [`Names`].
+const NAMES: &str = ".raftctl-names-";
+
+/// The names of a table that its keys do not tell.
+pub(super) type Names = BTreeMap<String, NameKind>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum NameKind {
+    Text,
+    /// A name of YAML that is no string, such as `404`.
+    Literal,
+}
+
+/// Returns the name and the value of the key for names. Its checksum lets several files add names to one table.
+pub(super) fn names_key(names: &Names) -> (String, String) {
+    let (value, mut checksum) = (serde_json::json!(names).to_string(), flate2::Crc::new());
+    checksum.update(value.as_bytes());
+    (format!("{NAMES}{:08x}", checksum.sum()), value)
+}
+
+/// Whether a key lists the names of its table.
+pub(crate) fn is_names_key(key: &[u8]) -> bool {
+    key[..key.len().saturating_sub(8)].ends_with(NAMES.as_bytes())
+}
+
+/// Parses a name that may be the index of an element.
+pub(super) fn index(name: &str) -> Option<usize> {
+    name.parse()
+        .ok()
+        .filter(|it: &usize| it.to_string() == name)
+}
+
+pub(super) fn is_empty_container(value: &[u8]) -> bool {
+    matches!(value, b"{}" | b"[]")
+}
+
+/// Whether a common parser of YAML reads a scalar without quotes as something other than a string.
+pub(super) fn is_literal(text: &str) -> bool {
+    static LITERAL: LazyLock<Regex> = LazyLock::new(|| {
+        let pattern = r"(?xi-u) ^(
+            | ~ | null | true | false | yes | no | on | off | y | n
+            | [-+]? \.? \d [\d_]* (:[0-5]?\d)* (\.[\d_]*)? (e[-+]?\d+)?
+            | [-+]? (0x[\da-f_]+ | 0[ob][\d_]+ | \.inf | \.nan)
+            | \d{4}-\d\d?-\d\d? ((t|\ +) \d\d?:\d\d:\d\d (\.\d*)? (\ * (z | [-+]\d\d?(:?\d\d)?))?)?
+            | :\w+ # A symbol of Ruby.
+        )$";
+        Regex::new(pattern).expect("a valid pattern")
+    });
+    LITERAL.is_match(text)
+}
