@@ -98,6 +98,7 @@ async fn a_server_gets_one_sigterm_through_any_start_script() {
         // These keep the signal for themselves.
         r#"trap exit TERM; sh -c "$0" & wait"#,
         r#"trap exit TERM; sh -c "$0""#,
+        r#"exec bash -c 'trap : EXIT; sh -c "$0"; exit' "$0""#,
     ];
     let check = async |number, script: &str, line: &str| {
         let mut command = raftctl.command();
@@ -125,7 +126,7 @@ async fn a_server_gets_one_sigterm_through_any_start_script() {
 }
 
 #[tokio::test]
-async fn a_command_that_does_not_stop_is_ended() {
+async fn a_script_that_ignores_or_defers_sigterm_is_ended() {
     let (_cluster, raftctl, _) = single().await;
     for (line, trap, code) in [
         ("lock default a --grace=100ms", "", 137),

@@ -90,6 +90,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .into_owned();
     let value = Bytes::from(format!("{host} pid {}", std::process::id()));
     let (mut supervisor, client) = args.program.begin(invocation).await?;
+    supervisor.stops_at_hangup = true;
     claim
         .hold(&client, &value, args.wait, &args.command, &mut supervisor)
         .await

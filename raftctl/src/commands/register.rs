@@ -3,13 +3,15 @@
 //! Only the first write replaces a value, so two processes with one key do not fight over it. The key is removed
 //! through its lease, so the key of a successor stays.
 
-use std::{cell::Cell, future::pending, time::Duration};
+use std::{cell::Cell, future::pending, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use common::{
     Client, Error, Rejection,
     types::{LeaseId, Lifetime, Put},
 };
+use futures::future::maybe_done;
+use tokio::time::timeout;
 
 use super::{Invocation, program::ProgramArgs};
 use crate::{
@@ -26,6 +28,9 @@ use crate::{
 
 /// The pause before a failed request is repeated, and between two writes of the key.
 const PAUSE: Duration = Duration::from_millis(250);
+
+/// How long the removal of the key may delay the stop. In an outage, the command needs the time more.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 const DETAILS: &str = "\
 Stores the key, runs CMD, and removes the key when CMD exits. At SIGTERM, raftctl removes the key \
@@ -105,17 +110,22 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Err(failure);
         }
     };
-    let Wake::End(request) = supervisor.wait(&mut child, registration.keep()).await;
+    let Wake::End(mut request) = supervisor.wait(&mut child, registration.keep()).await;
     // Further signals belong to the command, so they do not cancel this.
-    tenure.release(registration.remove(), pending::<()>()).await;
-    if let Some(delay) = args.stop_delay {
-        // A second request ends the delay.
-        supervisor.wait(&mut child, tokio::time::sleep(delay)).await;
-    }
-    supervisor
-        .stop(&mut child, request, pending())
-        .await
-        .result()
+    let mut removal = pin!(maybe_done(
+        tenure.release(registration.remove(), pending::<()>())
+    ));
+    let _ = timeout(HEAD_START, &mut removal).await;
+    let stop = async {
+        // A second request ends the delay, and replaces the first.
+        if let Some(delay) = args.stop_delay
+            && let Wake::End(second) = supervisor.wait(&mut child, tokio::time::sleep(delay)).await
+        {
+            request = second.or(request);
+        }
+        supervisor.stop(&mut child, request, pending()).await
+    };
+    tokio::join!(stop, removal).0.result()
 }
 
 struct Registration<'a> {

@@ -671,7 +671,7 @@ pub(super) mod tests {
     #[test]
     fn only_the_fields_of_the_format_must_have_their_types() {
         let accepts = |field: &str| {
-            let line = format!(r#"{{"key":"a","value":"",{field}}}"#);
+            let line = format!(r#"{{"key":"a","value":"x",{field}}}"#);
             read(&line, 9) == (vec![vec![1]], Ok(()))
         };
         for field in [

@@ -1,6 +1,6 @@
 //! The facts that keys need besides their bytes to become a nested document again.
 //!
-//! A value that is no string has the type `json`, and keeps its spelling, such as the `yes` of YAML.
+//! A value that is not a string has the type `json`, and keeps its spelling, such as the `yes` of YAML.
 //!
 //! A key does not tell the name `a/b` from two levels, or the name `0` from an index. Escapes would change the keys
 //! that programs read. So a table with such names gets one more key, which lists them.
@@ -23,7 +23,7 @@ pub(super) type Names = BTreeMap<String, NameKind>;
 #[serde(rename_all = "lowercase")]
 pub(crate) enum NameKind {
     Text,
-    /// A name of YAML that is no string, such as `404`.
+    /// A name of YAML that is not a string, such as `404`.
     Literal,
 }
 
@@ -58,7 +58,7 @@ pub(super) fn is_literal(text: &str) -> bool {
             | [-+]? \.? \d [\d_]* (:[0-5]?\d)* (\.[\d_]*)? (e[-+]?\d+)?
             | [-+]? (0x[\da-f_]+ | 0[ob][\d_]+ | \.inf | \.nan)
             | \d{4}-\d\d?-\d\d? ((t|\ +) \d\d?:\d\d:\d\d (\.\d*)? (\ * (z | [-+]\d\d?(:?\d\d)?))?)?
-            | :\w+ # A symbol of Ruby.
+            | :\w[\w-]* # A symbol of Ruby.
         )$";
         Regex::new(pattern).expect("a valid pattern")
     });

@@ -133,10 +133,17 @@ impl<'a> Selection<'a> {
             .map(|it| (it, format!("skipped {}", describe(it))));
         let problems = skips.chain(written.misread.iter().map(|it| (it, describe(it))));
         let problems = problems.map(|(it, text)| (it.kind.unwrap_or(&it.reason), text));
-        let neighbours = entries.iter().filter(|it| is_neighbour(&it.key, self.prefix)).map(|it| {
-let (prefix, key) = (quote(self.prefix), quote(&it.key));
-("neighbour", format!("the prefix {prefix} also matches key {key}; end it with its separator, such as /"))
-});
+        let neighbours = entries
+            .iter()
+            .filter(|it| is_neighbour(&it.key, self.prefix))
+            .map(|it| {
+                let (prefix, key) = (quote(self.prefix), quote(&it.key));
+                let hint = "end it with its separator, such as /";
+                (
+                    "neighbour",
+                    format!("the prefix {prefix} also matches key {key}; {hint}"),
+                )
+            });
         let (known, mut new) = (std::mem::take(&mut self.warnings), Tally::default());
         for (kind, text) in neighbours.chain(problems) {
             if !known.contains(&text) {

@@ -61,7 +61,10 @@ pub(super) async fn run(
                 false => is_forced = true,
             },
             Some(next) = states.next() => match next {
-                Ok(state) => unwritten = Some(state),
+                Ok(state) => {
+                    unwritten = Some(state);
+                    retry = retry.map(|it| Retry { pause: CHECK / 2, ..it });
+                }
                 Err(failure) if failure.exit() == Exit::NOT_PERMITTED => return Err(failure),
                 failed => unwritten = target.selection.tolerate(failed),
             },

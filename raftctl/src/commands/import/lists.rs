@@ -52,7 +52,7 @@ impl Lists {
         if let Some(at) = (0..key.len()).find(is_first) {
             self.prefixes.insert(key.slice(..=at));
         } else if item.value_type == Some(ValueType::Json)
-            && matches!(&item.value[..], b"[]" | b"null" | b"~" | b"")
+            && matches!(&item.value[..], b"[]" | b"{}" | b"null" | b"~" | b"")
         {
             self.prefixes.insert([key, &b"/"[..]].concat().into());
         }

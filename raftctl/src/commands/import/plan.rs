@@ -1,13 +1,16 @@
 //! The changes that make a prefix equal to a source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, ValueType};
 
 use crate::{
-    connection::prefix::{State, is_plain},
-    formats::{Item, write::tree::Node},
+    connection::{
+        folder::is_separator,
+        prefix::{State, is_plain},
+    },
+    formats::{Item, shape::is_names_key, write::tree::Node},
 };
 
 /// The keys of a source.
@@ -26,6 +29,7 @@ pub(super) struct Plan<'a> {
 impl<'a> Plan<'a> {
     pub(super) fn new(mut wanted: Wanted, state: &'a State) -> Self {
         let mut plan = Self::default();
+        let knows_names = wanted.is_empty() || wanted.values().any(|it| it.is_leaf);
         for (old, &old_type) in state.entries.iter().zip(&state.types) {
             let Some(mut new) = take(&mut wanted, old, old_type, state) else {
                 match old {
@@ -35,6 +39,7 @@ impl<'a> Plan<'a> {
                     _ if !is_plain(old) => plan
                         .spared
                         .push((old, "no file of settings holds a collection or a sketch")),
+                    _ if is_names_key(&old.key) && !knows_names => {}
                     _ => plan.deletes.push(old),
                 }
                 continue;
@@ -81,6 +86,18 @@ impl<'a> Plan<'a> {
             .chain(self.puts.iter().filter_map(|(_, old)| *old))
     }
 
+    /// Whether it deletes all keys, or a whole folder of the namespace.
+    pub(super) fn deletes_strangers(&self) -> bool {
+        let folder = |old: &'a Entry| Some(&old.key[..old.key.iter().position(is_separator)?]);
+        let kept: HashSet<_> = self.shared().map(folder).collect();
+        kept.is_empty()
+            || self
+                .deletes
+                .iter()
+                .map(|it| folder(it))
+                .any(|it| it.is_some() && !kept.contains(&it))
+    }
+
     /// Whether the changes fit into a transaction with the default limit.
     pub(super) fn is_small(&self) -> bool {
         let puts = self
@@ -90,6 +107,21 @@ impl<'a> Plan<'a> {
         puts.chain(self.deletes.iter().map(|it| it.key.len()))
             .sum::<usize>()
             <= MAX_DELETE_BYTES
+    }
+}
+
+/// Reads a flat map of strings as an export without `--nested`, if the prefix has its names as paths. Such an export
+/// knows neither types nor names, so those stay.
+pub(super) fn recognize_flat_export(wanted: &mut Wanted, state: &State, prefix: &[u8]) {
+    let keys = state.entries.iter().map(|it| &it.key);
+    let (nested, top): (Vec<_>, Vec<_>) = keys.partition(|key| key[prefix.len()..].contains(&b'/'));
+    if nested.iter().any(|key| wanted.contains_key(*key))
+        && !top.iter().any(|key| is_names_key(key))
+    {
+        wanted.retain(|key, _| !is_names_key(key));
+        for item in wanted.values_mut() {
+            (item.is_leaf, item.value_type) = (false, None);
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use common::{
 use super::{
     Args, Invocation,
     check::Check,
-    plan::{Plan, Wanted},
+    plan::{self, Plan, Wanted},
     preview::change,
     source::Reader,
     write::{Import, patiently},
@@ -20,7 +20,7 @@ use crate::{
     formats::{Batches, Item, read::excerpt, write::tree::Node},
     output::{
         Exit, Failure, Output, Record, Table, Tally,
-        text::{counted, quote, size},
+        text::{counted, escape, quote, size},
         warning,
     },
 };
@@ -43,7 +43,7 @@ pub(super) async fn run(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let output = &invocation.output;
-    let wanted = collect(reader, output).await?;
+    let mut wanted = collect(reader, output).await?;
     reader.bar.finish_and_clear();
     let prefix = Prefix {
         client: client.clone(),
@@ -52,6 +52,9 @@ pub(super) async fn run(
     };
     for _ in 0..ATTEMPTS {
         let state = patiently(read(&prefix, output), reader, output).await?;
+        if reader.is_flat {
+            plan::recognize_flat_export(&mut wanted, &state, &prefix.prefix);
+        }
         let plan = Plan::new(wanted.clone(), &state);
         show(&plan, args, output)?;
         let check = async {
@@ -76,8 +79,7 @@ pub(super) async fn run(
             return Ok(());
         }
         // An empty file and a forgotten prefix are likely mistakes, so even a script must confirm them.
-        let is_doubtful =
-            wanted.is_empty() || args.prefix.is_none() && plan.shared().next().is_none();
+        let is_doubtful = wanted.is_empty() || prefix.prefix.is_empty() && plan.deletes_strangers();
         if !plan.deletes.is_empty() && (is_doubtful || invocation.prompt.is_interactive()) {
             let keys = counted(plan.deletes.len() as u64, "key");
             invocation
@@ -148,7 +150,7 @@ fn show(plan: &Plan, args: &Args, output: &Output) -> Result<(), Failure> {
         let retyped =
             new.filter(|new| new.is_leaf && old.is_some_and(|old| old.value == new.value));
         let shown = retyped.map(|new| match Node::of(&new.value, new.value_type) {
-            Node::Text(_) => "(no string)".to_owned(),
+            Node::Text(_) => format!("{} (not a string)", escape(&new.value)),
             _ => quote(&new.value),
         });
         change(key, new, old.is_some())

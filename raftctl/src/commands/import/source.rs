@@ -197,6 +197,7 @@ impl Source {
             name,
             target,
             skipped: 0,
+            is_flat: false,
             lists: Lists::default(),
             again,
             events,
@@ -214,6 +215,8 @@ pub(super) struct Reader {
     /// The number of keys that the reader has left out.
     pub(super) skipped: u64,
     pub(super) lists: Lists,
+    /// See [`Event::Flat`].
+    pub(super) is_flat: bool,
     pub(super) target: Target,
     again: Option<Again>,
     events: Receiver<Event>,
@@ -236,6 +239,7 @@ impl Reader {
                     return Ok(Some(batch));
                 }
                 Event::Document(text) => self.again = Some(Again::Document(text)),
+                Event::Flat => self.is_flat = true,
                 Event::Skipped => self.skipped += 1,
                 Event::Detail(text) => self.bar.suspend(|| output.verbose(&text)),
                 Event::Note(text) => self.bar.suspend(|| output.note(&text)),

@@ -247,6 +247,12 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
                         .and_then(|key| self.flatten(key, &value, line, 1))
                 }
                 (Some(Dialect::Etcd), "header") => self.sink.check_etcd_revision(revision(&value)),
+                (Some(Dialect::Etcd), "more")
+                    if self.sink.target.is_replaced && value.get() == "true" =>
+                {
+                    Err(invalid(first_line, "the export is incomplete")
+                        .with_hint("repeat it without --limit"))
+                }
                 (Some(Dialect::Etcd), "count" | "more") => {
                     if name == "more" && value.get() == "true" {
                         let text = "etcd has more keys than this export; repeat it without --limit";

@@ -166,8 +166,8 @@ fn unmark(text: &str, format: Format, sink: &mut Sink) -> String {
         check_marks(text.trim_start_matches(MARK), line, sink);
     }
     match format {
-        // An export may start a line within quotes with one, so these readers decide.
-        Format::Env | Format::Csv | Format::Tsv => text.to_owned(),
+        // An export may have one after a line break in a value, so these readers decide.
+        Format::Env | Format::Docker | Format::Csv | Format::Tsv => text.to_owned(),
         _ => text
             .split_inclusive(['\n', '\r'])
             .map(|it| it.trim_start_matches(MARK))

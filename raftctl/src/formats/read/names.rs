@@ -80,13 +80,22 @@ impl<'a> Container<'a> {
         let Some((line, first)) = self.first else {
             return Ok(());
         };
+        if self.is_flat {
+            sink.flat();
+        }
         match (self.is_flat, sink.target.records_names) {
             (true, false) => {}
-            (true, true) => sink.note("flat", format!("line {line}: the file is flat, so a name such as {first} is read as a path")),
-            (false, false) => sink.note("names", format!(
-                "line {line}: `export --nested` restores a name such as {first} only after an import with --prefix or --replace"
-            )),
-            (false, true) => {
+            (true, true) if !sink.target.is_replaced => {
+                let text = format!("line {line}: the file is flat, so {first} is read as a path");
+                sink.note("flat", text);
+            }
+            (false, false) => {
+                let text = format!(
+                    "line {line}: `export --nested` restores the name {first} only after an import with --prefix or --replace"
+                );
+                sink.warn_of("names", text);
+            }
+            (_, true) => {
                 let (name, value) = shape::names_key(&self.names);
                 let key = join(self.key, &name, line)?;
                 // Several documents may have the same names.

@@ -62,10 +62,12 @@ pub(super) struct Encodings {
     /// The first record that is kept as it is, although it is the base64 of a text, and its likely format.
     suspect: Option<(u64, &'static str)>,
     has_plain_text: bool,
+    has_decoded: bool,
 }
 
 impl Encodings {
     fn add(&mut self, item: &Item, dialect: Dialect) {
+        self.has_decoded |= dialect != Dialect::Plain;
         if dialect != Dialect::Plain || self.has_plain_text {
             return;
         }
@@ -77,8 +79,8 @@ impl Encodings {
         };
         match decode(&item.value).map(is_text) {
             None => self.has_plain_text = true,
-            Some(false) => {}
-            Some(true) => {
+            Some(false) if !self.has_decoded || item.value.is_empty() => {}
+            Some(_) => {
                 let is_etcd = decode(&item.key).is_some_and(is_text);
                 self.suspect
                     .get_or_insert((item.line, if is_etcd { "etcd" } else { "consul" }));

@@ -46,6 +46,8 @@ pub(crate) enum Event {
     Detail(String),
     /// A key that is left out.
     Skipped,
+    /// The source is a flat map of strings, and a name has a `/`.
+    Flat,
 }
 
 /// Receives the keys of a reader, and passes them on in batches.
@@ -181,6 +183,10 @@ impl<'a> Sink<'a> {
             true => Ok(()),
             false => Err(Failure::Silent(Exit::ERROR)),
         }
+    }
+
+    pub(super) fn flat(&mut self) {
+        (self.send)(Event::Flat);
     }
 
     pub(super) fn document(&mut self, text: Bytes) {

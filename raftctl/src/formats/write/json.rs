@@ -23,7 +23,7 @@ pub(crate) fn nested(pairs: &[Pair], types: &[Option<ValueType>]) -> Written<Str
     let document = tree::document(pairs, types, |value| match value {
         Node::Binary(_) => Err("its value is not UTF-8"),
         Node::Literal(text) if literal(text).is_none() => Ok(Some(
-            "its value becomes a string, because JSON has no certain equivalent",
+            "its value becomes a string, because JSON lacks this notation of YAML",
         )),
         _ => Ok(None),
     });

@@ -122,8 +122,10 @@ mod tests {
             group: None,
             session: None,
             is_running: true,
+            is_suspended: false,
             mark: None,
             handled: 0,
+            ignored: 0,
         }
     }
 

@@ -12,6 +12,7 @@
 mod family;
 pub(crate) mod guard;
 mod process;
+mod shell;
 mod stop;
 pub(crate) mod supervisor;
 
@@ -31,7 +32,7 @@ use tokio::{
 };
 
 use super::signals::{Caught, Signals, ended_by};
-use crate::output::{self, Exit};
+use crate::output::{self, Exit, text::exact};
 use family::Family;
 use guard::Guard;
 use process::Process;
@@ -89,6 +90,7 @@ impl Child {
     /// As [`Child::start`].
     fn supervise(mut command: Command) -> io::Result<Self> {
         let exits = unix::signal(SignalKind::child())?;
+        shell::mark_input(&mut command);
         let guard = Guard::get();
         let started = guard.spawn(&mut command)?;
         Ok(Self::new(&started, guard.family(), exits))
@@ -175,11 +177,11 @@ impl Child {
         let mut stop = Stop::new(caught.signal, self.id, &running);
         if self.has_received(caught) {
             stop.note_group(Process::current().and_then(|it| it.group));
-        } else if self.send(caught.signal) && caught.signal == Signal::INT {
-            stop.signal_children(self.id);
+        } else if self.send(caught.signal) {
+            stop.begin();
         }
         // A suspended process handles no signal.
-        for process in running.iter().filter(|_| caught.signal == Signal::TERM) {
+        for process in running.iter().filter(|it| it.is_suspended) {
             process.identity.send(Signal::CONT);
         }
         self.stop = Some(stop);
@@ -231,24 +233,22 @@ impl Child {
         self.deadline.get_or_insert(Instant::now() + grace);
     }
 
-    /// Ends the programs that keep a shell from running its trap. Returns whether there was one.
-    fn unblock(&mut self) -> bool {
-        let running = self.family.search();
-        self.stop
-            .as_mut()
-            .is_some_and(|stop| stop.terminate(&stop.blockers(&running)))
-    }
-
     /// Completes a stop, if one was requested. The grace time begins when the command exits, at the latest. Cancel safe.
     async fn stopped(&mut self, grace: Duration) {
-        let mut running = Vec::<Process>::new();
+        let (mut running, mut had_exited) = (Vec::<Process>::new(), false);
         loop {
             let has_exited = self.reap().is_some();
             let Some(stop) = &mut self.stop else { return };
+            if self.status.and_then(|it| it.signal()) == Some(stop.signal.as_raw()) {
+                stop.note_death();
+            }
             // A search reads all processes of the machine, so it runs only after a known one has exited.
-            if running.is_empty() || !running.iter().all(|it| it.identity.is_running()) {
+            if std::mem::replace(&mut had_exited, has_exited) != has_exited
+                || running.is_empty()
+                || !running.iter().all(|it| it.identity.is_running())
+            {
                 running = self.family.search();
-                stop.terminate(&stop.orphans(&running));
+                stop.signal_orphans(&running, false);
             }
             if has_exited && running.is_empty() {
                 // One may have exited during the search, and others may look for its id.
@@ -257,7 +257,11 @@ impl Child {
             }
             if self.deadline.is_some_and(|it| it <= Instant::now()) {
                 // Their parents may have kept the signal from them.
-                if !stop.terminate(&running) {
+                if !stop.signal_orphans(&running, true) {
+                    output::warning(&format!(
+                        "the command is killed, because it has not stopped within the grace time of {}",
+                        exact(grace)
+                    ));
                     return self.kill_all().await;
                 }
                 self.deadline = Some(Instant::now() + grace / 2);

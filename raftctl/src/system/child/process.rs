@@ -62,10 +62,12 @@ pub(super) struct Process {
     pub(super) session: Option<Pid>,
     /// Whether it has not exited.
     pub(super) is_running: bool,
+    pub(super) is_suspended: bool,
     /// Its limit of file locks, where the [guard](super::guard) puts its mark.
     pub(super) mark: Option<u64>,
     /// The signals that it catches or blocks, with bit 0 for signal 1.
     pub(super) handled: u64,
+    pub(super) ignored: u64,
 }
 
 impl Process {
@@ -103,20 +105,16 @@ impl Process {
             session: parse_id(field(6)?),
             // The state is that of the first thread, which may exit before the others.
             is_running: !["Z", "X"].contains(&field(3)?) || !["0", "1"].contains(&field(20)?),
+            is_suspended: field(3)? == "T",
             mark: locks.and_then(|(_, rest)| rest.split_whitespace().next()?.parse().ok()),
             handled: mask(32) | mask(34),
+            ignored: mask(33),
         })
     }
 
     /// Whether it can react to a standard signal, for example by forwarding it.
     pub(super) fn handles(&self, signal: Signal) -> bool {
         self.handled >> (signal.as_raw() - 1) & 1 == 1
-    }
-
-    pub(super) fn is_shell(&self) -> bool {
-        const SHELLS: [&str; 7] = ["sh", "ash", "bash", "busybox", "dash", "ksh", "zsh"];
-        let program = fs::read_link(format!("/proc/{}/exe", self.identity.id.as_raw_pid()));
-        program.is_ok_and(|program| SHELLS.iter().any(|name| program.ends_with(name)))
     }
 
     /// Returns all processes.
@@ -160,8 +158,10 @@ mod tests {
             group: Pid::from_raw(6),
             session: None,
             is_running: true,
+            is_suspended: false,
             mark: Some(42),
             handled: 5,
+            ignored: 2,
         };
         assert_eq!(parse("S", 1), expected);
         assert_eq!(parse("Z", 2), expected);

@@ -1,15 +1,18 @@
 //! Decides which processes of a command need a signal from raftctl.
 //!
 //! Many servers drain at the first SIGTERM, and abort at the second. So only the command gets the signal, and it may
-//! forward it. An orphan gets one from raftctl, unless its parent may have sent one. Linux does not tell whether a
-//! process has received a signal. But a parent without a handler has forwarded none, and a process without a handler
-//! would not have survived one.
+//! forward it. raftctl signals the processes that nobody else does: the [foreground](shell) of a shell, and orphans.
+//! Linux does not tell whether an orphan has received a signal. But a parent without a handler has forwarded none, and a
+//! process without a handler would not have survived one.
 
 use std::collections::{HashMap, HashSet};
 
 use rustix::process::{Pid, Signal};
 
-use super::process::{Identity, Process};
+use super::{
+    process::{Identity, Process},
+    shell,
+};
 
 /// One request to stop.
 pub(super) struct Stop {
@@ -17,6 +20,9 @@ pub(super) struct Stop {
     command: Pid,
     /// The processes before the signal. A server may remove its handler when it starts to drain.
     before: HashMap<Pid, Process>,
+    shells: HashSet<Pid>,
+    /// The programs that those shells have waited for.
+    foreground: Vec<Process>,
     signalled: HashSet<Identity>,
 }
 
@@ -24,7 +30,15 @@ impl Stop {
     /// The caller signals the command.
     pub(super) fn new(signal: Signal, command: Pid, running: &[Process]) -> Self {
         let before: HashMap<_, _> = running.iter().map(|it| (it.identity.id, *it)).collect();
+        let shells = running.iter().filter(|it| shell::is_shell(it));
+        let shells: HashSet<_> = shells.map(|it| it.identity.id).collect();
+        let is_foreground = |child: &&Process| {
+            let parent = child.parent.filter(|it| shells.contains(it));
+            parent.is_some_and(|it| shell::is_foreground(child, &before[&it]))
+        };
         Self {
+            foreground: running.iter().filter(is_foreground).copied().collect(),
+            shells,
             signal,
             command,
             signalled: HashSet::from_iter(before.get(&command).map(|it| it.identity)),
@@ -56,28 +70,47 @@ impl Stop {
         self.signalled.extend(reached.map(|it| it.identity));
     }
 
-    /// Sends the signal to the children of a shell. A shell expects that SIGINT reaches them, as from a terminal.
-    pub(super) fn signal_children(&mut self, shell: Pid) {
-        if !self.before.get(&shell).is_some_and(Process::is_shell) {
-            return;
+    /// Notes that the signal has ended the command. Node.js and Go catch it for that, but a shell has run a trap.
+    pub(super) fn note_death(&mut self) {
+        if let Some(command) = self.before.get_mut(&self.command)
+            && !self.shells.contains(&self.command)
+        {
+            command.handled = 0;
         }
-        let children = self.before.values().filter(|it| it.parent == Some(shell));
-        for child in Vec::from_iter(children.copied()) {
-            self.signal_children(child.identity.id);
-            if child.identity.send(self.signal) && child.handles(self.signal) {
-                self.signalled.insert(child.identity);
+    }
+
+    /// Signals the foreground of the command. Each shell expects that SIGINT reaches its foreground, as in a terminal.
+    pub(super) fn begin(&mut self) {
+        for child in self.foreground.clone() {
+            if child.parent == Some(self.command) || self.signal == Signal::INT {
+                self.send(&child, self.signal);
             }
         }
     }
 
-    /// Returns the orphans that cannot have received the signal.
-    pub(super) fn orphans(&self, running: &[Process]) -> Vec<Process> {
+    /// Signals a process and its foreground, unless it has a signal from raftctl. Returns whether it had none.
+    fn send(&mut self, process: &Process, signal: Signal) -> bool {
+        if !self.signalled.insert(process.identity) || !process.identity.send(signal) {
+            return false;
+        }
+        let children = self
+            .foreground
+            .iter()
+            .filter(|it| it.parent == Some(process.identity.id));
+        for child in Vec::from_iter(children.copied()) {
+            self.send(&child, signal);
+        }
+        true
+    }
+
+    /// Sends SIGTERM to the orphans that cannot have received the signal, or to `all`. Returns whether one may drain now.
+    pub(super) fn signal_orphans(&mut self, running: &[Process], all: bool) -> bool {
         let ids: HashSet<_> = running.iter().map(|it| Some(it.identity.id)).collect();
         let parents: HashSet<_> = running.iter().map(|it| it.parent).collect();
         let has_exited = !ids.contains(&Some(self.command));
         let is_draining = running
             .iter()
-            .any(|it| self.had_handler(it) && !it.is_shell());
+            .any(|it| self.had_handler(it) && !self.shells.contains(&it.identity.id));
         let is_due = |orphan: &&Process| {
             // The command may stop a daemon by its id.
             let sender = match self.earlier_parent(orphan) {
@@ -85,36 +118,23 @@ impl Stop {
                 parent => parent.or(self.before.get(&self.command)),
             };
             match self.had_handler(orphan) {
+                true if self
+                    .foreground
+                    .iter()
+                    .any(|it| it.identity == orphan.identity) =>
+                {
+                    true
+                }
                 true => !sender.is_some_and(|it| it.handles(self.signal)),
                 // In `server | tee`, the server still needs its reader.
                 false => !is_draining || parents.contains(&Some(orphan.identity.id)),
             }
         };
         let orphans = running.iter().filter(|it| !ids.contains(&it.parent));
-        orphans.filter(is_due).copied().collect()
-    }
-
-    /// Returns the processes that keep a shell from running its trap, unless a server may be draining.
-    pub(super) fn blockers(&self, running: &[Process]) -> Vec<Process> {
-        let programs = running.iter().filter(|it| !it.is_shell());
-        if programs.clone().any(|it| self.had_handler(it)) {
-            return Vec::new();
+        let mut may_drain = false;
+        for orphan in Vec::from_iter(orphans.filter(|it| all || is_due(it))) {
+            may_drain |= self.send(orphan, Signal::TERM) && self.had_handler(orphan);
         }
-        let is_awaited = |it: &&Process| self.earlier_parent(it).is_some_and(Process::is_shell);
-        programs.filter(is_awaited).copied().collect()
-    }
-
-    /// Sends SIGTERM to those processes that have no signal from raftctl yet. Returns whether one of them, or its
-    /// parent, may need time for it.
-    pub(super) fn terminate(&mut self, processes: &[Process]) -> bool {
-        let mut needs_time = false;
-        for process in processes {
-            if self.signalled.insert(process.identity) && process.identity.send(Signal::TERM) {
-                let parent = self.earlier_parent(process);
-                needs_time |=
-                    self.had_handler(process) || parent.is_some_and(|it| it.handles(self.signal));
-            }
-        }
-        needs_time
+        may_drain
     }
 }

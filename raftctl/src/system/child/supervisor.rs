@@ -30,6 +30,8 @@ pub(crate) struct Supervisor<'a> {
     pub(crate) signals: Signals,
     /// The time between SIGTERM and SIGKILL.
     pub(crate) grace: Duration,
+    /// Whether SIGHUP asks to stop, as for a job. A server reloads instead.
+    pub(crate) stops_at_hangup: bool,
     /// Whether `grace` also limits a stop that a signal requests. Otherwise, its sender decides when to kill.
     limits_requests: bool,
     /// The request to stop that has arrived during a stop.
@@ -49,6 +51,7 @@ impl<'a> Supervisor<'a> {
             grace: chosen.unwrap_or(default),
             limits_requests: chosen.is_some(),
             late_request: None,
+            stops_at_hangup: false,
             output,
         })
     }
@@ -87,7 +90,7 @@ impl<'a> Supervisor<'a> {
         loop {
             tokio::select! {
                 biased;
-                caught = self.signals.next_any() => match requests_stop(caught) {
+                caught = self.signals.next_any() => match self.requests_stop(caught) {
                     true => return Wake::End(Some(caught)),
                     false => child.forward(caught),
                 },
@@ -114,7 +117,7 @@ impl<'a> Supervisor<'a> {
         let mut next = request;
         loop {
             match next.take() {
-                Some(caught) if !requests_stop(caught) => child.forward(caught),
+                Some(caught) if !self.requests_stop(caught) => child.forward(caught),
                 Some(caught) if request.is_none() => {
                     self.late_request = Some(caught.signal);
                     // The sender does not know that the command has SIGTERM already.
@@ -137,25 +140,26 @@ impl<'a> Supervisor<'a> {
                 caught = self.signals.next_any() => next = Some(caught),
                 () = child.stopped(grace) => return child.status.map_or(Exit::ERROR, exit_code),
                 () = &mut hurry => child.terminate(grace),
-                () = &mut overdue => self.urge(child),
+                () = &mut overdue => self.note_overdue(child),
             }
         }
     }
 
-    /// Deals with a command that takes long to stop, but has no time limit.
-    fn urge(&self, child: &mut Child) {
-        if child.deadline.is_none() && !child.unblock() {
+    /// A JVM survives SIGQUIT, so that is no request.
+    fn requests_stop(&self, caught: Caught) -> bool {
+        [Signal::INT, Signal::TERM].contains(&caught.signal)
+            || self.stops_at_hangup && caught.signal == Signal::HUP
+    }
+
+    /// Reports a command that takes long to stop, but has no time limit.
+    fn note_overdue(&self, child: &Child) {
+        if child.deadline.is_none() {
             self.output.note(&format!(
                 "CMD still runs {} after SIGTERM; a start script must forward that signal, and --grace sets a time limit",
                 exact(self.grace)
             ));
         }
     }
-}
-
-/// A JVM survives SIGQUIT, and many servers reload at SIGHUP.
-fn requests_stop(caught: Caught) -> bool {
-    [Signal::INT, Signal::TERM].contains(&caught.signal)
 }
 
 /// Returns the command with these words. There is at least one.

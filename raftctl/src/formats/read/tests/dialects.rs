@@ -45,10 +45,7 @@ fn foreign_syntax_in_an_env_file_is_reported() {
         refuses(read_as(Format::Env, &format!("A=1\n{line}\n")), "line 2: ");
     }
     let warnings = read("A='$X'\nB=\"\\$X 5$\"\nC=${X}\nD=\"$(id)\"\n").warnings;
-    assert_eq!(
-        Vec::from_iter(warnings.iter().map(|it| &it[..6])),
-        ["line 3", "line 4"]
-    );
+    assert!(warnings[0].starts_with("line 3") && warnings[0].contains("(2 of this kind"));
 }
 
 #[test]
