@@ -298,7 +298,7 @@ bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH
 	cargo build --locked --release -p floor
 	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput:: $(if $(BENCH_SUBJECTS)$(BENCH_LOADS),,benchmarks::etcd::)
 
-bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, lists, watches or failover; BENCH_SUBJECTS)
+bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, latency, lists, watches or failover; BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)
 	$(recent-etcd)
 	cargo build --locked --release $(PROGRAMS)

@@ -1,17 +1,25 @@
 //! A real etcd cluster, as a peer in benchmarks and as a source of data. `PATH` chooses its version.
 
-use std::process::{Child, Command, Stdio};
+use std::{
+    process::{Child, Command, Stdio},
+    sync::Arc,
+    time::Duration,
+};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::cluster::{Run, finish, free_port, wait_for};
+use super::{
+    cluster::{Run, finish, free_port, wait_for},
+    faults::links::{Delay, Links},
+};
 
 /// An etcd cluster on loopback. It ends when this is dropped.
 pub(crate) struct Etcd {
     members: Vec<(Command, Option<Child>)>,
     /// The addresses for clients.
     pub(crate) addresses: Vec<String>,
+    links: Option<Links>,
     _directory: TempDir,
 }
 
@@ -26,13 +34,21 @@ impl Etcd {
 
     /// Starts a cluster, and waits for its leader.
     pub(crate) async fn start(count: usize) -> Self {
+        Self::start_apart(count, None).await
+    }
+
+    /// The same, with a delay between the members. These members cannot be restarted.
+    pub(crate) async fn start_apart(count: usize, round_trip: Option<Duration>) -> Self {
         let directory = tempfile::tempdir().expect("temporary directory");
         let address = || format!("127.0.0.1:{}", free_port());
         let addresses: Vec<_> = (0..count).map(|_| address()).collect();
-        let peers: Vec<_> = (0..count)
-            .map(|_| format!("http://{}", address()))
+        let peers: Vec<_> = (0..count).map(|_| address()).collect();
+        let own: Vec<_> = peers
+            .iter()
+            .map(|it| round_trip.map_or_else(|| it.clone(), |_| address()))
             .collect();
-        let founders = (0..count).map(|index| format!("n{index}={}", peers[index]));
+        let url = |address| format!("http://{address}");
+        let founders = (0..count).map(|index| format!("n{index}={}", url(&peers[index])));
         let founders = Vec::from_iter(founders).join(",");
         let member = |index: usize| {
             let (name, client) = (format!("n{index}"), format!("http://{}", addresses[index]));
@@ -42,8 +58,8 @@ impl Etcd {
                 .arg(directory.path().join(&name))
                 .args(["--listen-client-urls", &client])
                 .args(["--advertise-client-urls", &client])
-                .args(["--listen-peer-urls", &peers[index]])
-                .args(["--initial-advertise-peer-urls", &peers[index]])
+                .args(["--listen-peer-urls", &url(&own[index])])
+                .args(["--initial-advertise-peer-urls", &url(&peers[index])])
                 .args(["--initial-cluster", &founders])
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
@@ -53,9 +69,19 @@ impl Etcd {
         let mut etcd = Self {
             members: (0..count).map(member).collect(),
             addresses,
+            links: None,
             _directory: directory,
         };
         etcd.start_missing();
+        etcd.links = round_trip.map(|time| {
+            let links = Links::new(0);
+            for (index, process) in etcd.processes().into_iter().enumerate() {
+                let [peer, own] = [&peers, &own].map(|it| it[index].parse().expect("address"));
+                links.put_before(peer, own, Arc::new(process.into()));
+            }
+            links.delay(Delay::new(time / 2, Duration::ZERO));
+            links
+        });
         etcd.leader().await;
         etcd
     }

@@ -143,7 +143,7 @@ options! {
     /// that. Increase it for a WAN [default: 300ms]
     #[arg(value_name = "TIME")]
     election_timeout / "RAFTNODED_ELECTION_TIMEOUT": Span = Span(Duration::from_millis(300)),
-    /// Append requests in flight to each member. Increase it for a WAN [default: 2]
+    /// Large append requests in flight to each member. Increase it for a WAN [default: 2]
     #[arg(value_name = "N")]
     append_in_flight / "RAFTNODED_APPEND_IN_FLIGHT": u32 = 2,
     /// Worker threads [default: half of the cores]

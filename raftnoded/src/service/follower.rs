@@ -1,12 +1,15 @@
 //! The read index for linearizable reads on a follower or a learner (Ongaro's dissertation, section 6.4).
 //!
-//! The member asks the leader for the read index, and waits until it has applied that entry. One request is in
-//! progress at a time, and it serves all reads that were waiting when it began.
+//! The member asks the leader for the read index, and waits until it has applied that entry. A request serves
+//! all reads that were waiting when it began.
 //!
 //! This is only a shortcut. If anything is in the way, the read goes to the leader: the member lags or fails, the leader
 //! changes or runs release 0.1, or a key has expired and the log does not say so yet.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::{Duration, Instant},
+};
 
 use common::{
     Error,
@@ -15,7 +18,11 @@ use common::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Service, access::Need, read, route::Forwarder};
-use crate::{process::tasks, raft::Consensus, tls::Keys};
+use crate::{
+    process::{overlap::serve_rounds, tasks},
+    raft::Consensus,
+    tls::Keys,
+};
 
 /// How long the leader may take to reply.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,38 +57,37 @@ impl FollowerReads {
 async fn run_rounds(
     consensus: Consensus,
     forwarder: Forwarder,
-    mut waiting: mpsc::UnboundedReceiver<Waiting>,
+    waiting: mpsc::UnboundedReceiver<Waiting>,
 ) {
-    let (mut round, mut missed) = (Vec::new(), 0);
-    while waiting.recv_many(&mut round, usize::MAX).await > 0 {
+    let (consensus, forwarder, missed) = (&consensus, &forwarder, &AtomicU64::new(0));
+    let round = |reads: Vec<Waiting>| async move {
         // A member that lags delays no further reads until it has reached the index that it missed.
-        if consensus.applied() >= missed
+        if consensus.applied() >= missed.load(Relaxed)
             && !consensus.is_contradicted()
-            && let Some(ReadIndex { index, clock }) = ask(&consensus, &forwarder).await
+            && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await
         {
             if consensus
                 .wait_for_applied(index, Instant::now() + MAX_LAG)
                 .await
             {
-                for read in round.drain(..) {
+                for read in reads {
                     let _ = read.send(clock);
                 }
             } else {
-                missed = index;
+                missed.fetch_max(index, Relaxed);
             }
         }
-        round.clear();
-    }
+    };
+    serve_rounds(waiting, || consensus.overlap(), round).await;
 }
 
 async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> {
     let (leader, witness) = (consensus.leader()?, consensus.witness()?);
-    let client = forwarder
-        .client(&leader.address, Instant::now() + ASK_TIMEOUT)
-        .ok()?;
+    let sent = Instant::now();
+    let client = forwarder.client(&leader.address, sent + ASK_TIMEOUT).ok()?;
     tokio::select! {
         biased;
-        reply = client.read_index(witness) => reply.ok(),
+        reply = client.read_index(witness) => reply.ok().inspect(|_| consensus.note_answer(leader.id, sent)),
         () = consensus.leader_changed(Some(leader.id), ASK_TIMEOUT) => None,
     }
 }

@@ -320,6 +320,11 @@ impl Service {
         self.ready.store(true, Ordering::Release);
     }
 
+    /// Returns how many batches of requests should be in progress at a time.
+    pub(crate) fn overlap(&self) -> usize {
+        self.replica.get().map_or(1, |it| it.consensus.overlap())
+    }
+
     fn replica(&self) -> Result<&Arc<Replica>, Error> {
         self.replica.get().ok_or_else(|| Error::NoLeader {
             reason: self.why_not_started(),

@@ -3,6 +3,7 @@
 //! `BENCH_SUBJECTS` has `etcd`, or stores with [options](Raftnode::start).
 
 mod failover;
+mod latency;
 mod lists;
 mod watches;
 

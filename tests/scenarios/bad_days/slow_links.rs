@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
 use simulator::Link;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 
 use crate::harness::{
@@ -19,6 +20,41 @@ fn change_all_links(cluster: &Cluster, change: impl Fn(&mut Link)) {
     for (from, step) in (0..3).flat_map(|from| [(from, 1), (from, 2)]) {
         change_link(&members[from], &members[(from + step) % 3], &change);
     }
+}
+
+#[test]
+fn no_request_waits_for_the_round_trip_of_another() {
+    const TRIP: Duration = Duration::from_millis(100);
+    simulation::run(async || {
+        let cluster = Cluster::start(&["--heartbeat", "100ms", "--election-timeout", "1s"]).await;
+        change_all_links(&cluster, |link| link.delay = TRIP / 2);
+        // The leader forgets that the others were close.
+        sleep(Duration::from_secs(25)).await;
+        let leader = cluster.leader().await;
+        for (request, reply) in [
+            ("SET k v\r\n", b'+'),
+            ("INCR n\r\n", b':'),
+            ("GET k\r\n", b'$'),
+        ] {
+            let send = async |number| {
+                let mut client = TcpStream::connect(cluster.address(leader)).await.unwrap();
+                sleep(TRIP / 10 * number).await;
+                let sent = Instant::now();
+                client.write_all(request.as_bytes()).await.unwrap();
+                assert_eq!(client.read_u8().await.unwrap(), reply);
+                sent.elapsed()
+            };
+            // The first requests open sessions and connections.
+            for _ in 0..3 {
+                join_all((0..4).map(send)).await;
+            }
+            let times = join_all((0..4).map(send)).await;
+            assert!(
+                times.iter().all(|it| (TRIP..TRIP * 7 / 5).contains(it)),
+                "{request}: {times:?}"
+            );
+        }
+    });
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! Batches the writes of clients in front of openraft.
 //!
-//! One batch of writes is in progress at a time. While it is replicated and synced, the next one
-//! fills: the higher the load, the larger the batches, and all writes in a batch share the cost of
-//! one sync. A second batch in progress halved the throughput and doubled the p99.
+//! While a batch is replicated and synced, the next one fills: the higher the load, the larger the batches, and all
+//! writes in a batch share the cost of one sync. If the members are apart, several batches
+//! [overlap](crate::process::overlap). A rehearsal needs the state after all earlier writes, so it waits for them.
 //!
 //! A write can be withdrawn until it is part of a batch. Then it certainly has no effect. This
-//! matters for a leader without a majority: its current batch never ends, and what waits behind it
-//! must not be written long after the client has given up.
+//! matters for a leader without a majority: its batches never end, and what waits behind them
+//! must not be written long after the client has given up. So no batch starts while another one is overdue.
 
 use std::{
     collections::VecDeque,
@@ -15,11 +15,11 @@ use std::{
         Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream::FuturesOrdered};
 use openraft::{
     errors::ClientWriteError,
     raft::{WriteOption, WriteResult},
@@ -30,6 +30,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     Date, ProposeError, RaftHandle,
     clock::Clock,
+    election::leader::Leadership,
     scripted::Rehearsals,
     space::free::FreeSpace,
     types::{Proposal, TypeConfig},
@@ -52,6 +53,12 @@ const COPIES: usize = 2;
 
 /// Smaller commands of a batch share one allocation in the log. Larger ones are not copied.
 const SHARED_BYTES: usize = 4 << 10;
+
+/// No further batch starts while this many bytes are in progress. The link is then the limit.
+pub(super) const OVERLAP_BYTES: usize = 256 << 10;
+
+/// A batch is overdue if it takes this much longer than a round trip.
+const OVERDUE: Duration = Duration::from_millis(20);
 
 pub(super) type Answer = Result<Reply, ProposeError>;
 
@@ -129,12 +136,15 @@ impl Queue {
         writes.places.len() - writes.gaps
     }
 
-    /// Takes the next batch. It is empty only if the queue is.
-    fn take(&self) -> Vec<Waiting> {
+    /// Takes the next batch. One that `overlaps` others ends before the first rehearsal.
+    fn take(&self, overlaps: bool) -> Vec<Waiting> {
         let Writes { places, gaps, .. } = &mut *self.writes.lock();
         let (mut batch, mut bytes) = (Vec::with_capacity(places.len().min(MAX_BATCH)), 0);
+        let is_rehearsed =
+            |(_, it): &(_, Option<Waiting>)| it.as_ref().is_some_and(|it| it.interpreter.is_some());
         while batch.len() < MAX_BATCH
             && bytes < BATCH_BYTES
+            && !(overlaps && places.front().is_some_and(is_rehearsed))
             && let Some((_, write)) = places.pop_front()
         {
             match write {
@@ -204,14 +214,20 @@ impl Batcher {
         date: Date,
         space: Arc<FreeSpace>,
         engine: Arc<dyn Engine>,
+        leadership: Arc<Leadership>,
     ) -> Self {
         let (queue, (bell, rung)) = (Arc::<Queue>::default(), mpsc::channel(1));
         let max_bytes = space.memory().pools().writes;
-        let (rehearsals, waiting) = (Rehearsals::new(engine), Arc::clone(&queue));
-        tasks::essential(
-            "writes",
-            propose_batches(raft, clock, date, space, rehearsals, waiting, rung),
-        );
+        let proposer = Proposer {
+            raft,
+            clock,
+            date,
+            space,
+            leadership,
+            rehearsals: Rehearsals::new(engine),
+            queue: Arc::clone(&queue),
+        };
+        tasks::essential("writes", proposer.run(rung));
         Self {
             queue,
             bell,
@@ -286,49 +302,98 @@ fn stopped() -> ProposeError {
     }
 }
 
-async fn propose_batches(
+/// The task that turns waiting writes into batches.
+struct Proposer {
     raft: RaftHandle,
     clock: Clock,
     date: Date,
     space: Arc<FreeSpace>,
+    leadership: Arc<Leadership>,
     rehearsals: Rehearsals,
     queue: Arc<Queue>,
-    mut rung: mpsc::Receiver<()>,
-) {
-    let refuse = |batch: Vec<Waiting>, error: ProposeError| {
-        for write in batch {
-            queue.answer(write.caller, Err(error.clone()));
-        }
-    };
-    let mut last = 0;
-    while rung.recv().await.is_some() {
+}
+
+/// The start and the size of each batch in progress, oldest first.
+type Started = VecDeque<(tokio::time::Instant, usize)>;
+
+impl Proposer {
+    async fn run(self, mut rung: mpsc::Receiver<()>) {
+        let (mut answers, mut started) = (FuturesOrdered::new(), Started::new());
+        let (mut last, mut may_have_more) = (0, false);
         loop {
-            date.known().await;
-            gather(last, || queue.len(), MAX_BATCH).await;
-            let mut batch = queue.take();
+            let has_room = self.has_room(&started);
+            tokio::select! {
+                biased;
+                Some(()) = answers.next() => drop(started.pop_front()),
+                () = async {}, if has_room && may_have_more => {}
+                rang = rung.recv(), if has_room => if rang.is_none() {
+                    return answers.collect().await;
+                },
+            }
+            let overlaps = !started.is_empty();
+            may_have_more = false;
+            if overlaps && (self.queue.len() == 0 || !self.has_room(&started)) {
+                continue;
+            }
+            self.date.known().await;
+            gather(last, || self.queue.len(), MAX_BATCH).await;
+            // The entry for a jump depends on the state.
+            if overlaps && self.date.has_jumped() {
+                continue;
+            }
+            let batch = self.queue.take(overlaps);
             if batch.is_empty() {
-                break;
-            }
-            last = batch.len();
-            // The disk may have filled up while the writes waited.
-            if let Err(rejection) = space.accepts(Class::Control) {
-                refuse(batch, ProposeError::Rejected(rejection));
                 continue;
             }
-            let Some(now) = clock.stamp(&raft).await else {
-                refuse(batch, ProposeError::NotLeader);
-                continue;
-            };
-            let today = date.millis();
-            if date.has_jumped()
-                && let Some(jump) = clock.due_jump(now, today)
-            {
-                batch.insert(0, Waiting::unanswered(jump.encode()));
+            (last, may_have_more) = (batch.len(), true);
+            let batch = self.prepare(batch, overlaps).await;
+            if !batch.is_empty() {
+                let bytes = batch.iter().map(|it| it.command.len()).sum();
+                started.push_back((tokio::time::Instant::now(), bytes));
+                answers.push_back(propose_batch(&self.raft, &self.queue, batch).await);
             }
-            stamp(&mut batch, now, today);
-            rehearse(&rehearsals, &queue, &mut batch).await;
-            propose_batch(&raft, &queue, batch).await;
         }
+    }
+
+    /// Whether another batch may start.
+    fn has_room(&self, started: &Started) -> bool {
+        started.front().is_none_or(|(oldest, _)| {
+            started.len() < self.leadership.overlap()
+                && oldest.elapsed() < self.leadership.round_trip() + OVERDUE
+                && started.iter().map(|(_, bytes)| bytes).sum::<usize>() < OVERLAP_BYTES
+                && self.date.is_known()
+        })
+    }
+
+    /// Stamps and rehearses a batch. The writes that are refused get their answers.
+    async fn prepare(&self, mut batch: Vec<Waiting>, overlaps: bool) -> Vec<Waiting> {
+        // The disk may have filled up while the writes waited.
+        let now = match self.space.accepts(Class::Control) {
+            Ok(()) => self
+                .clock
+                .stamp(&self.raft, overlaps)
+                .await
+                .ok_or(ProposeError::NotLeader),
+            Err(rejection) => Err(ProposeError::Rejected(rejection)),
+        };
+        let now = match now {
+            Ok(now) => now,
+            Err(error) => {
+                for write in batch {
+                    self.queue.answer(write.caller, Err(error.clone()));
+                }
+                return Vec::new();
+            }
+        };
+        let today = self.date.millis();
+        if self.date.has_jumped()
+            && let Some(jump) = self.clock.due_jump(now, today)
+        {
+            batch.insert(0, Waiting::unanswered(jump.encode()));
+        }
+        stamp(&mut batch, now, today);
+        rehearse(&self.rehearsals, &self.queue, &mut batch).await;
+        batch
     }
 }
 
@@ -367,10 +432,12 @@ async fn rehearse(rehearsals: &Rehearsals, queue: &Queue, batch: &mut Vec<Waitin
     }
 }
 
-async fn propose_batch(raft: &RaftHandle, queue: &Queue, batch: Vec<Waiting>) {
-    if batch.is_empty() {
-        return;
-    }
+/// Passes a batch to openraft, which keeps the order. Returns the work of answering its writes.
+async fn propose_batch(
+    raft: &RaftHandle,
+    queue: &Queue,
+    batch: Vec<Waiting>,
+) -> impl Future<Output = ()> {
     let commands = batch.iter().map(|write| &write.command[..]);
     let small: Vec<_> = commands.filter(|it| it.len() < SHARED_BYTES).collect();
     let mut small = Bytes::from(small.concat());
@@ -384,14 +451,16 @@ async fn propose_batch(raft: &RaftHandle, queue: &Queue, batch: Vec<Waiting>) {
             (Proposal(command), write.caller)
         })
         .unzip();
-    match raft
+    let proposed = raft
         .client_write_many(commands, WriteOption::default())
-        .await
-    {
-        Ok(results) => deliver(results, queue, callers).await,
-        Err(_) => {
-            for caller in callers {
-                queue.answer(caller, Err(ProposeError::Stopped));
+        .await;
+    async move {
+        match proposed {
+            Ok(results) => deliver(results, queue, callers).await,
+            Err(_) => {
+                for caller in callers {
+                    queue.answer(caller, Err(ProposeError::Stopped));
+                }
             }
         }
     }
@@ -453,7 +522,7 @@ mod tests {
         let push = |bytes| queue.push(Waiting::unanswered(vec![0; bytes]));
         let pushed = [BATCH_BYTES, 1, 2, 3].map(push);
         assert_eq!(pushed, [(1, true), (2, false), (3, false), (4, false)]);
-        let take = || Vec::from_iter(queue.take().iter().map(|it| it.command.len()));
+        let take = || Vec::from_iter(queue.take(false).iter().map(|it| it.command.len()));
         assert_eq!(take(), [BATCH_BYTES]);
         assert_eq!([1, 3].map(|it| queue.withdraw(it)), [false, true]);
         assert_eq!((queue.len(), take()), (2, vec![1, 3]));

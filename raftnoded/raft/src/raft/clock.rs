@@ -148,19 +148,23 @@ impl Clock {
     }
 
     /// Returns the stamp for the next commands, or `None` if this member cannot write as the leader.
-    /// Its earlier commands must be applied or rejected.
-    pub(super) async fn stamp(&self, raft: &RaftHandle) -> Option<u64> {
+    /// `overlaps` says that its last commands are neither applied nor rejected yet.
+    pub(super) async fn stamp(&self, raft: &RaftHandle, overlaps: bool) -> Option<u64> {
         let term = tokio::time::timeout(TAKEOVER_TIMEOUT, taken_over(raft)).await;
-        Some(self.stamp_in(term.ok()??))
+        Some(self.stamp_in(term.ok()??, overlaps))
     }
 
-    fn stamp_in(&self, term: u64) -> u64 {
+    fn stamp_in(&self, term: u64, overlaps: bool) -> u64 {
         let (applied, stamped) = {
             let state = self.0.state.lock();
             (state.applied, state.stamped)
         };
         let last = match stamped {
-            Some((of, own)) if of == term && millis(own.clock) == millis(applied.clock) => own,
+            Some((of, own))
+                if of == term && (overlaps || millis(own.clock) == millis(applied.clock)) =>
+            {
+                own
+            }
             _ => applied,
         };
         let source = (self.0.source)();
@@ -276,22 +280,35 @@ mod tests {
         // The source of the follower differs by ten minutes.
         follower.pass(600_000);
         leader.pass(7000);
-        follower.tick(leader.clock.stamp_in(1));
+        follower.tick(leader.clock.stamp_in(1, false));
         follower.pass(9000);
         // The first entry of its term has no stamp.
         follower.clock.observe(7000);
-        assert_eq!(follower.clock.stamp_in(2), 16_000);
+        assert_eq!(follower.clock.stamp_in(2, false), 16_000);
+    }
+
+    #[test]
+    fn batches_that_overlap_lose_no_time() {
+        let leader = Member::with_lease(HOUR);
+        let mut in_progress = leader.clock.stamp_in(1, false);
+        for _ in 0..100 {
+            leader.pass(5);
+            let next = leader.clock.stamp_in(1, true);
+            leader.pass(5);
+            leader.tick(std::mem::replace(&mut in_progress, next));
+        }
+        assert_eq!(in_progress, 995);
     }
 
     #[test]
     fn the_time_that_commands_take_counts() {
         let leader = Member::with_lease(HOUR);
         for _ in 0..1000 {
-            let stamp = leader.clock.stamp_in(1);
+            let stamp = leader.clock.stamp_in(1, false);
             leader.source.fetch_add(700, SeqCst);
             leader.tick(stamp);
         }
-        assert_eq!(leader.clock.stamp_in(1), 700);
+        assert_eq!(leader.clock.stamp_in(1, false), 700);
     }
 
     #[test]
@@ -301,13 +318,13 @@ mod tests {
             // No majority accepts these stamps.
             for _ in 0..3 {
                 leader.pass(HOUR);
-                assert_eq!(leader.clock.stamp_in(1), counted);
+                assert_eq!(leader.clock.stamp_in(1, false), counted);
             }
             assert_eq!(leader.clock.now(), 3 * HOUR, "tokens expire");
             leader.tick(counted);
             leader.pass(100);
             assert_eq!(leader.clock.now(), counted + 100);
-            assert_eq!(leader.clock.stamp_in(1), counted + 100);
+            assert_eq!(leader.clock.stamp_in(1, false), counted + 100);
         }
     }
 
@@ -315,12 +332,12 @@ mod tests {
     fn a_stamp_of_an_earlier_term_is_not_continued() {
         let member = Member::with_lease(2000);
         member.pass(5000);
-        assert_eq!(member.clock.stamp_in(1), 750);
+        assert_eq!(member.clock.stamp_in(1, false), 750);
         member.pass(5000);
         // Another leader has made the same stamp.
         member.tick(750);
         member.pass(100);
-        assert_eq!(member.clock.stamp_in(3), 850);
+        assert_eq!(member.clock.stamp_in(3, false), 850);
     }
 
     #[test]
@@ -328,7 +345,7 @@ mod tests {
         let leader = Member::new();
         leader.pass(HOUR);
         assert_eq!(leader.until_tick(), None);
-        assert_eq!(leader.clock.stamp_in(1), HOUR);
+        assert_eq!(leader.clock.stamp_in(1, false), HOUR);
     }
 
     #[test]
@@ -338,7 +355,7 @@ mod tests {
         while let Some(pause) = leader.until_tick() {
             pauses.push(pause);
             leader.pass(pause + 1);
-            leader.tick(leader.clock.stamp_in(1));
+            leader.tick(leader.clock.stamp_in(1, false));
             assert_eq!(leader.clock.now() * 1000, leader.source.load(SeqCst));
         }
         assert_eq!(leader.clock.now(), 120_001);

@@ -292,14 +292,19 @@ impl Consensus {
         let _ = tokio::time::timeout(settings.silence(), published(&raft, &log)).await;
         let new_keys = settings.member_keys.iter().copied().collect();
         let date = Date::default();
-        let state = Arc::clone(&engine);
-        let witnesses = Witnesses::new(
-            id.node,
-            log.clone(),
-            Arc::clone(&context.progress),
-            move || state_machine::level(&*state).is_ok_and(|it| Feature::Witnesses.at_level(it)),
-            move |id, info| TermClient::new(&context, id, info),
-        );
+        let own_log = log.clone();
+        let witnesses = move || {
+            let (state, context) = (Arc::clone(&context.engine), Arc::clone(&context));
+            Witnesses::new(
+                id.node,
+                own_log.clone(),
+                Arc::clone(&context.progress),
+                move || {
+                    state_machine::level(&*state).is_ok_and(|it| Feature::Witnesses.at_level(it))
+                },
+                move |id, info| TermClient::new(&context, id, info),
+            )
+        };
         let consensus = Self {
             id,
             file_check: Arc::default(),
@@ -309,6 +314,7 @@ impl Consensus {
                 date.clone(),
                 Arc::clone(&space),
                 Arc::clone(&engine),
+                Arc::clone(&leadership),
             ),
             read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), witnesses),
             settings: Arc::new(settings),
@@ -484,6 +490,16 @@ impl Consensus {
     /// Waits until a read of the engine is linearizable.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         self.read_index.wait().await
+    }
+
+    /// Returns how many batches of requests should be in progress at a time.
+    pub fn overlap(&self) -> usize {
+        self.leadership.overlap()
+    }
+
+    /// Notes that another member has answered a request, to learn its distance.
+    pub fn note_answer(&self, id: u64, sent: Instant) {
+        self.peers.answered(id, sent);
     }
 
     /// Returns whether this member was elected and knows of no later leader.

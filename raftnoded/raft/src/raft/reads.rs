@@ -2,6 +2,8 @@
 //!
 //! Reads wait for the read index (Ongaro's dissertation, section 6.4). One round confirms all reads that were waiting
 //! when it began. The leader asks a few [`Witnesses`]. If one is slow or disagrees, openraft sends heartbeats to all.
+//!
+//! Rounds may [overlap](crate::process::overlap). Each has its own connections, so no answer counts for a later round.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -9,6 +11,7 @@ use openraft::{
     errors::{LinearizableReadError, RaftError},
     raft::ReadPolicy,
 };
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -16,7 +19,7 @@ use super::{
     election::leader::Leadership,
     witness::{AskTerm, Witnesses},
 };
-use crate::process::{patience::Patience, tasks};
+use crate::process::{overlap::serve_rounds, patience::Patience, tasks};
 
 /// The minimum time that the witnesses get before all members are asked.
 const HEAD_START: Duration = Duration::from_millis(5);
@@ -29,10 +32,10 @@ pub(super) struct ReadIndex(mpsc::UnboundedSender<oneshot::Sender<Confirmed>>);
 
 impl ReadIndex {
     /// Starts the task that asks the quorum. It ends when the last handle is dropped.
-    pub(super) fn start(
+    pub(super) fn start<C: AskTerm>(
         raft: RaftHandle,
         leadership: Arc<Leadership>,
-        witnesses: Witnesses<impl AskTerm>,
+        witnesses: impl Fn() -> Witnesses<C> + Send + Sync + 'static,
     ) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         tasks::essential("reads", confirm_reads(raft, leadership, witnesses, waiting));
@@ -49,35 +52,51 @@ impl ReadIndex {
     }
 }
 
-async fn confirm_reads(
+async fn confirm_reads<C: AskTerm>(
     raft: RaftHandle,
     leadership: Arc<Leadership>,
-    mut witnesses: Witnesses<impl AskTerm>,
-    mut waiting: mpsc::UnboundedReceiver<oneshot::Sender<Confirmed>>,
+    new_witnesses: impl Fn() -> Witnesses<C>,
+    waiting: mpsc::UnboundedReceiver<oneshot::Sender<Confirmed>>,
 ) {
-    let (mut round, mut patience) = (Vec::new(), Patience::new(HEAD_START));
-    while waiting.recv_many(&mut round, usize::MAX).await > 0 {
-        let mut by_all = pin!(ask_all(&raft, &leadership));
-        let result = {
-            let mut by_few = pin!(witnesses.confirm(&raft));
-            match patience.wait(by_few.as_mut()).await {
-                Some(true) => None,
-                Some(false) => Some(by_all.await),
-                // All members may be far away, so the witnesses can still be first.
-                None => tokio::select! {
-                    biased;
-                    true = by_few => None,
-                    result = &mut by_all => Some(result),
-                },
+    let (idle, raft, leadership) = (&Mutex::new(Vec::new()), &raft, &*leadership);
+    let new = || (new_witnesses(), Patience::new(HEAD_START));
+    let round = |reads: Vec<oneshot::Sender<Confirmed>>| {
+        let (mut witnesses, mut patience) = idle.lock().pop().unwrap_or_else(new);
+        async move {
+            let result = confirm(raft, leadership, &mut witnesses, &mut patience).await;
+            idle.lock().push((witnesses, patience));
+            for confirmed in reads {
+                let _ = confirmed.send(result.clone());
             }
-        };
-        let result = result
-            .inspect(|_| witnesses.replace_failed())
-            .unwrap_or(Ok(()));
-        for confirmed in round.drain(..) {
-            let _ = confirmed.send(result.clone());
         }
-    }
+    };
+    serve_rounds(waiting, || leadership.overlap(), round).await;
+}
+
+async fn confirm(
+    raft: &RaftHandle,
+    leadership: &Leadership,
+    witnesses: &mut Witnesses<impl AskTerm>,
+    patience: &mut Patience,
+) -> Confirmed {
+    // Boxed, because each round would copy its large future.
+    let by_all = || Box::pin(ask_all(raft, leadership));
+    let result = {
+        let mut by_few = pin!(witnesses.confirm(raft));
+        match patience.wait(by_few.as_mut()).await {
+            Some(true) => None,
+            Some(false) => Some(by_all().await),
+            // All members may be far away, so the witnesses can still be first.
+            None => tokio::select! {
+                biased;
+                true = by_few => None,
+                result = by_all() => Some(result),
+            },
+        }
+    };
+    result
+        .inspect(|_| witnesses.replace_failed())
+        .unwrap_or(Ok(()))
 }
 
 /// Confirms a round with heartbeats.

@@ -1,8 +1,8 @@
 //! Combines the commands of all connections.
 //!
 //! A write costs a log entry, and a read a round trip to a majority, however many commands it has. So one
-//! request runs at a time. Commands that arrive while it runs go together in the next one. More
-//! concurrent requests would be smaller, and were slower at any load.
+//! request runs at a time. Commands that arrive while it runs go together in the next one. Only if the members
+//! are apart, a few requests [overlap](crate::process::overlap).
 //!
 //! The commands of one connection stay together and in order. A request may end after any step. Connections
 //! that got no result are the first in the next request, so an expensive pipeline cannot keep others waiting.
@@ -12,7 +12,7 @@
 //! The steps of a connection that has stopped waiting are dropped, unless the leader may have received them.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -25,6 +25,7 @@ use common::{
     protocol::{Command, Payload, Query, ReadSteps, Run, Step, StepResult, TypedPut},
     types::{Comparison, Consistency, GetMany},
 };
+use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::{Mutex, mpsc, oneshot},
     task::JoinSet,
@@ -32,7 +33,7 @@ use tokio::{
 
 use super::{TIMEOUT, attend::CHECK_EVERY};
 use crate::{
-    process::{gather::gather, tasks},
+    process::{gather::gather, overlap::MAX_ROUNDS, tasks},
     service::{Service, budget::Budget, is_locked_by},
 };
 
@@ -255,51 +256,48 @@ async fn run_all(
     // While requests succeed, the commands behind them do not time out.
     let mut earliest_deadline = Instant::now();
     let mut large_changes = JoinSet::new();
-    let mut last = 0;
+    let (mut requests, mut last, mut is_blocked) = (FuturesUnordered::new(), 0, false);
     loop {
-        while let Some(Ok(revision)) = large_changes.try_join_next() {
-            waiting.resume(revision);
-        }
-        if waiting.submissions.is_empty() {
-            tokio::select! {
-                biased;
-                next = submissions.recv() => match next {
-                    Some(first) => waiting.submissions.push_back(first),
-                    None => return,
-                },
-                Some(Ok(revision)) = large_changes.join_next() => waiting.resume(revision),
+        // Requests that end early have large replies, which must not add up.
+        let overlaps = |count| {
+            waiting.window.steps() == MAX_STEPS
+                && service
+                    .upgrade()
+                    .is_some_and(|it| count < it.overlap().min(MAX_ROUNDS))
+        };
+        let has_room = requests.is_empty() || !is_blocked && overlaps(requests.len());
+        let answered = tokio::select! {
+            biased;
+            Some(answered) = requests.next() => Some(answered),
+            Some(Ok(revision)) = large_changes.join_next() => {
+                waiting.resume(revision);
+                continue;
             }
-        }
-        let count = || waiting.submissions.len() + submissions.len();
-        gather(last, count, MAX_STEPS).await;
-        while let Ok(more) = submissions.try_recv() {
-            waiting.submissions.push_back(more);
-        }
-        let (together, steps) = waiting.take();
-        last = together.len();
-        let Some((_, first)) = together.first() else {
+            () = async {}, if has_room && !waiting.submissions.is_empty() => None,
+            next = submissions.recv(), if has_room => {
+                let Some(first) = next else { return };
+                waiting.submissions.push_back(first);
+                None
+            }
+        };
+        let Some((together, ran, rest)) = answered else {
+            let count = || waiting.submissions.len() + submissions.len();
+            gather(last, count, MAX_STEPS).await;
+            while let Ok(more) = submissions.try_recv() {
+                waiting.submissions.push_back(more);
+            }
+            let (together, steps) = waiting.take();
+            (last, is_blocked) = (together.len(), together.is_empty());
+            if let Some((_, first)) = together.first() {
+                let deadline = first.deadline.max(earliest_deadline);
+                requests.push(request(&client, together, steps, deadline, is_atomic));
+            }
             continue;
         };
-        let deadline = first.deadline.max(earliest_deadline);
-        let left = deadline.saturating_duration_since(Instant::now());
-        let is_withdrawn = Arc::new(AtomicBool::new(false));
-        let client = match only_read(&steps) {
-            true => client.with_timeout(left.max(MIN_TIMEOUT)),
-            false => client.patient(Arc::clone(&is_withdrawn)),
-        };
-        let (mut ran, rest) = tokio::select! {
-            biased;
-            performed = perform(&client, steps, is_atomic) => performed,
-            () = all_left(&together, &is_withdrawn) => continue,
-        };
-        match ran.as_ref().map(Vec::len) {
-            Ok(1..) => earliest_deadline = Instant::now() + TIMEOUT,
-            Ok(0) if left.is_zero() => ran = Err(Error::DeadlineExceeded { timeout: TIMEOUT }),
-            // The others go again.
-            Err(error) if is_withdrawn.load(Relaxed) && error.is_retryable() => {
-                ran = Ok(Vec::new())
-            }
-            _ => {}
+        is_blocked = false;
+
+        if Ran::as_ref(&ran).is_ok_and(|results| !results.is_empty()) {
+            earliest_deadline = Instant::now() + TIMEOUT;
         }
         let Err(Error::Locked { revision }) = ran else {
             waiting.settle(together, ran, rest);
@@ -308,6 +306,7 @@ async fn run_all(
         let running = async { service.upgrade()?.large_change(revision).await }.await;
         let is_locked = |step: &Step| running.as_ref().is_some_and(|it| is_locked_by(it, step));
         if waiting.park(together, rest, revision, is_locked) {
+            let client = client.clone();
             large_changes.spawn(async move {
                 // The steps try again after the timeout, so that reads notice an outage.
                 let _ = tokio::time::timeout(TIMEOUT, client.await_job(revision)).await;
@@ -315,6 +314,35 @@ async fn run_all(
             });
         }
     }
+}
+
+/// Sends the steps of submissions. Returns those, and the result of [`perform`].
+async fn request(
+    client: &Client,
+    together: Together,
+    steps: Vec<Step>,
+    deadline: Instant,
+    is_atomic: bool,
+) -> (Together, Ran, Vec<Step>) {
+    let left = deadline.saturating_duration_since(Instant::now());
+    let is_withdrawn = Arc::new(AtomicBool::new(false));
+    let client = match only_read(&steps) {
+        true => client.with_timeout(left.max(MIN_TIMEOUT)),
+        false => client.patient(Arc::clone(&is_withdrawn)),
+    };
+    let expired = Error::DeadlineExceeded { timeout: TIMEOUT };
+    let (mut ran, rest) = tokio::select! {
+        biased;
+        performed = perform(&client, steps, is_atomic) => performed,
+        () = all_left(&together, &is_withdrawn) => return (together, Err(expired), Vec::new()),
+    };
+    match ran.as_ref().map(Vec::len) {
+        Ok(0) if left.is_zero() => ran = Err(expired),
+        // The others go again.
+        Err(error) if is_withdrawn.load(Relaxed) && error.is_retryable() => ran = Ok(Vec::new()),
+        _ => {}
+    }
+    (together, ran, rest)
 }
 
 /// Returns when no connection waits for a request. Sets `is_withdrawn` when the first one stops.
@@ -335,6 +363,8 @@ struct Waiting {
     /// Those that wait for a large change, by its revision.
     parked: BTreeMap<u64, Vec<Submission>>,
     window: Window,
+    /// The connections with a submission in a request. It may be repeated, so their next one has to wait.
+    busy: BTreeSet<i64>,
 }
 
 /// The submissions of a request, each with the number of its steps.
@@ -346,6 +376,7 @@ impl Waiting {
             submissions: VecDeque::new(),
             parked: BTreeMap::new(),
             window: Window::new(),
+            busy: BTreeSet::new(),
         }
     }
 
@@ -363,6 +394,10 @@ impl Waiting {
         while let Some(mut next) = self.submissions.pop_front() {
             if next.reply.is_closed() {
                 continue;
+            }
+            if next.connection.is_some_and(|it| self.busy.contains(&it)) {
+                self.submissions.push_front(next);
+                break;
             }
             let is_earlier = |it: &Submission| it.connection == next.connection;
             let behind = |_| {
@@ -399,7 +434,16 @@ impl Waiting {
             steps.append(&mut next.steps);
             together.push((count, next));
         }
+        self.busy
+            .extend(together.iter().filter_map(|(_, it)| it.connection));
         (together, steps)
+    }
+
+    /// Notes that a request has ended.
+    fn release(&mut self, together: &Together) {
+        for connection in together.iter().filter_map(|(_, it)| it.connection) {
+            self.busy.remove(&connection);
+        }
     }
 
     /// Queues the submissions of a locked request again, and marks those that must wait for the large change. Returns
@@ -411,6 +455,7 @@ impl Waiting {
         revision: u64,
         is_locked: impl Fn(&Step) -> bool,
     ) -> bool {
+        self.release(&together);
         let was_alone = together.len() == 1;
         // Single requests then show which one has met the lock.
         let is_unclear = !was_alone && !steps.iter().any(&is_locked);
@@ -428,6 +473,7 @@ impl Waiting {
 
     /// Hands out the results of a request. `rest` has the steps that did not run.
     fn settle(&mut self, together: Together, ran: Ran, rest: Vec<Step>) {
+        self.release(&together);
         let (results, is_alone) = match ran {
             Ok(results) => {
                 self.window.adapt(results.len() + rest.len(), results.len());
@@ -517,6 +563,19 @@ mod tests {
         assert_eq!(steps, [all[0].clone(), all[2].clone()]);
         waiting.park(together, steps, 8, |_| false);
         assert_eq!(waiting.take().1, all[..1], "an unknown step is found alone");
+    }
+
+    #[test]
+    fn requests_that_overlap_keep_the_order_of_a_connection() {
+        let mut waiting = Waiting::new();
+        let _first = add(&mut waiting, "a");
+        waiting.submissions[0].connection = Some(1);
+        let (together, steps) = waiting.take();
+        let _second = add(&mut waiting, "b");
+        waiting.submissions[0].connection = Some(1);
+        assert_eq!(waiting.take().1, []);
+        waiting.settle(together, Ok(Vec::new()), steps.clone());
+        assert_eq!(waiting.take().1[..1], steps);
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl Network {
 
 impl Links {
     /// Creates links without members. The seed determines the delays.
-    fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("links")
@@ -137,7 +137,12 @@ impl Links {
     }
 
     /// Adds a proxy on `address` for a member that listens on `target`.
-    fn put_before(&self, address: SocketAddrV4, target: SocketAddrV4, process: Arc<AtomicU32>) {
+    pub(crate) fn put_before(
+        &self,
+        address: SocketAddrV4,
+        target: SocketAddrV4,
+        process: Arc<AtomicU32>,
+    ) {
         let index = self.network.add(process);
         let proxy = Proxy::new(Arc::clone(&self.network), index, address, target);
         let runtime = self.runtime.as_ref().expect("runtime");

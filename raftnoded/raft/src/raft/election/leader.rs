@@ -62,6 +62,7 @@ pub(crate) struct Leadership {
     node_id: u64,
     known: watch::Sender<Known>,
     elections: Mutex<Elections>,
+    round_trip: Mutex<Duration>,
 }
 
 impl Leadership {
@@ -69,6 +70,7 @@ impl Leadership {
         Self {
             node_id,
             known: watch::Sender::default(),
+            round_trip: Mutex::default(),
             elections: Mutex::new(Elections::new(Instant::now(), election_timeout)),
         }
     }
@@ -76,6 +78,20 @@ impl Leadership {
     /// Returns the leader that this member hears, or itself if a majority replies.
     pub fn leader(&self) -> Option<u64> {
         self.known.borrow().heard
+    }
+
+    /// Returns the round trip to the leader, or from the leader to a majority. It is zero if it is unknown.
+    pub(crate) fn round_trip(&self) -> Duration {
+        *self.round_trip.lock()
+    }
+
+    pub(crate) fn set_round_trip(&self, time: Duration) {
+        *self.round_trip.lock() = time;
+    }
+
+    /// Returns how many batches may be in progress.
+    pub(crate) fn overlap(&self) -> usize {
+        crate::process::overlap::batches(self.round_trip())
     }
 
     /// Returns how long this member has led.
@@ -161,6 +177,13 @@ impl Leadership {
                     membership = Some(*current.log_id());
                     peers.set_members(current);
                 }
+                let round_trip = metrics
+                    .current_leader
+                    .and_then(|id| match id == self.node_id {
+                        true => peers.majority_round_trip(id, current, silence),
+                        false => peers.round_trip(id),
+                    });
+                self.set_round_trip(round_trip.unwrap_or_default());
                 (metrics.current_leader, metrics.vote)
             };
             if vote != before {

@@ -14,9 +14,13 @@ use std::{
 use parking_lot::Mutex;
 use tempfile::{NamedTempFile, TempPath};
 
+use super::throttle::{PIECE, Throttle};
 use crate::{
     engine::{Engine, View},
-    process::failure::{DATA, Failure},
+    process::{
+        failure::{DATA, Failure},
+        release::Obsolete,
+    },
     state_machine::{self, FormatError, SnapshotError, SnapshotWriter},
     wal::REPLACE,
 };
@@ -41,8 +45,7 @@ pub struct Incoming {
 impl Write for Incoming {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced >= SYNC_EVERY {
-            self.file.as_file().sync_data()?;
-            self.unsynced = 0;
+            self.sync()?;
         }
         let written = self.file.write(bytes)?;
         self.unsynced += written;
@@ -55,6 +58,11 @@ impl Write for Incoming {
 }
 
 impl Incoming {
+    fn sync(&mut self) -> io::Result<()> {
+        self.unsynced = 0;
+        self.file.as_file().sync_data()
+    }
+
     /// Syncs and closes the file.
     pub fn finish(self) -> io::Result<TempPath> {
         self.file.as_file().sync_all()?;
@@ -183,18 +191,49 @@ impl SnapshotFiles {
     }
 
     /// Writes a view to a temporary file and syncs it.
-    pub(super) fn write(&self, view: View, cluster_id: u128) -> io::Result<TempPath> {
+    pub(super) fn write(
+        &self,
+        view: View,
+        cluster_id: u128,
+        throttle: &mut Throttle<impl Fn() -> u64>,
+    ) -> io::Result<TempPath> {
         let mut file = self.incoming()?;
         let mut writer = SnapshotWriter::new(view, cluster_id).map_err(io::Error::other)?;
         while let Some(chunk) = writer.next_chunk().map_err(io::Error::other)? {
-            file.write_all(&chunk)?;
+            for piece in chunk.chunks(PIECE) {
+                file.write_all(piece)?;
+                if throttle.should_yield(piece.len()) && file.unsynced >= PIECE {
+                    file.sync()?;
+                    throttle.pause();
+                }
+            }
         }
         file.finish()
     }
 
     /// Writes a view as the current file; `next` is the first index after it. Returns the size.
     pub fn save(&self, view: View, cluster_id: u128, next: u64) -> io::Result<u64> {
-        self.adopt(self.write(view, cluster_id)?, next)?;
+        self.save_beside(view, cluster_id, next, || 0)
+    }
+
+    /// The same, while clients write to a log of this size.
+    pub(super) fn save_beside(
+        &self,
+        view: View,
+        cluster_id: u128,
+        next: u64,
+        log_bytes: impl Fn() -> u64,
+    ) -> io::Result<u64> {
+        let mut throttle = Throttle::new(log_bytes);
+        let file = self.write(view, cluster_id, &mut throttle)?;
+        let previous = Obsolete::open(&self.path());
+        self.adopt(file, next)?;
+        previous.release(|| {
+            if throttle.should_yield(0) {
+                throttle.pause();
+            }
+            true
+        });
         Ok(self.bytes())
     }
 

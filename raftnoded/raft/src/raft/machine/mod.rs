@@ -16,6 +16,7 @@ pub mod files;
 mod full;
 mod pins;
 pub(super) mod replay;
+mod throttle;
 
 use std::{
     collections::VecDeque,
@@ -439,6 +440,11 @@ fn apply_batch(
         applier.make_notifications();
     }
     applier.interrupt_at(max_work);
+    let proposals = steps.iter().filter_map(|it| match &it.change {
+        Change::Command(proposal) => Some(proposal),
+        _ => None,
+    });
+    applier.prefetch(steps.len(), proposals);
     let mut replies = Vec::with_capacity(steps.len());
     let mut last = None;
     let mut members = None;
@@ -602,7 +608,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let bytes = run_blocking(move || -> io::Result<u64> {
             let file = match snapshot {
                 SnapshotData::File(file) => file,
-                SnapshotData::View(view) => files.write(view, cluster_id)?,
+                SnapshotData::View(view) => {
+                    files.write(view, cluster_id, &mut throttle::Throttle::new(|| 0))?
+                }
             };
             // The file is verified, and an error stops the member.
             engine.release(state_machine::layout::keys::BULK);
@@ -663,7 +671,15 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         failpoint!(async SnapshotSaveBefore);
         let bytes = run_blocking(move || -> io::Result<u64> {
             if machine.volatile {
-                machine.files.save(view, machine.cluster_id, covered)
+                let log_bytes = || {
+                    machine
+                        .log
+                        .as_ref()
+                        .map_or(0, |log| log.bytes_from(covered))
+                };
+                machine
+                    .files
+                    .save_beside(view, machine.cluster_id, covered, log_bytes)
             } else {
                 machine.engine.persist().map_err(io::Error::other)?;
                 Ok(machine.engine.disk_bytes())

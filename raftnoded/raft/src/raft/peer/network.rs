@@ -43,6 +43,7 @@ use crate::{
     engine::Engine,
     raft::{
         StopReason, StopSender,
+        batching::OVERLAP_BYTES,
         codec::{Append, AppendReply, AppendResult},
         election::leader::{LeaderTerm, Leadership},
         log::size_of,
@@ -66,7 +67,7 @@ type RpcError = RPCError<TypeConfig>;
 pub struct Context {
     pub id: MemberId,
     pub keys: Option<Arc<Keys>>,
-    /// How many append requests may be unanswered on one connection.
+    /// How many large append requests may be unanswered on one connection.
     pub(crate) in_flight: usize,
     /// How long a heartbeat may stay unanswered. openraft sends no other one meanwhile, so a connection that was
     /// swallowed must be replaced before the follower runs for leader.
@@ -534,8 +535,8 @@ struct Pipeline<'s, S> {
     home: &'s mut Option<AppendConnection>,
     link: &'s Link,
     requests: Requests<S>,
-    /// The size of each request without a reply.
-    unanswered: VecDeque<usize>,
+    /// The size of each request without a reply, and when it was sent.
+    unanswered: VecDeque<(usize, std::time::Instant)>,
     /// The term of the requests. All are from one leader.
     term: u64,
     patience: &'s mut Patience,
@@ -553,14 +554,17 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                 *self.home = Some(connection);
                 return None;
             }
-            let may_send = self.unanswered.len() < self.link.context.in_flight && !is_done;
+            let may_send = self.has_room() && !is_done;
             tokio::select! {
                 biased;
                 reply = connection.next(), if !self.unanswered.is_empty() => {
                     let reply = reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
-                    let had_entries = self.unanswered.pop_front() > Some(0);
+                    let (bytes, sent) = self.unanswered.pop_front()?;
                     let result = match reply {
-                        Ok(reply) => self.link.replied(self.term, had_entries, reply),
+                        Ok(reply) => {
+                            self.link.context.peers.answered(self.link.id, sent);
+                            self.link.replied(self.term, bytes > 0, reply)
+                        }
                         Err(error) => Err(broken(&error)),
                     };
                     self.restart_timeout();
@@ -570,7 +574,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                     return Some(result);
                 }
                 request = self.requests.next(), if may_send => {
-                    let sizes = self.unanswered.iter().copied().chain(request.iter().map(bytes_of));
+                    let sizes = self.sizes().chain(request.iter().map(bytes_of));
                     let patience = self.patience.with(sizes);
                     let sending = self.send(&mut connection, request);
                     match tokio::time::timeout(patience, sending).await {
@@ -586,8 +590,20 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         }
     }
 
+    fn sizes(&self) -> impl Iterator<Item = usize> {
+        self.unanswered.iter().map(|(bytes, _)| *bytes)
+    }
+
+    /// Whether another request may be sent. Each batch in progress needs one, and its commit may need another.
+    fn has_room(&self) -> bool {
+        let (count, context) = (self.unanswered.len(), &self.link.context);
+        count < context.in_flight
+            || count + 1 < 2 * context.leadership.overlap()
+                && self.sizes().sum::<usize>() < OVERLAP_BYTES
+    }
+
     fn restart_timeout(&mut self) {
-        let patience = self.patience.with(self.unanswered.iter().copied());
+        let patience = self.patience.with(self.sizes());
         self.timeout.as_mut().reset(Instant::now() + patience);
     }
 
@@ -603,7 +619,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
         mut next: Option<AppendEntriesRequest<TypeConfig>>,
     ) -> io::Result<()> {
         while let Some(mut request) = next {
-            self.unanswered.push_back(bytes_of(&request));
+            self.unanswered
+                .push_back((bytes_of(&request), std::time::Instant::now()));
             if self.unanswered.len() == 1 {
                 self.restart_timeout();
             }
@@ -615,8 +632,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
             self.link.context.progress.announce(request.leader_commit);
             connection.feed(Append(request)).await?;
             // On a slow link, the caller has allowed time for only one request.
-            let has_room = self.unanswered.len() < self.link.context.in_flight;
-            next = if has_room && !self.patience.is_link_slow {
+            next = if self.has_room() && !self.patience.is_link_slow {
                 self.requests.next().now_or_never().flatten()
             } else {
                 None

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 
 use super::{catch_up::CatchUp, links::Checks};
 use crate::{
-    process::{connections::LogLimit, disk::Level},
+    process::{connections::LogLimit, disk::Level, overlap::RoundTrip},
     raft::{
         RaftHandle,
         space::voters::Capacity,
@@ -55,6 +55,7 @@ struct Peer {
     transfer: Option<SnapshotTransfer>,
     catch_up: CatchUp,
     unreachable: bool,
+    round_trip: RoundTrip,
     checks: Checks,
     capacity: Option<Capacity>,
     rejections: LogLimit,
@@ -150,6 +151,34 @@ impl Peers {
             peer.disk = disk;
             peer.was_full = disk == Level::Full || (disk == Level::Exhausted && peer.was_full);
         });
+    }
+
+    /// Notes that a member has answered a request.
+    pub(crate) fn answered(&self, id: u64, sent: Instant) {
+        self.update(id, |peer| peer.round_trip.record(sent, Instant::now()));
+    }
+
+    pub(crate) fn round_trip(&self, id: u64) -> Option<Duration> {
+        self.read(id, |peer| peer.round_trip.get())
+    }
+
+    /// Returns the round trip from the leader to the nearest majority of the voters that are not `silent`.
+    pub(crate) fn majority_round_trip(
+        &self,
+        leader: u64,
+        membership: &StoredMembership,
+        silent: Duration,
+    ) -> Option<Duration> {
+        let trips = membership.voter_ids().filter_map(|id| match id == leader {
+            true => Some(Duration::ZERO),
+            false => self
+                .since_reply(id)
+                .filter(|it| *it < silent)
+                .and(self.round_trip(id)),
+        });
+        let mut trips = Vec::from_iter(trips);
+        trips.sort_unstable();
+        trips.get(membership.voter_ids().count() / 2).copied()
     }
 
     /// Returns the time since a member last replied to this one as the leader.

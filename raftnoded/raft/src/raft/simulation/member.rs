@@ -155,19 +155,30 @@ impl Member {
                 founders.into_iter().map(|id| (id, info(id))).collect();
             raft.initialize(founders).await.map_err(words)?;
         }
+        let leadership = Arc::new(Leadership::new(node, ELECTION));
+        // Every other member lets its batches overlap.
+        leadership.set_round_trip(ELECTION / 10 * (node % 2) as u32);
+        let own_log = log.clone();
+        let witnesses = move || {
+            let factory = factory.clone();
+            Witnesses::new(
+                node,
+                own_log.clone(),
+                Arc::clone(&factory.progress),
+                move || has_witnesses,
+                move |id, _| factory.connect(id),
+            )
+        };
         Ok(Self {
-            batcher: Batcher::start(raft.clone(), clock.clone(), date, space, engine.clone()),
-            read_index: ReadIndex::start(
+            batcher: Batcher::start(
                 raft.clone(),
-                Arc::new(Leadership::new(node, ELECTION)),
-                Witnesses::new(
-                    node,
-                    log.clone(),
-                    Arc::clone(&progress),
-                    move || has_witnesses,
-                    move |id, _| factory.connect(id),
-                ),
+                clock.clone(),
+                date,
+                space,
+                engine.clone(),
+                Arc::clone(&leadership),
             ),
+            read_index: ReadIndex::start(raft.clone(), leadership, witnesses),
             metrics: raft.metrics(),
             raft,
             engine,

@@ -4,7 +4,10 @@ use std::borrow::Borrow;
 
 use common::{
     Error,
-    protocol::{Command, Outcome},
+    protocol::{
+        Command, Outcome,
+        etcd::{Action::Txn, Operation},
+    },
     snapshot::Position,
     types::{Rejection, Tag},
 };
@@ -20,7 +23,7 @@ use crate::engine::{EngineError, Reader};
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
 use crate::state_machine::commands::{self, access, etcd, eviction};
-use crate::state_machine::context::{Context, date};
+use crate::state_machine::context::{Context, date, lookup};
 use crate::state_machine::derived::events::Applied;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::{Action, Proposal};
@@ -63,6 +66,26 @@ impl<'a> Applier<'a> {
     /// See [`Batch::work`](crate::engine::Batch::work).
     pub fn work(&self) -> u64 {
         self.store.batch.work()
+    }
+
+    /// Prefetches the keys of the single puts among the next `count` entries. It changes no result.
+    pub fn prefetch<'p>(&self, count: usize, proposals: impl Iterator<Item = &'p Proposal>) {
+        let keys = proposals.filter_map(|proposal| {
+            let Action::Write { command, .. } = &proposal.action else {
+                return None;
+            };
+            if let Command::Put(put) = command {
+                Some((&*put.namespace, &*put.key))
+            } else if let Command::Etcd(write) = command
+                && let Txn(txn) = &write.action
+                && let [Operation::Put(put)] = &txn.0[..]
+            {
+                Some((&*write.namespace, &*put.key))
+            } else {
+                None
+            }
+        });
+        lookup::prefetch(self.store.batch.base(), count, keys);
     }
 
     /// Applies one log entry. Its index becomes the revision of the changes.

@@ -31,14 +31,25 @@ pub(crate) fn prepare<'k>(
         && let Ok(Some(space)) = namespace::find(batch, name)
     {
         batch.probe(Key::Entry(space.id, first).encode()..=Key::Entry(space.id, last).encode());
-    } else if PREFETCHED.contains(&keys.len())
-        && let Ok(Some(space)) = namespace::find(batch.base(), name)
+    } else {
+        prefetch(batch.base(), keys.len(), keys.flatten());
+    }
+}
+
+/// Loads up to `count` entries into the cache of the processor, if they are in the namespace of the first.
+pub(crate) fn prefetch<'k>(
+    reader: &dyn Reader,
+    count: usize,
+    keys: impl Iterator<Item = (&'k str, &'k [u8])>,
+) {
+    let mut keys = keys.peekable();
+    if PREFETCHED.contains(&count)
+        && let Some(&(name, _)) = keys.peek()
+        && let Ok(Some(space)) = namespace::find(reader, name)
         && space.keys >= PREFETCH_FROM
     {
-        let own = keys.flatten().filter(|(namespace, _)| *namespace == name);
-        batch
-            .base()
-            .prefetch(&mut own.map(|(_, key)| Key::Entry(space.id, key).encode()));
+        let own = keys.filter(|(namespace, _)| *namespace == name);
+        reader.prefetch(&mut own.map(|(_, key)| Key::Entry(space.id, key).encode()));
     }
 }
 
