@@ -73,7 +73,8 @@ pub(super) async fn run(
                 import.unchanged,
             );
             let added = counted(added as u64, "key");
-            output.note(&format!("nothing was written: the import would add {added}, change {changed}, delete {deleted} and keep {kept}"));
+            let effect = format!("add {added}, change {changed}, delete {deleted} and keep {kept}");
+            output.note(&format!("nothing was written: the import would {effect}"));
         }
         if args.dry_run || plan.is_empty() {
             return Ok(());

@@ -233,7 +233,8 @@ impl Child {
         self.deadline.get_or_insert(Instant::now() + grace);
     }
 
-    /// Completes a stop, if one was requested. The grace time begins when the command exits, at the latest. Cancel safe.
+    /// Completes a stop, if one was requested. The grace time begins when the command exits, at the latest. Cancel
+    /// safe.
     async fn stopped(&mut self, grace: Duration) {
         let (mut running, mut had_exited) = (Vec::<Process>::new(), false);
         loop {

@@ -32,7 +32,8 @@ pub(super) fn is_shell(process: &Process) -> bool {
     program.is_ok_and(|program| NAMES.iter().any(|name| program.ends_with(name)))
 }
 
-/// Whether a child of a shell runs in the foreground. Later stages of a pipeline do not count: they end with their input.
+/// Whether a child of a shell runs in the foreground. Later stages of a pipeline do not count: they end with their
+/// input.
 pub(super) fn is_foreground(child: &Process, shell: &Process) -> bool {
     let is_own = |it: &PathBuf| {
         !it.as_os_str().as_bytes().starts_with(b"pipe:") || Some(it) == input(shell).as_ref()

@@ -2,8 +2,8 @@
 //!
 //! Many servers drain at the first SIGTERM, and abort at the second. So only the command gets the signal, and it may
 //! forward it. raftctl signals the processes that nobody else does: the [foreground](shell) of a shell, and orphans.
-//! Linux does not tell whether an orphan has received a signal. But a parent without a handler has forwarded none, and a
-//! process without a handler would not have survived one.
+//! Linux does not tell whether an orphan has received a signal. But a parent without a handler has forwarded none, and
+//! a process without a handler would not have survived one.
 
 use std::collections::{HashMap, HashSet};
 
@@ -103,7 +103,8 @@ impl Stop {
         true
     }
 
-    /// Sends SIGTERM to the orphans that cannot have received the signal, or to `all`. Returns whether one may drain now.
+    /// Sends SIGTERM to the orphans that cannot have received the signal, or to `all`. Returns whether one may drain
+    /// now.
     pub(super) fn signal_orphans(&mut self, running: &[Process], all: bool) -> bool {
         let ids: HashSet<_> = running.iter().map(|it| Some(it.identity.id)).collect();
         let parents: HashSet<_> = running.iter().map(|it| it.parent).collect();

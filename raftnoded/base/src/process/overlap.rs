@@ -1,7 +1,7 @@
 //! Decides how many batches are in progress at a time.
 //!
-//! If the members are close, the cores are the limit. One large batch at a time is then twice as fast as two small ones.
-//! If they are apart, a batch mostly waits for the network, and the next one should not wait behind it.
+//! If the members are close, the cores are the limit. One large batch at a time is then twice as fast as two small
+//! ones. If they are apart, a batch mostly waits for the network, and the next one should not wait behind it.
 
 use std::time::{Duration, Instant};
 

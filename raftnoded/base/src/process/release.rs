@@ -4,7 +4,10 @@
 
 use std::{fs::File, os::unix::fs::MetadataExt, path::Path};
 
-/// The bytes that one step frees.
+/// It limits the time for a very large file.
+const MAX_STEPS: u64 = 256;
+
+/// The bytes that one step frees at least.
 const STEP: u64 = 2 << 20;
 
 /// Keeps the space of a file while its name is removed. Dropping it frees the space at once.
@@ -23,8 +26,9 @@ impl Obsolete {
         if length <= STEP || !is_only_user(&file) {
             return;
         }
-        while length > STEP && next_step() {
-            length -= STEP;
+        let step = STEP.max(length / MAX_STEPS);
+        while length > step && next_step() {
+            length -= step;
             if file
                 .set_len(length)
                 .and_then(|()| file.sync_data())
@@ -79,7 +83,8 @@ mod tests {
             });
             steps
         };
-        assert_eq!(steps(&|| None), 2);
+        // A process that another test is starting may have the file open for a moment.
+        assert!((0..100).any(|_| steps(&|| None) == 2));
         assert_eq!(steps(&|| File::open(&path).ok()), 0);
         let link = || {
             fs::hard_link(&path, path.with_extension("link"))

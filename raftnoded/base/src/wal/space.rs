@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::segment::{IoHook, PAGE, Segment, spare_path, sync_dir};
-use crate::process::release::Obsolete;
 
 /// Zero-filled bytes kept in front of the write position.
 const AHEAD: u32 = 8 << 20;
@@ -232,14 +231,8 @@ impl Space {
                 sync_dir(&self.dir)?;
                 stock.spares.push(spare);
             } else {
-                let obsolete = Obsolete::open(&oldest.path);
                 std::fs::remove_file(&oldest.path)?;
                 sync_dir(&self.dir)?;
-                drop((stock, oldest));
-                // Room for the writer is more urgent.
-                let has_room =
-                    |it: Arc<Segment>| it.filled() > it.end().saturating_add(self.ahead() / 4);
-                obsolete.release(|| self.list().pop().is_some_and(has_room));
             }
             failpoint!(WalReleaseAfter);
         }

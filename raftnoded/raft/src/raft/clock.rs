@@ -1,7 +1,7 @@
 //! The cluster's clock, by which keys, leases, sessions and tokens expire.
 //!
 //! **Time passes while the cluster commits entries.** The leader stamps every command with the last
-//! applied stamp, plus the time since then by its monotonic clock. While something has a deadline:
+//! stamp, plus the time since then by its monotonic clock. While something has a deadline:
 //!
 //! - An idle leader writes a *tick*: a command that only carries a stamp. The [`interval`] between
 //!   two stamps is a tenth of the time until the next deadline, within limits.

@@ -15,7 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::{Duration, Instant},
 };
@@ -58,6 +58,8 @@ type Queue = mpsc::UnboundedSender<Submission>;
 
 /// The steps of one connection.
 struct Submission {
+    /// A later submission has a higher one.
+    number: u64,
     steps: Vec<Step>,
     bytes: usize,
     deadline: Instant,
@@ -73,6 +75,11 @@ struct Submission {
 }
 
 impl Submission {
+    fn next_number() -> u64 {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        NEXT.fetch_add(1, Relaxed)
+    }
+
     fn finish(self, ran: Ran) {
         // A connection that has closed does not wait for its results.
         let _ = self.reply.send(ran);
@@ -159,6 +166,7 @@ fn submit(
 ) -> impl Future<Output = Ran> + use<> {
     let (reply, result) = oneshot::channel();
     let _ = queue.send(Submission {
+        number: Submission::next_number(),
         steps,
         bytes,
         deadline: Instant::now() + TIMEOUT,
@@ -255,12 +263,13 @@ async fn run_all(
     let mut waiting = Waiting::new();
     // While requests succeed, the commands behind them do not time out.
     let mut earliest_deadline = Instant::now();
+    let mut reply_bytes = 0;
     let mut large_changes = JoinSet::new();
     let (mut requests, mut last, mut is_blocked) = (FuturesUnordered::new(), 0, false);
     loop {
-        // Requests that end early have large replies, which must not add up.
+        // No budget counts a reply before it arrives, so requests stop overlapping after a large one.
         let overlaps = |count| {
-            waiting.window.steps() == MAX_STEPS
+            reply_bytes <= MAX_BYTES as u64
                 && service
                     .upgrade()
                     .is_some_and(|it| count < it.overlap().min(MAX_ROUNDS))
@@ -296,7 +305,8 @@ async fn run_all(
         };
         is_blocked = false;
 
-        if Ran::as_ref(&ran).is_ok_and(|results| !results.is_empty()) {
+        reply_bytes = Ran::iter(&ran).flatten().map(StepResult::size).sum();
+        if ran.as_ref().is_ok_and(|results| !results.is_empty()) {
             earliest_deadline = Instant::now() + TIMEOUT;
         }
         let Err(Error::Locked { revision }) = ran else {
@@ -380,12 +390,15 @@ impl Waiting {
         }
     }
 
-    /// Lets the submissions that have waited for a large change go first.
+    /// Queues the submissions that have waited for a large change again, in their original order.
     fn resume(&mut self, revision: u64) {
         for mut submission in self.parked.remove(&revision).into_iter().flatten().rev() {
             submission.deadline = Instant::now() + TIMEOUT;
             self.submissions.push_front(submission);
         }
+        self.submissions
+            .make_contiguous()
+            .sort_by_key(|it| it.number);
     }
 
     /// Takes the submissions for the next request, and their steps.
@@ -399,7 +412,8 @@ impl Waiting {
                 self.submissions.push_front(next);
                 break;
             }
-            let is_earlier = |it: &Submission| it.connection == next.connection;
+            let is_earlier =
+                |it: &Submission| it.connection == next.connection && it.number < next.number;
             let behind = |_| {
                 self.parked
                     .iter()
@@ -534,6 +548,7 @@ mod tests {
             .split(' ')
             .map(|key| Step::Get(Get::new("default", key)));
         waiting.submissions.push_back(Submission {
+            number: Submission::next_number(),
             steps: steps.collect(),
             bytes: 0,
             deadline: Instant::now(),
@@ -576,6 +591,23 @@ mod tests {
         assert_eq!(waiting.take().1, []);
         waiting.settle(together, Ok(Vec::new()), steps.clone());
         assert_eq!(waiting.take().1[..1], steps);
+    }
+
+    #[test]
+    fn a_repeated_submission_stays_before_a_later_one_that_is_parked() {
+        let mut waiting = Waiting::new();
+        let _results = ["first", "locked"].map(|key| add(&mut waiting, key));
+        for submission in &mut waiting.submissions {
+            submission.connection = Some(1);
+        }
+        let (together, all) = waiting.take();
+        waiting.park(together, all.clone(), 7, |step| *step == all[1]);
+        let (together, first) = waiting.take();
+        waiting.park(together, first, 8, |_| true);
+        assert_eq!(waiting.take().1, []);
+        waiting.resume(8);
+        waiting.resume(7);
+        assert_eq!(waiting.take().1, all);
     }
 
     #[test]

@@ -195,7 +195,7 @@ impl SnapshotFiles {
         &self,
         view: View,
         cluster_id: u128,
-        throttle: &mut Throttle<impl Fn() -> u64>,
+        throttle: &mut Throttle<impl Fn() -> Option<u64>>,
     ) -> io::Result<TempPath> {
         let mut file = self.incoming()?;
         let mut writer = SnapshotWriter::new(view, cluster_id).map_err(io::Error::other)?;
@@ -213,18 +213,18 @@ impl SnapshotFiles {
 
     /// Writes a view as the current file; `next` is the first index after it. Returns the size.
     pub fn save(&self, view: View, cluster_id: u128, next: u64) -> io::Result<u64> {
-        self.save_beside(view, cluster_id, next, || 0)
+        self.save_beside(view, cluster_id, next, || None)
     }
 
-    /// The same, while clients write to a log of this size.
+    /// The same, with a [`Throttle`].
     pub(super) fn save_beside(
         &self,
         view: View,
         cluster_id: u128,
         next: u64,
-        log_bytes: impl Fn() -> u64,
+        log_bytes: impl Fn() -> Option<u64>,
     ) -> io::Result<u64> {
-        let mut throttle = Throttle::new(log_bytes);
+        let mut throttle = Throttle::new(&log_bytes);
         let file = self.write(view, cluster_id, &mut throttle)?;
         let previous = Obsolete::open(&self.path());
         self.adopt(file, next)?;
@@ -232,7 +232,7 @@ impl SnapshotFiles {
             if throttle.should_yield(0) {
                 throttle.pause();
             }
-            true
+            log_bytes().is_some()
         });
         Ok(self.bytes())
     }

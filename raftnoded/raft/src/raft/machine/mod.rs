@@ -109,6 +109,8 @@ pub struct Progress {
     pub access: AtomicU64,
     /// Whether the state cannot change until the disk has space.
     pub lacks_space: AtomicBool,
+    /// Whether a snapshot may take its time, although it keeps old values, the log and the previous file until it ends.
+    pub(super) has_spare_room: AtomicBool,
     announced: AtomicU64,
     pub members: Mutex<AppliedMembers>,
     pub apply_durations: Durations,
@@ -609,7 +611,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let file = match snapshot {
                 SnapshotData::File(file) => file,
                 SnapshotData::View(view) => {
-                    files.write(view, cluster_id, &mut throttle::Throttle::new(|| 0))?
+                    files.write(view, cluster_id, &mut throttle::Throttle::new(|| None))?
                 }
             };
             // The file is verified, and an error stops the member.
@@ -672,10 +674,14 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let bytes = run_blocking(move || -> io::Result<u64> {
             if machine.volatile {
                 let log_bytes = || {
-                    machine
-                        .log
-                        .as_ref()
-                        .map_or(0, |log| log.bytes_from(covered))
+                    let has_time = machine.progress.has_spare_room.load(Ordering::Relaxed);
+                    Some(
+                        machine
+                            .log
+                            .as_ref()
+                            .filter(|_| has_time)?
+                            .bytes_from(covered),
+                    )
                 };
                 machine
                     .files

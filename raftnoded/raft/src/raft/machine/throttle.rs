@@ -1,7 +1,8 @@
 //! Lets a snapshot leave the disk and the cores to the log.
 //!
-//! A sync of the log waits for the writes that the disk has queued. So while clients write, a snapshot is synced in small
-//! pieces with pauses. It runs at full speed if nobody writes, or if the log grows so fast that it has to be purged soon.
+//! A sync of the log waits for the writes that the disk has queued. So while clients write, a snapshot is synced in
+//! small pieces with pauses. It runs at full speed if nobody writes, if space is short, or if the log grows so fast
+//! that it has to be purged soon.
 
 use std::{
     thread,
@@ -23,7 +24,7 @@ const BUSY: Duration = Duration::from_millis(100);
 const LEAD: u64 = 16;
 
 pub(super) struct Throttle<F> {
-    /// Returns the size of the log after the snapshot.
+    /// Returns the size of the log after the snapshot, or `None` if the snapshot is urgent.
     log_bytes: F,
     logged: u64,
     grown: Option<Instant>,
@@ -31,10 +32,10 @@ pub(super) struct Throttle<F> {
     resumed: Instant,
 }
 
-impl<F: Fn() -> u64> Throttle<F> {
+impl<F: Fn() -> Option<u64>> Throttle<F> {
     pub(super) fn new(log_bytes: F) -> Self {
         Self {
-            logged: log_bytes(),
+            logged: log_bytes().unwrap_or(0),
             log_bytes,
             grown: None,
             written: 0,
@@ -46,7 +47,10 @@ impl<F: Fn() -> u64> Throttle<F> {
     pub(super) fn should_yield(&mut self, written: usize) -> bool {
         self.written += written as u64;
         let now = Instant::now();
-        if std::mem::replace(&mut self.logged, (self.log_bytes)()) != self.logged {
+        let Some(logged) = (self.log_bytes)() else {
+            return false;
+        };
+        if std::mem::replace(&mut self.logged, logged) != logged {
             self.grown = Some(now);
         }
         self.grown.is_some_and(|at| now - at < BUSY) && self.logged * LEAD < self.written
@@ -66,12 +70,12 @@ mod tests {
 
     #[test]
     fn a_snapshot_yields_only_to_a_log_that_grows_slowly() {
-        let log = Cell::new(0);
+        let log = Cell::new(Some(0));
         let mut throttle = Throttle::new(|| log.get());
-        let yields = [0, 100, PIECE as u64].map(|bytes| {
+        let yields = [Some(0), Some(100), None, Some(PIECE as u64)].map(|bytes| {
             log.set(bytes);
             throttle.should_yield(PIECE)
         });
-        assert_eq!(yields, [false, true, false]);
+        assert_eq!(yields, [false, true, false, false]);
     }
 }

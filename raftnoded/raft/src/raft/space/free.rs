@@ -474,6 +474,10 @@ impl Consensus {
             }
             self.space.memory.check();
             self.note_capacity();
+            // The next snapshot has its room reserved while the previous file is still being freed.
+            let has_spare_room =
+                self.space.level() == Level::Ok && self.space.has(3 * self.engine.persist_bytes());
+            self.progress.has_spare_room.store(has_spare_room, Relaxed);
             if self.space.memory.level() < Level::Full {
                 had_memory = Instant::now();
             }
