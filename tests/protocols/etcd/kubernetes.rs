@@ -125,6 +125,11 @@ async fn two_api_servers_share_a_cluster_whose_leaders_die() {
     };
     let mut cluster = Access::Closed.start(3, &[]).await;
     let [one, two] = ["one", "two"].map(|name| Server::start(&cluster, name, &programs));
+    // A server exits if a member dies during one of its first writes.
+    for server in [&one, &two] {
+        let is_ready = async || (server.kubectl("get --raw /readyz").code == 0).then_some(());
+        wait_for("the server is ready", is_ready).await;
+    }
     one.create("deployment web --image none").await;
     two.create("configmap other").await;
     one.create("configmap first").await;

@@ -53,9 +53,15 @@ async fn variables_arrive_unchanged() {
         let json = serde_json::to_vec(keys).expect("JSON");
         let imported = raftctl.run_with_input(&json, &["import", namespace, "--format=json"]);
         assert_eq!(imported.code, 0, "{}", imported.stderr);
-        let exported = raftctl.run(&["export", namespace, path, "--format", format]);
+        let exported = raftctl.run(&["export", namespace, path, "--format", format, "--verbose"]);
         assert_eq!(exported.code, 0, "{}", exported.stderr);
-        exported.stderr
+        // The warnings only count these lines.
+        String::from_iter(
+            exported
+                .stderr
+                .split_inclusive('\n')
+                .filter(|it| it.contains("key \"")),
+        )
     };
     let check = |keys: &BTreeMap<String, String>, readers: &[&str]| {
         for reader in readers {
@@ -80,7 +86,10 @@ async fn variables_arrive_unchanged() {
         keys
     };
     let libraries = ["python-dotenv", "node-dotenv"];
-    let (common, held) = (without("warning"), without("instead of a dotenv library"));
+    let (common, held) = (
+        without("its quotes"),
+        without("instead of a dotenv library"),
+    );
     assert_eq!(export("common", &common, "env"), "");
     check(&common, &[&libraries[..], &["systemd"]].concat());
     export("dotenv", &held, "dotenv");
