@@ -135,6 +135,18 @@ pub(crate) async fn promote(run: &Run, index: usize) {
 /// Stops a member until the others have purged entries that it needs.
 pub(crate) async fn leave_behind(run: &mut Run, index: usize) {
     let before = run.cluster.status(index).await.expect("status").last_log;
+    // A member shows a snapshot before it confirms it. A kill in between counts as a broken transfer, and each of those
+    // makes the leader wait longer before the next one.
+    wait_for(
+        "the leader knows that the member has caught up",
+        async || {
+            let id = run.cluster.status(index).await?.id;
+            let leader = run.cluster.status(run.cluster.leader_now().await?).await?;
+            let mut own = leader.lags.iter().filter(|it| it.id == id);
+            own.all(|it| it.matched >= Some(before)).then_some(())
+        },
+    )
+    .await;
     run.kill(index).await;
     let writing = ballast(client(run).await);
     wait_for("the other members purge their logs", async || {
