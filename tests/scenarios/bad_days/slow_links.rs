@@ -22,6 +22,15 @@ fn change_all_links(cluster: &Cluster, change: impl Fn(&mut Link)) {
     }
 }
 
+/// Delays the links between one member and the others.
+fn move_away(cluster: &Cluster, index: usize, delay: Duration) {
+    let members = cluster.members();
+    for other in [1, 2].map(|step| &members[(index + step) % 3]) {
+        change_link(&members[index], other, |link| link.delay = delay);
+        change_link(other, &members[index], |link| link.delay = delay);
+    }
+}
+
 #[test]
 fn no_request_waits_for_the_round_trip_of_another() {
     const TRIP: Duration = Duration::from_millis(100);
@@ -110,21 +119,44 @@ fn a_leader_whose_heartbeats_time_out_is_replaced() {
         for delay in (160..=240).step_by(20).map(Duration::from_millis) {
             change_all_links(&cluster, |link| link.delay = Duration::ZERO);
             cluster.settled().await;
-            let (leader, members) = (cluster.leader().await, cluster.members());
-            let others = [1, 2].map(|step| (leader + step) % 3);
-            for other in others {
-                change_link(&members[leader], &members[other], |link| link.delay = delay);
-                change_link(&members[other], &members[leader], |link| link.delay = delay);
-            }
+            let leader = cluster.leader().await;
+            move_away(&cluster, leader, delay);
             // The replies to a write would count in place of those to heartbeats.
             sleep(Duration::from_secs(2)).await;
             let space = cluster
-                .client_of(others[0])
+                .client_of((leader + 1) % 3)
                 .await
                 .with_timeout(Duration::from_secs(5))
                 .namespace("default");
             let written = space.put("k", "v").await;
             assert!(written.is_ok(), "{delay:?}: {written:?}");
+        }
+    });
+}
+
+#[test]
+fn steady_writes_do_not_keep_a_distant_leader_in_office() {
+    simulation::run(async || {
+        let cluster = Cluster::start(&FAST_ELECTIONS).await;
+        for delay in [180, 230, 270].map(Duration::from_millis) {
+            change_all_links(&cluster, |link| link.delay = Duration::ZERO);
+            cluster.settled().await;
+            let leader = cluster.leader().await;
+            let space = cluster.client_of(leader).await.namespace("default");
+            space.put("k", "v").await.unwrap();
+            move_away(&cluster, leader, delay);
+            let write_until_fast = async |number| {
+                sleep(delay / 4 * number).await;
+                loop {
+                    let sent = Instant::now();
+                    if space.put("k", "v").await.is_ok() && sent.elapsed() < delay {
+                        break;
+                    }
+                }
+            };
+            let writing = join_all((0..8).map(write_until_fast));
+            let written = timeout(Duration::from_secs(8), writing).await;
+            assert!(written.is_ok(), "{delay:?}");
         }
     });
 }

@@ -366,6 +366,7 @@ impl Consensus {
         );
         essential("log compaction", self.clone().compact_regularly());
         essential("failover", self.clone().watch_leader_process());
+        essential("the distance of the leader", self.clone().watch_distance());
         essential(
             "standby connections",
             self.clone().keep_standby_connections(),

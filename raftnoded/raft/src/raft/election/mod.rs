@@ -1,4 +1,5 @@
-//! The current leader, and fast elections after it has died.
+//! The current leader, and its replacement if it dies or is too far away.
 
+mod distance;
 pub(super) mod failover;
 pub(super) mod leader;

@@ -156,12 +156,14 @@ impl Link {
         };
         let (address, name) = (self.address(), &self.info.name);
         let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
+        let slow_from = Instant::now() + self.context.heartbeat_timeout.min(CONNECT_TIMEOUT);
         let called = self
             .context
             .standby
             .call(keys, &address, expected, request, CONNECT_TIMEOUT)
             .await;
         let peers = &self.context.peers;
+        peers.set_slow_handshake(self.id, Instant::now() >= slow_from);
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
         let rejection = match reply {

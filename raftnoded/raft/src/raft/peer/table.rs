@@ -55,6 +55,8 @@ struct Peer {
     transfer: Option<SnapshotTransfer>,
     catch_up: CatchUp,
     unreachable: bool,
+    /// Whether the last attempt to connect took too long for an election.
+    has_slow_handshake: bool,
     round_trip: RoundTrip,
     checks: Checks,
     capacity: Option<Capacity>,
@@ -151,6 +153,14 @@ impl Peers {
             peer.disk = disk;
             peer.was_full = disk == Level::Full || (disk == Level::Exhausted && peer.was_full);
         });
+    }
+
+    pub(super) fn set_slow_handshake(&self, id: u64, is_slow: bool) {
+        self.update(id, |peer| peer.has_slow_handshake = is_slow);
+    }
+
+    pub(crate) fn has_slow_handshake(&self, id: u64) -> bool {
+        self.read(id, |peer| peer.has_slow_handshake)
     }
 
     /// Notes that a member has answered a request.
