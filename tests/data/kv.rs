@@ -7,8 +7,12 @@ use common::{
     Client, ClientConfig, Error, Rejection,
     types::{Consistency, Delete, DeletePrefix, Get, List, Put},
 };
+use futures::future::join_all;
 
-use crate::harness::cluster::{Cluster, Direct, FAST_ELECTIONS, contents, wait_for};
+use crate::harness::{
+    cluster::{Cluster, Direct, FAST_ELECTIONS, contents, wait_for},
+    resp,
+};
 
 #[tokio::test]
 async fn every_member_serves_reads_and_writes() {
@@ -324,3 +328,36 @@ async fn deletes_return_counts_and_reset_versions() {
 }
 
 simulated!(deletes_return_counts_and_reset_versions);
+
+/// The client sends concurrent gets as one request, which has other rules.
+#[tokio::test]
+async fn concurrent_gets_have_the_same_results_as_single_ones() {
+    let cluster = Cluster::start(&[]).await;
+    let single = cluster.client().await;
+    let large = Put::new("default", "large", vec![7; 600 << 10]);
+    single.write(large).await.expect("put");
+    let mut redis = resp::Client::connect(cluster.address(0));
+    let others = "MSET a 1 b 2; RPUSH list x; BF.ADD filter x; SETBIT bits 99999 1; HSET hash f v";
+    assert_eq!(redis.run(others), "OK; 1; 1; 0; 1");
+    let get = async |client: &Client, namespace: &str, key: &'static str| {
+        let reply = client.read(Get::new(namespace, key), Consistency::Linearizable);
+        reply.await.map(|it| it.entry)
+    };
+    for (namespace, keys) in [
+        ("default", ["a", "none", "b", "a", "hash"]),
+        ("default", ["a", "list", "filter", "bits", "b"]),
+        ("default", ["a", "large", "large", "large", "b"]),
+        ("default", ["a", "b", "", "a", "b"]),
+        ("default", ["none"; 5]),
+        ("missing", ["a"; 5]),
+    ] {
+        // A client stops combining gets after it had to repeat one.
+        let client = cluster.client().await;
+        get(&client, "default", "a").await.expect("get");
+        let together = join_all(keys.map(|key| get(&client, namespace, key))).await;
+        for (key, result) in keys.into_iter().zip(together) {
+            let expected = get(&single, namespace, key).await;
+            assert!(result == expected, "{key} in {keys:?} of {namespace}");
+        }
+    }
+}

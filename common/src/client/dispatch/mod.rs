@@ -6,6 +6,8 @@
 //! A request leaves the table when its caller stops waiting. So the deadline also applies to a request that a slow
 //! member has kept from being sent, and such requests do not pile up.
 
+mod gets;
+
 use std::{
     collections::{HashMap, hash_map::Entry},
     future::poll_fn,
@@ -39,6 +41,8 @@ type Failure = ChannelError<dyn std::error::Error + Send + Sync>;
 enum Stage {
     Unsent(DataRequest),
     Sent,
+    /// It was sent with other [`gets`], so its caller cannot cancel it.
+    Grouped(DataRequest),
     Done(Reply),
 }
 
@@ -65,6 +69,8 @@ struct Table {
     next_id: u64,
     /// No request before this id is unsent.
     first_unsent: u64,
+    /// No request before this id joins a group.
+    alone_until: u64,
     /// The requests that were sent, and whose callers have left.
     cancelled: Vec<u64>,
     /// No deadline is earlier.
@@ -84,6 +90,9 @@ impl Table {
     /// Takes the next message to send.
     fn next_message(&mut self) -> Option<ClientMessage<DataRequest>> {
         while self.first_unsent < self.next_id {
+            if let Some(group) = self.next_group() {
+                return Some(ClientMessage::Request(group));
+            }
             let id = self.first_unsent;
             self.first_unsent += 1;
             if let Some(call) = self.calls.get_mut(&id)
@@ -104,7 +113,9 @@ impl Table {
     }
 
     fn finish(&mut self, id: u64, reply: Reply) {
-        if let Some(call) = self.calls.get_mut(&id) {
+        if let Some(ids) = gets::group(id) {
+            self.finish_group(ids, reply);
+        } else if let Some(call) = self.calls.get_mut(&id) {
             call.finish(reply);
         }
     }
@@ -203,7 +214,7 @@ impl Future for Calling<'_> {
         self.id = None;
         Poll::Ready(match call.remove().stage {
             Stage::Done(reply) => reply,
-            Stage::Unsent(_) | Stage::Sent => Err(RpcError::Shutdown),
+            Stage::Unsent(_) | Stage::Sent | Stage::Grouped(_) => Err(RpcError::Shutdown),
         })
     }
 }

@@ -7,9 +7,10 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::{
-    protocol::QueryReply,
+    Error,
+    protocol::{Query, QueryReply},
     transport::framed,
-    types::{Consistency, GetRevision},
+    types::{Consistency, Get, GetRevision},
 };
 
 type Member = transport::Connection<ClientMessage<DataRequest>, Response<DataResponse>>;
@@ -110,4 +111,58 @@ async fn a_closed_connection_keeps_its_last_reply_and_fails_the_rest() {
     assert_eq!(revision(answered.await), 1);
     let later = pin!(call_within(&dispatch, Duration::from_secs(60)));
     assert!(matches!(poll!(later), Poll::Ready(Err(RpcError::Shutdown))));
+}
+
+#[tokio::test]
+async fn similar_gets_share_a_message_that_outlives_its_first_caller() {
+    let (dispatch, mut member) = connect().await;
+    let (now, linearizable) = (Instant::now(), Consistency::Linearizable);
+    let usual = ("a", linearizable, None, 60);
+    let others = [
+        ("b", linearizable, None, 60),
+        ("a", Consistency::Stale { max_age: None }, None, 60),
+        ("a", linearizable, Some(crate::token::TokenId(1)), 60),
+        ("a", linearizable, None, 61),
+    ];
+    let mut unanswered = Vec::new();
+    for other in others {
+        let mut calls = Vec::new();
+        for (namespace, consistency, on_behalf_of, seconds) in [usual, usual, usual, usual, other] {
+            let query = Get::new(namespace, "k").into();
+            let request = DataRequest::Read {
+                on_behalf_of,
+                consistency,
+                query,
+            };
+            let mut call = dispatch.call(now + Duration::from_secs(seconds), request);
+            assert!(poll!(&mut call).is_pending());
+            calls.push(call);
+        }
+        // A cancellation from the previous round would arrive here.
+        let Some(Ok(ClientMessage::Request(group))) = member.next().await else {
+            panic!("no request");
+        };
+        let DataRequest::Read {
+            query: Query::GetMany(many),
+            ..
+        } = group.message
+        else {
+            panic!("{group:?}");
+        };
+        assert_eq!(many.keys.len(), 4, "{other:?}");
+        receive(&mut member).await;
+        unanswered.push(calls.pop());
+        calls.remove(0);
+        let (request_id, message) = (group.id, Ok(DataResponse::Read(Err(Error::ShuttingDown))));
+        member
+            .send(Response {
+                request_id,
+                message,
+            })
+            .await
+            .unwrap();
+        for call in calls {
+            assert_eq!(call.await.unwrap().error(), Some(&Error::ShuttingDown));
+        }
+    }
 }

@@ -1,0 +1,137 @@
+//! Sends concurrent gets as one [`GetMany`], which halves the work of the member. No get waits for others to join it.
+//!
+//! A `GetMany` fails as a whole, ends at a size limit, describes collections, and hides a missing namespace. A get whose
+//! own reply could differ is sent again alone.
+
+use std::{mem, ops::Range, time::Duration};
+
+use tarpc::Request;
+
+use super::{Call, Reply, Stage, Table};
+use crate::{
+    Error,
+    protocol::{DataRequest, DataResponse, Query, QueryReply},
+    token::TokenId,
+    transport::context_until,
+    types::{Consistency, Entry, Get, GetMany, GetReply},
+};
+
+/// Fewer gets cost less alone.
+const MIN_GETS: usize = 4;
+const MAX_GETS: usize = 64;
+
+/// The deadlines in a group differ at most this much from the first one.
+const SLACK: Duration = Duration::from_millis(10);
+
+/// After a get was sent twice, this many requests go alone. So a load that does not suit groups wastes little.
+const PAUSE: u64 = 10_000;
+
+/// The id of a group is that of its first get, plus its size times this. A lost reply then leaves nothing to clean up.
+const SIZE_UNIT: u64 = 1 << 56;
+
+/// Returns the gets that a message stands for, if it is a group.
+pub(super) fn group(id: u64) -> Option<Range<u64>> {
+    let (first, size) = (id % SIZE_UNIT, id / SIZE_UNIT);
+    (size > 0).then_some(first..first + size)
+}
+
+impl Call {
+    fn unsent_get(&self) -> Option<(&Get, (Option<TokenId>, Consistency))> {
+        match &self.stage {
+            Stage::Unsent(DataRequest::Read {
+                on_behalf_of,
+                consistency,
+                query: Query::Get(get),
+            }) if get.items.is_empty() => Some((get, (*on_behalf_of, *consistency))),
+            _ => None,
+        }
+    }
+}
+
+impl Table {
+    /// Takes the next requests as one, if they are gets that differ only in their keys.
+    pub(super) fn next_group(&mut self) -> Option<Request<DataRequest>> {
+        let start = self.first_unsent;
+        if start < self.alone_until || self.next_id - start < MIN_GETS as u64 {
+            return None;
+        }
+        let call = self.calls.get(&start)?;
+        let (deadline, (first, manner)) = (call.deadline, call.unsent_get()?);
+        let alike = (start..self.next_id).take(MAX_GETS).map_while(|id| {
+            let call = self.calls.get(&id)?;
+            let (get, own) = call.unsent_get()?;
+            let apart = call.deadline.max(deadline) - call.deadline.min(deadline);
+            (own == manner && get.namespace == first.namespace && apart <= SLACK).then_some(get)
+        });
+        let size = Some(alike.clone().count()).filter(|it| *it >= MIN_GETS)?;
+        let mut keys = Vec::with_capacity(size);
+        keys.extend(alike.cloned());
+        self.first_unsent += size as u64;
+        for id in start..self.first_unsent {
+            if let Some(call) = self.calls.get_mut(&id)
+                && let Stage::Unsent(request) = mem::replace(&mut call.stage, Stage::Sent)
+            {
+                call.stage = Stage::Grouped(request);
+            }
+        }
+        Some(Request {
+            context: context_until(deadline),
+            id: start + size as u64 * SIZE_UNIT,
+            message: DataRequest::Read {
+                on_behalf_of: manner.0,
+                consistency: manner.1,
+                query: Query::GetMany(GetMany { keys }),
+            },
+        })
+    }
+
+    /// Hands out the reply to a group.
+    pub(super) fn finish_group(&mut self, mut ids: Range<u64>, reply: Reply) {
+        match reply {
+            // Any entry proves that the namespace exists.
+            Ok(DataResponse::Read(Ok(QueryReply::Found(found))))
+                if found.entries.iter().any(Option::is_some) =>
+            {
+                for (entry, id) in found.entries.into_iter().zip(&mut ids) {
+                    if !entry.as_ref().is_none_or(has_value) {
+                        self.send_alone(id);
+                        continue;
+                    }
+                    let reply = QueryReply::Entry(GetReply {
+                        entry,
+                        revision: found.revision,
+                        staleness: found.staleness,
+                    });
+                    self.finish(id, Ok(DataResponse::Read(Ok(reply))));
+                }
+            }
+            Ok(DataResponse::Read(Err(error))) if concerns_all(&error) => {
+                for id in &mut ids {
+                    self.finish(id, Ok(DataResponse::Read(Err(error.clone()))));
+                }
+            }
+            _ => {}
+        }
+        ids.for_each(|id| self.send_alone(id));
+    }
+
+    fn send_alone(&mut self, id: u64) {
+        if let Some(call) = self.calls.get_mut(&id)
+            && matches!(call.stage, Stage::Grouped(_))
+            && let Stage::Grouped(request) = mem::replace(&mut call.stage, Stage::Sent)
+        {
+            call.stage = Stage::Unsent(request);
+            self.first_unsent = self.first_unsent.min(id);
+            self.alone_until = self.next_id + PAUSE;
+        }
+    }
+}
+
+fn has_value(entry: &Entry) -> bool {
+    entry.bloom.is_none() && entry.value.len() as u64 == entry.size
+}
+
+/// Returns whether an error depends on neither the keys nor the size of the request.
+fn concerns_all(error: &Error) -> bool {
+    error.is_retryable() && !matches!(error, Error::Locked { .. } | Error::Overloaded { .. })
+}
