@@ -161,8 +161,7 @@ impl Reader for Memory {
     }
 
     fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
-        let trees = &self.content.read().trees;
-        tree::prefetch(keys.filter_map(|key| Some((trees.0[index_of(&key)].as_ref()?, key))));
+        self.content.read().prefetch(keys);
     }
 }
 
@@ -260,6 +259,11 @@ impl Reader for Content {
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
         let mut records = self.records(Bound::Included(first), Bound::Included(last), false);
         records.next().is_none()
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
+        let trees = &self.trees.0;
+        tree::prefetch(keys.filter_map(|key| Some((trees[index_of(&key)].as_ref()?, key))));
     }
 }
 

@@ -30,9 +30,10 @@ pub(super) const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"raftwal\0";
 /// Bytes of the header that its checksum covers.
 const COVERED: usize = 24;
-/// Zeros are written this many bytes at a time.
+/// A file grows by this many zeros at a time.
 const CHUNK: u32 = 1 << 20;
-static ZEROS: [u8; CHUNK as usize] = [0; CHUNK as usize];
+/// One write of a chunk. A larger one makes the kernel cache the file in large pages, which each sync has to walk.
+static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 
 /// Called before each write and sync of a segment, so that tests can inject errors.
 pub(super) trait IoHook: Send + Sync {
@@ -298,8 +299,10 @@ impl Segment {
             return Ok(false);
         }
         let chunk = (target - filled).min(CHUNK);
-        self.file
-            .write_all_at(&ZEROS[..chunk as usize], u64::from(filled))?;
+        for done in (0..chunk).step_by(ZEROS.len()) {
+            let zeros = &ZEROS[..ZEROS.len().min((chunk - done) as usize)];
+            self.file.write_all_at(zeros, u64::from(filled + done))?;
+        }
         self.filled.store(filled + chunk, Ordering::Release);
         Ok(true)
     }
