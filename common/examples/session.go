@@ -2,7 +2,7 @@
 //
 //	go run session.go [URL[,URL...] [CHANGES]]
 //
-// It ends after CHANGES changes, 1 by default. A closed cluster needs https:// URLs, a
+// It ends after CHANGES changes, 1 by default. A secured cluster needs https:// URLs, a
 // token in RAFTNODE_TOKEN, and the path of its CA certificate in RAFTNODE_CA.
 package main
 

@@ -2,7 +2,7 @@
 //
 //     node session.mjs [URL[,URL...] [CHANGES]]
 //
-// It ends after CHANGES changes, 1 by default. A closed cluster needs https:// URLs, a
+// It ends after CHANGES changes, 1 by default. A secured cluster needs https:// URLs, a
 // token in RAFTNODE_TOKEN, and the path of its CA certificate in RAFTNODE_CA.
 
 import { randomUUID } from "node:crypto";

@@ -3,7 +3,7 @@
     pip install requests
     python3 session.py [URL[,URL...] [CHANGES]]
 
-It ends after CHANGES changes, 1 by default. A closed cluster needs https:// URLs, a
+It ends after CHANGES changes, 1 by default. A secured cluster needs https:// URLs, a
 token in RAFTNODE_TOKEN, and the path of its CA certificate in RAFTNODE_CA.
 """
 

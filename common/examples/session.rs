@@ -4,7 +4,7 @@
 //! cargo run --example session -- 127.0.0.1:7420
 //! ```
 //!
-//! A closed cluster needs a token in `RAFTNODE_TOKEN`. The token also identifies the CA.
+//! A secured cluster needs a token in `RAFTNODE_TOKEN`. The token also identifies the CA.
 
 use std::{error::Error, time::Duration};
 

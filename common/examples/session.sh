@@ -3,7 +3,7 @@
 #
 #     sh session.sh [URL[,URL...] [CHANGES]]
 #
-# It ends after CHANGES changes, 1 by default. A closed cluster needs https:// URLs, a
+# It ends after CHANGES changes, 1 by default. A secured cluster needs https:// URLs, a
 # token in RAFTNODE_TOKEN, and the path of its CA certificate in RAFTNODE_CA.
 set -euf
 urls=${1:-http://127.0.0.1:7420}, # Each URL ends with a comma.

@@ -129,7 +129,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Some(supervisor) => supervisor.prepare(read).await?,
     };
     if state.entries.is_empty() && !args.select.require_keys {
-        output::warning("there are no keys for CMD; check the namespace and the prefix");
+        output::warning("there are no keys for the command; check the namespace and the prefix");
     }
     let states = source.states(state.revision, output);
     let mut selection = Selection::new(&args.select, &source.prefix, output);
