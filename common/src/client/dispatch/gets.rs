@@ -3,7 +3,11 @@
 //! A `GetMany` fails as a whole, ends at a size limit, describes collections, and hides a missing namespace. A get whose
 //! own reply could differ is sent again alone.
 
-use std::{mem, ops::Range, time::Duration};
+use std::{
+    mem,
+    ops::Range,
+    time::{Duration, Instant},
+};
 
 use tarpc::Request;
 
@@ -22,6 +26,10 @@ const MAX_GETS: usize = 64;
 
 /// The deadlines in a group differ at most this much from the first one.
 const SLACK: Duration = Duration::from_millis(10);
+
+/// The gets of a group go alone after this time. It may wait for one locked key, or for memory that a single get does
+/// not need.
+const PATIENCE: Duration = Duration::from_millis(100);
 
 /// After a get was sent twice, this many requests go alone. So a load that does not suit groups wastes little.
 const PAUSE: u64 = 10_000;
@@ -67,11 +75,13 @@ impl Table {
         let mut keys = Vec::with_capacity(size);
         keys.extend(alike.cloned());
         self.first_unsent += size as u64;
+        let due = Instant::now() + PATIENCE;
+        self.wake_by(due);
         for id in start..self.first_unsent {
             if let Some(call) = self.calls.get_mut(&id)
                 && let Stage::Unsent(request) = mem::replace(&mut call.stage, Stage::Sent)
             {
-                call.stage = Stage::Grouped(request);
+                call.stage = Stage::Grouped(request, due);
             }
         }
         Some(Request {
@@ -115,14 +125,29 @@ impl Table {
         ids.for_each(|id| self.send_alone(id));
     }
 
+    /// Sends the gets of overdue groups alone. The first of the two replies counts.
+    pub(super) fn split_overdue(&mut self, now: Instant) {
+        let grouped = self.calls.iter().filter_map(|(id, call)| match call.stage {
+            Stage::Grouped(_, due) => Some((*id, due)),
+            _ => None,
+        });
+        for (id, due) in Vec::from_iter(grouped) {
+            match due <= now {
+                true => self.send_alone(id),
+                false => self.wake_by(due),
+            }
+        }
+    }
+
     fn send_alone(&mut self, id: u64) {
         if let Some(call) = self.calls.get_mut(&id)
-            && matches!(call.stage, Stage::Grouped(_))
-            && let Stage::Grouped(request) = mem::replace(&mut call.stage, Stage::Sent)
+            && matches!(call.stage, Stage::Grouped(..))
+            && let Stage::Grouped(request, _) = mem::replace(&mut call.stage, Stage::Sent)
         {
             call.stage = Stage::Unsent(request);
             self.first_unsent = self.first_unsent.min(id);
             self.alone_until = self.next_id + PAUSE;
+            self.wake_task();
         }
     }
 }

@@ -41,8 +41,8 @@ type Failure = ChannelError<dyn std::error::Error + Send + Sync>;
 enum Stage {
     Unsent(DataRequest),
     Sent,
-    /// It was sent with other [`gets`], so its caller cannot cancel it.
-    Grouped(DataRequest),
+    /// It was sent with other [`gets`], so its caller cannot cancel it. It goes alone at this time.
+    Grouped(DataRequest, Instant),
     Done(Reply),
 }
 
@@ -87,6 +87,11 @@ impl Table {
         }
     }
 
+    /// Makes the timer due no later than `at`.
+    fn wake_by(&mut self, at: Instant) {
+        self.earliest = Some(self.earliest.map_or(at, |it| it.min(at)));
+    }
+
     /// Takes the next message to send.
     fn next_message(&mut self) -> Option<ClientMessage<DataRequest>> {
         while self.first_unsent < self.next_id {
@@ -127,6 +132,7 @@ impl Table {
         for call in self.calls.values_mut().filter(|call| call.deadline <= now) {
             call.finish(Err(RpcError::DeadlineExceeded));
         }
+        self.split_overdue(now);
         self.calls.shrink_to(2 * self.calls.len());
     }
 }
@@ -200,7 +206,7 @@ impl Future for Calling<'_> {
             };
             table.calls.insert(*self.id.insert(table.next_id), call);
             table.next_id += 1;
-            table.earliest = Some(table.earliest.map_or(deadline, |it| it.min(deadline)));
+            table.wake_by(deadline);
             table.wake_task();
             return Poll::Pending;
         };
@@ -214,7 +220,7 @@ impl Future for Calling<'_> {
         self.id = None;
         Poll::Ready(match call.remove().stage {
             Stage::Done(reply) => reply,
-            Stage::Unsent(_) | Stage::Sent | Stage::Grouped(_) => Err(RpcError::Shutdown),
+            Stage::Unsent(_) | Stage::Sent | Stage::Grouped(..) => Err(RpcError::Shutdown),
         })
     }
 }

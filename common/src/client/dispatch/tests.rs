@@ -8,7 +8,8 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::{
     Error,
-    protocol::{Query, QueryReply},
+    protocol::QueryReply,
+    token::TokenId,
     transport::framed,
     types::{Consistency, Get, GetRevision},
 };
@@ -113,47 +114,40 @@ async fn a_closed_connection_keeps_its_last_reply_and_fails_the_rest() {
     assert!(matches!(poll!(later), Poll::Ready(Err(RpcError::Shutdown))));
 }
 
+/// The namespace, the consistency, the token and the timeout in seconds.
+type Manner = (&'static str, Consistency, Option<TokenId>, u64);
+
+const USUAL: Manner = ("a", Consistency::Linearizable, None, 60);
+
+async fn queued_gets<'a>(dispatch: &'a Dispatch, all: &[Manner]) -> Vec<Calling<'a>> {
+    let (now, mut calls) = (Instant::now(), Vec::new());
+    for &(namespace, consistency, on_behalf_of, seconds) in all {
+        let query = Get::new(namespace, "k").into();
+        let request = DataRequest::Read {
+            on_behalf_of,
+            consistency,
+            query,
+        };
+        let mut call = dispatch.call(now + Duration::from_secs(seconds), request);
+        assert!(poll!(&mut call).is_pending());
+        calls.push(call);
+    }
+    calls
+}
+
 #[tokio::test]
-async fn similar_gets_share_a_message_that_outlives_its_first_caller() {
-    let (dispatch, mut member) = connect().await;
-    let (now, linearizable) = (Instant::now(), Consistency::Linearizable);
-    let usual = ("a", linearizable, None, 60);
-    let others = [
-        ("b", linearizable, None, 60),
+async fn only_similar_gets_share_a_message_and_its_error() {
+    for other in [
+        ("b", USUAL.1, None, 60),
         ("a", Consistency::Stale { max_age: None }, None, 60),
-        ("a", linearizable, Some(crate::token::TokenId(1)), 60),
-        ("a", linearizable, None, 61),
-    ];
-    let mut unanswered = Vec::new();
-    for other in others {
-        let mut calls = Vec::new();
-        for (namespace, consistency, on_behalf_of, seconds) in [usual, usual, usual, usual, other] {
-            let query = Get::new(namespace, "k").into();
-            let request = DataRequest::Read {
-                on_behalf_of,
-                consistency,
-                query,
-            };
-            let mut call = dispatch.call(now + Duration::from_secs(seconds), request);
-            assert!(poll!(&mut call).is_pending());
-            calls.push(call);
-        }
-        // A cancellation from the previous round would arrive here.
-        let Some(Ok(ClientMessage::Request(group))) = member.next().await else {
-            panic!("no request");
-        };
-        let DataRequest::Read {
-            query: Query::GetMany(many),
-            ..
-        } = group.message
-        else {
-            panic!("{group:?}");
-        };
-        assert_eq!(many.keys.len(), 4, "{other:?}");
-        receive(&mut member).await;
-        unanswered.push(calls.pop());
-        calls.remove(0);
-        let (request_id, message) = (group.id, Ok(DataResponse::Read(Err(Error::ShuttingDown))));
+        ("a", USUAL.1, Some(TokenId(1)), 60),
+        ("a", USUAL.1, None, 61),
+    ] {
+        let (dispatch, mut member) = connect().await;
+        let calls = queued_gets(&dispatch, &[USUAL, USUAL, USUAL, USUAL, other]).await;
+        let request_id = receive(&mut member).await;
+        assert_eq!(gets::group(request_id), Some(0..4), "{other:?}");
+        let message = Ok(DataResponse::Read(Err(Error::ShuttingDown)));
         member
             .send(Response {
                 request_id,
@@ -161,8 +155,20 @@ async fn similar_gets_share_a_message_that_outlives_its_first_caller() {
             })
             .await
             .unwrap();
-        for call in calls {
+        for call in calls.into_iter().take(4) {
             assert_eq!(call.await.unwrap().error(), Some(&Error::ShuttingDown));
         }
+    }
+}
+
+#[tokio::test]
+async fn the_gets_of_an_overdue_group_go_alone_and_so_do_the_next_ones() {
+    let (dispatch, mut member) = connect().await;
+    let _first = queued_gets(&dispatch, &[USUAL; 4]).await;
+    assert_eq!(gets::group(receive(&mut member).await), Some(0..4));
+    assert_eq!(receive(&mut member).await, 0);
+    let _next = queued_gets(&dispatch, &[USUAL; 4]).await;
+    for id in 1..8 {
+        assert_eq!(receive(&mut member).await, id);
     }
 }
