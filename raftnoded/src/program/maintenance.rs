@@ -519,7 +519,7 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
         0 => "Nothing in the log is beyond the last known commit.".to_owned(),
         1 => "One log entry beyond the last known commit is kept. Its write may or may not have been \
               acknowledged.".to_owned(),
-count => format!(
+        count => format!(
             "{count} log entries beyond the last known commit are kept. The writes in them may or may \
              not have been acknowledged."
         ),

@@ -140,6 +140,8 @@ fn steady_writes_do_not_keep_a_distant_leader_in_office() {
         let cluster = Cluster::start(&FAST_ELECTIONS).await;
         for delay in [180, 230, 270].map(Duration::from_millis) {
             change_all_links(&cluster, |link| link.delay = Duration::ZERO);
+            // A member pauses between its handovers.
+            sleep(Duration::from_secs(10)).await;
             cluster.settled().await;
             let leader = cluster.leader().await;
             let space = cluster.client_of(leader).await.namespace("default");
@@ -158,5 +160,44 @@ fn steady_writes_do_not_keep_a_distant_leader_in_office() {
             let written = timeout(Duration::from_secs(8), writing).await;
             assert!(written.is_ok(), "{delay:?}");
         }
+    });
+}
+
+#[test]
+fn a_distant_follower_delays_no_write_and_deposes_no_leader() {
+    const DELAY: Duration = Duration::from_millis(180);
+    simulation::run(async || {
+        let cluster = Cluster::start(&FAST_ELECTIONS).await;
+        cluster.settled().await;
+        let leader = cluster.leader().await;
+        let space = cluster.client_of(leader).await.namespace("default");
+        move_away(&cluster, (leader + 1) % 3, DELAY);
+        for _ in 0..50 {
+            let written = timeout(DELAY, space.put("k", "v")).await;
+            assert!(matches!(written, Ok(Ok(_))), "{written:?}");
+            sleep(DELAY / 2).await;
+        }
+        assert_eq!(cluster.leader().await, leader);
+    });
+}
+
+#[test]
+fn links_that_writes_fill_cause_no_election() {
+    simulation::run(async || {
+        let cluster = Cluster::start(&FAST_ELECTIONS).await;
+        cluster.settled().await;
+        let leader = cluster.leader().await;
+        let term = cluster.status(leader).await.unwrap().term;
+        change_all_links(&cluster, |link| {
+            (link.delay, link.rate) = (Duration::from_millis(40), Some(500_000));
+        });
+        let client = cluster.client().await.with_timeout(Duration::from_secs(60));
+        let space = client.namespace("default");
+        for written in
+            join_all((0..20).map(|_| space.put("k", vec![1; 100_000]).into_future())).await
+        {
+            written.unwrap();
+        }
+        assert_eq!(cluster.status(leader).await.unwrap().term, term);
     });
 }
