@@ -1,7 +1,7 @@
 //! Sends concurrent gets as one [`GetMany`], which halves the work of the member. No get waits for others to join it.
 //!
-//! A `GetMany` fails as a whole, ends at a size limit, describes collections, and hides a missing namespace. A get whose
-//! own reply could differ is sent again alone.
+//! A `GetMany` fails as a whole, ends at a size limit, describes collections, and hides a missing namespace. A get
+//! whose own reply could differ is sent again alone.
 
 use std::{
     mem,
