@@ -1,4 +1,4 @@
-//! Sends concurrent gets as one [`GetMany`], which halves the work of the member. No get waits for others to join it.
+//! Sends concurrent gets as one [`GetMany`], which saves the member work. No get waits for others to join it.
 //!
 //! A `GetMany` fails as a whole, ends at a size limit, describes collections, and hides a missing namespace. A get
 //! whose own reply could differ is sent again alone.
@@ -20,15 +20,15 @@ use crate::{
     types::{Consistency, Entry, Get, GetMany, GetReply},
 };
 
-/// Fewer gets cost less alone.
+/// The smallest and the largest group.
 const MIN_GETS: usize = 4;
 const MAX_GETS: usize = 64;
 
 /// The deadlines in a group differ at most this much from the first one.
 const SLACK: Duration = Duration::from_millis(10);
 
-/// The gets of a group go alone after this time. It may wait for one locked key, or for memory that a single get does
-/// not need.
+/// The time after which the gets of a group are retried one by one. A group may wait for one locked key, or for memory
+/// that a single get does not need.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 /// After a get was sent twice, this many requests go alone. So a load that does not suit groups wastes little.

@@ -41,7 +41,7 @@ type Failure = ChannelError<dyn std::error::Error + Send + Sync>;
 enum Stage {
     Unsent(DataRequest),
     Sent,
-    /// It was sent with other [`gets`], so its caller cannot cancel it. It goes alone at this time.
+    /// It was sent with other [`gets`], so its caller cannot cancel it. At the given time, it is retried alone.
     Grouped(DataRequest, Instant),
     Done(Reply),
 }

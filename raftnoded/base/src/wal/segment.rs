@@ -32,7 +32,7 @@ const MAGIC: [u8; 8] = *b"raftwal\0";
 const COVERED: usize = 24;
 /// A file grows by this many zeros at a time.
 const CHUNK: u32 = 1 << 20;
-/// One write of a chunk. A larger one makes the kernel cache the file in large pages, which each sync has to walk.
+/// The zeros of one write. They stay in memory, so they are fewer than a chunk.
 static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 
 /// Called before each write and sync of a segment, so that tests can inject errors.

@@ -158,7 +158,7 @@ pub(super) fn prefetch<'a>(mut lookups: impl Iterator<Item = (&'a Tree, RawKey)>
             });
         }
         black_box(values.iter().map(|it| Arc::strong_count(it)).sum::<usize>());
-        // A reply or the history copies the value next. The processor itself foresees the rest of a long one.
+        // A reply or the history copies the value next. The processor itself prefetches the rest of a long one.
         let lines = values.iter().flat_map(|it| it.iter().step_by(64).take(8));
         black_box(lines.fold(0, |sum, it| sum ^ it));
     }
