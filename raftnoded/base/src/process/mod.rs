@@ -14,6 +14,7 @@ pub mod memory;
 pub mod metrics;
 pub mod open_files;
 pub mod overlap;
+pub mod page_cache;
 pub mod patience;
 pub mod release;
 pub mod shell;

@@ -19,6 +19,7 @@ use crate::{
     engine::{Engine, View},
     process::{
         failure::{DATA, Failure},
+        page_cache::{self, Uncached},
         release::Obsolete,
     },
     state_machine::{self, FormatError, SnapshotError, SnapshotWriter},
@@ -113,7 +114,7 @@ impl SnapshotFiles {
     /// unchanged.
     pub fn load(&self, engine: &dyn Engine, cluster_id: u128) -> Result<(), Failure> {
         let path = self.path();
-        let file = match File::open(&path) {
+        let file = match Uncached::open(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             file => file.map_err(Failure::io("read", &path))?,
         };
@@ -199,6 +200,7 @@ impl SnapshotFiles {
     ) -> io::Result<TempPath> {
         let mut file = self.incoming()?;
         let mut writer = SnapshotWriter::new(view, cluster_id).map_err(io::Error::other)?;
+        let mut written = 0;
         while let Some(chunk) = writer.next_chunk().map_err(io::Error::other)? {
             for piece in chunk.chunks(PIECE) {
                 file.write_all(piece)?;
@@ -207,6 +209,8 @@ impl SnapshotFiles {
                     throttle.pause();
                 }
             }
+            written += chunk.len() as u64;
+            page_cache::evict(file.file.as_file(), written - file.unsynced as u64);
         }
         file.finish()
     }

@@ -20,7 +20,6 @@ mod throttle;
 
 use std::{
     collections::VecDeque,
-    fs::File,
     io::{self, BufReader},
     sync::{
         Arc,
@@ -52,7 +51,7 @@ use super::{
 use crate::{
     engine::{Engine, EngineError, Reader, View},
     hub::Hub,
-    process::metrics::Durations,
+    process::{metrics::Durations, page_cache::Uncached},
     state_machine::{
         self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge,
         Upkeep,
@@ -617,7 +616,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             // The file is verified, and an error stops the member.
             engine.release(state_machine::layout::keys::BULK);
             progress.with_space_after(full::install_pauses(), || {
-                let stream = BufReader::with_capacity(READ_BUFFER, File::open(&file)?);
+                let stream = BufReader::with_capacity(READ_BUFFER, Uncached::open(&file)?);
                 state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)
             })?;
             if volatile {

@@ -1,7 +1,6 @@
 //! Checks the files that only a restart would read: the snapshot of the memory store, and the log.
 
 use std::{
-    fs::File,
     io,
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -15,6 +14,7 @@ use tokio::{
 };
 
 use crate::{
+    process::page_cache::Uncached,
     raft::{Consensus, run_blocking},
     state_machine,
 };
@@ -83,7 +83,8 @@ impl Consensus {
         let path = files.path();
         let named = |error| io::Error::other(format!("{}: {error}", path.display()));
         let open = move || {
-            let read = || SnapshotReader::new(File::open(files.path())?).map_err(io::Error::other);
+            let read =
+                || SnapshotReader::new(Uncached::open(&files.path())?).map_err(io::Error::other);
             files.has_current().then(read).transpose()
         };
         let durable = || self.progress.durable.load(Ordering::Acquire);
@@ -124,8 +125,8 @@ impl Consensus {
 
 /// Reads the next records. Returns the reader, unless it has reached the end.
 fn read_piece(
-    mut reader: SnapshotReader<File>,
-) -> Result<Option<SnapshotReader<File>>, FormatError> {
+    mut reader: SnapshotReader<Uncached>,
+) -> Result<Option<SnapshotReader<Uncached>>, FormatError> {
     let end = reader.offset() + PIECE_BYTES;
     while reader.offset() < end {
         if reader.next().transpose()?.is_none() {
