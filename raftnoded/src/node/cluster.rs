@@ -132,7 +132,8 @@ impl Node {
     /// Asks other nodes whether this member may take part.
     async fn check_membership(&mut self, membership: &Membership) -> Result<(), Failure> {
         let cluster_id = membership.cluster_id;
-        self.survey(membership, SURVEY_TIMEOUT).await?;
+        let timeout = crate::raft::for_distance(SURVEY_TIMEOUT, self.config.election_timeout.0);
+        self.survey(membership, timeout).await?;
         // A cluster that has run may serve clients, so only an explicit request to join another one stops it.
         let should_join = self.config.join.is_some() && self.ignores_cluster_settings();
         if !membership.alone || (membership.log_begun && !should_join) {

@@ -411,7 +411,8 @@ pub(super) fn run_restore(
         print(&format!(
             "old tokens no longer work, {unless}\n\
              `raftctl token ls` lists them until you remove them with `raftctl token rm`\n\
-             users keep their rights; create a token for each user: raftctl {local} token new USER\n",
+             users keep their rights; if needed, create a token for each user: \
+             raftctl {local} token new USER\n",
         ));
     } else if is_closed {
         print(&format!(

@@ -100,6 +100,8 @@ async fn members_that_are_apart() {
 async fn slowest_put_during_snapshots() {
     const PAUSE: Duration = Duration::from_millis(10);
     const PATIENCE: Duration = Duration::from_secs(600);
+    /// The log is deleted after the snapshot, and the machine may free its pages later still.
+    const AFTERMATH: Duration = Duration::from_secs(3);
 
     println!("\n| store | snapshots take | slowest put | in as much time without |");
     println!("|{}", " --- |".repeat(4));
@@ -108,18 +110,12 @@ async fn slowest_put_during_snapshots() {
         .filter(|it| *it != "etcd")
     {
         let subject = Raftnode::start(&format!("{name},etcd")).await;
-        import(
-            &subject,
-            variable("BENCH_KEYS", 1_000_000),
-            ascending_key,
-            &Values::parse("random:256"),
-        );
+        let keys = variable("BENCH_KEYS", 1_000_000);
+        import(&subject, keys, ascending_key, &Values::parse("random:256"));
         let cluster = &subject.cluster;
-        await_idle(&Vec::from_iter(
-            cluster.members().iter().map(|it| it.process_id()),
-        ))
-        .await;
+        let processes = Vec::from_iter(cluster.members().iter().map(|it| it.process_id()));
         let (client, admin) = (cluster.grpc(cluster.leader().await), cluster.client().await);
+        let namespace = admin.namespace("default");
         let snapshot = async |index| {
             sleep(2 * PAUSE).await;
             admin
@@ -128,10 +124,20 @@ async fn slowest_put_during_snapshots() {
                 .expect("snapshot");
         };
         for _ in 0..variable("BENCH_ROUNDS", 5) {
-            let began = Instant::now();
-            let during = measure(&client, true, 8, PAUSE, join_all([0, 1, 2].map(snapshot))).await;
-            let time = began.elapsed();
-            let without = measure(&client, true, 8, PAUSE, sleep(time)).await;
+            // A snapshot is due when the log is as large as the data, and deleting that log is part of its cost.
+            for _ in 0..keys / 1000 {
+                let put = namespace.put("filler", vec![b'x'; 256_000]);
+                put.await.expect("put");
+            }
+            await_idle(&processes).await;
+            let (began, mut time) = (Instant::now(), Duration::ZERO);
+            let work = async {
+                join_all([0, 1, 2].map(snapshot)).await;
+                time = began.elapsed();
+                sleep(AFTERMATH).await;
+            };
+            let during = measure(&client, true, 8, PAUSE, work).await;
+            let without = measure(&client, true, 8, PAUSE, sleep(began.elapsed())).await;
             let [during, without] = [during, without].map(|it| it.into_iter().fold(0.0, f64::max));
             println!("| {name} | {time:.1?} | {during:.0} ms | {without:.0} ms |");
         }

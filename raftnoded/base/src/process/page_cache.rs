@@ -1,11 +1,11 @@
 //! Keeps a large file out of the page cache if only a restart needs it.
 //!
-//! Its pages would displace useful ones, and a check of the file would not reach the disk. They would also be freed all
+//! Its pages would displace useful ones, and a check would read them instead of the disk. They would also be freed all
 //! at once when the file is replaced. A virtual machine that returns free memory to its host then stalls each sync.
 
 use std::{
     fs::File,
-    io::{self, Read},
+    io::{self, BufReader, Read},
     path::Path,
 };
 
@@ -26,8 +26,10 @@ pub struct Uncached {
 }
 
 impl Uncached {
-    pub fn open(path: &Path) -> io::Result<Self> {
-        File::open(path).map(|file| Self { file, offset: 0 })
+    /// Opens a file with a large buffer, because each read has the cost of an eviction.
+    pub fn open(path: &Path) -> io::Result<BufReader<Self>> {
+        let file = File::open(path)?;
+        Ok(BufReader::with_capacity(1 << 20, Self { file, offset: 0 }))
     }
 }
 

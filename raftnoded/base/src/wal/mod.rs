@@ -79,6 +79,7 @@ use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -255,6 +256,14 @@ impl Wal {
         self.shared.space.is_low()
     }
 
+    /// Sets whether the disk has so much room that deleted segments may be freed slowly.
+    pub fn set_spare_room(&self, has_spare_room: bool) {
+        let space = &self.shared.space;
+        space
+            .has_spare_room
+            .store(has_spare_room, Ordering::Relaxed);
+    }
+
     /// Tries again to create the next file, in the background. Otherwise only a write does that.
     pub fn make_room(&self) {
         if let Some(preallocator) = &self.preallocator {
@@ -370,7 +379,7 @@ fn preallocate(shared: &Shared) {
         let result = if closing {
             shared.space.release_old()
         } else {
-            shared.space.preallocate()
+            shared.space.preallocate(|| !shared.lock().closing)
         };
         if let Err(error) = result {
             shared.fail(error);

@@ -4,7 +4,8 @@
 //! segment, then in the next one. So a new node need not write 64 MiB first, and the writer need
 //! not create files.
 //!
-//! Segments are removed one by one, oldest first, so that a crash leaves no gap.
+//! Segments are removed one by one, oldest first, so that a crash leaves no gap. Their space is freed
+//! [in steps](crate::process::release), unless the disk is short of it, or the writer needs room first.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use parking_lot::{Mutex, RwLock};
 
 use super::segment::{IoHook, PAGE, Segment, spare_path, sync_dir};
+use crate::process::release::Obsolete;
 
 /// Zero-filled bytes kept in front of the write position.
 const AHEAD: u32 = 8 << 20;
@@ -30,6 +32,7 @@ pub(super) struct Space {
     stock: Mutex<Stock>,
     release_before: AtomicU32,
     low: AtomicBool,
+    pub has_spare_room: AtomicBool,
 }
 
 /// Files that hold no records.
@@ -62,6 +65,7 @@ impl Space {
             }),
             release_before: AtomicU32::new(0),
             low: AtomicBool::new(false),
+            has_spare_room: AtomicBool::new(false),
         }
     }
 
@@ -138,25 +142,36 @@ impl Space {
 
     /// Returns whether there is work for [`Space::preallocate`]. Does not block.
     pub fn needs_preallocation(&self, active: &Segment) -> bool {
-        let end = active.end();
-        let near = end.saturating_add(self.ahead() / 2);
-        if active.filled() < near.min(self.segment_bytes) {
-            return true;
-        }
         let oldest = self.segments.read().keys().next().copied();
-        let oldest = oldest.unwrap_or(active.sequence);
         let release = self.release_before.load(Ordering::Acquire);
-        if oldest < release.min(active.sequence) {
-            return true;
-        }
-        end.saturating_add(self.ahead()) > self.segment_bytes
-            && self.stock.try_lock().is_some_and(|r| r.next.is_none())
+        oldest.is_some_and(|it| it < release.min(active.sequence)) || self.needs_room(active)
     }
 
-    /// Removes released segments, and makes room. A full disk is not an error, but sets
-    /// [`Space::is_low`].
-    pub fn preallocate(&self) -> io::Result<()> {
-        self.release_old()?;
+    fn needs_room(&self, active: &Segment) -> bool {
+        let end = active.end();
+        let near = end.saturating_add(self.ahead() / 2);
+        active.filled() < near.min(self.segment_bytes)
+            || end.saturating_add(self.ahead()) > self.segment_bytes
+                && self.stock.try_lock().is_some_and(|r| r.next.is_none())
+    }
+
+    /// Removes released segments, and makes room. A full disk is not an error, but sets [`Space::is_low`].
+    ///
+    /// Once `has_time` returns `false`, space is no longer freed in steps.
+    pub fn preallocate(&self, has_time: impl Fn() -> bool) -> io::Result<()> {
+        let has_time = || self.has_spare_room.load(Ordering::Relaxed) && has_time();
+        let needs_room = || self.list().last().is_some_and(|it| self.needs_room(it));
+        while self.release_oldest(|| !needs_room() && has_time())? {
+            // The writer must not wait until a long log is removed.
+            if needs_room() && has_time() {
+                self.prepare()?;
+            }
+        }
+        self.prepare()
+    }
+
+    /// Makes room, and notes whether that worked.
+    fn prepare(&self) -> io::Result<()> {
         let Some(active) = self.list().pop() else {
             return Ok(());
         };
@@ -210,31 +225,78 @@ impl Space {
         }
     }
 
-    /// Renames or removes the segments that were released, except the active one.
+    /// Renames or removes the segments that were released, as fast as possible.
     pub fn release_old(&self) -> io::Result<()> {
+        while self.release_oldest(|| false)? {}
+        Ok(())
+    }
+
+    /// Renames or removes the oldest segment. Returns `false` if it is still needed.
+    fn release_oldest(&self, next_step: impl FnMut() -> bool) -> io::Result<bool> {
         let before = self.release_before.load(Ordering::Acquire);
-        loop {
-            let oldest = {
-                let mut segments = self.segments.write();
-                let active = segments.keys().next_back().copied().unwrap_or(0);
-                match segments.first_entry() {
-                    Some(entry) if *entry.key() < before.min(active) => entry.remove(),
-                    _ => return Ok(()),
-                }
-            };
-            failpoint!(WalReleaseBefore);
-            let mut stock = self.stock.lock();
-            let is_wanted = stock.spares.len() < SPARES && oldest.sequence >= stock.retired_before;
-            let spare = spare_path(&self.dir, oldest.sequence);
-            // A full disk may have no room for the new name.
-            if is_wanted && std::fs::rename(&oldest.path, &spare).is_ok() {
-                sync_dir(&self.dir)?;
-                stock.spares.push(spare);
-            } else {
-                std::fs::remove_file(&oldest.path)?;
-                sync_dir(&self.dir)?;
+        let oldest = {
+            let mut segments = self.segments.write();
+            let active = segments.keys().next_back().copied().unwrap_or(0);
+            match segments.first_entry() {
+                Some(entry) if *entry.key() < before.min(active) => entry.remove(),
+                _ => return Ok(false),
             }
-            failpoint!(WalReleaseAfter);
+        };
+        failpoint!(WalReleaseBefore);
+        let mut stock = self.stock.lock();
+        let is_wanted = stock.spares.len() < SPARES && oldest.sequence >= stock.retired_before;
+        let spare = spare_path(&self.dir, oldest.sequence);
+        // A full disk may have no room for the new name.
+        if is_wanted && std::fs::rename(&oldest.path, &spare).is_ok() {
+            sync_dir(&self.dir)?;
+            stock.spares.push(spare);
+        } else {
+            let obsolete = Obsolete::open(&oldest.path);
+            std::fs::remove_file(&oldest.path)?;
+            // Sync first, so that a crash cannot bring back a truncated segment.
+            sync_dir(&self.dir)?;
+            drop((stock, oldest));
+            obsolete.release(next_step);
         }
+        failpoint!(WalReleaseAfter);
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+    use crate::wal::segment::{NoHook, segment_path};
+
+    #[test]
+    fn a_segment_is_freed_in_steps_after_its_name_is_gone() {
+        const BYTES: u32 = 8 << 20;
+
+        let steps = |has_spare_room| {
+            let dir = tempfile::tempdir().unwrap();
+            let (path, hook) = (dir.path().to_owned(), Arc::new(NoHook));
+            let space = Space::new(path, BYTES, false, hook, BTreeMap::new(), Vec::new());
+            space.fill(&space.roll(1).unwrap(), BYTES).unwrap().unwrap();
+            space.roll(space.retire().unwrap()).unwrap();
+            space.prepare().unwrap();
+            space.release(2);
+            space
+                .has_spare_room
+                .store(has_spare_room, Ordering::Relaxed);
+            let steps = Cell::new(0);
+            let has_time = || {
+                assert!(!segment_path(dir.path(), 1).exists());
+                steps.set(steps.get() + 1);
+                true
+            };
+            space.preallocate(has_time).unwrap();
+            assert_eq!(space.list().len(), 1);
+            steps.get()
+        };
+        // A process that another test is starting may have the file open for a moment.
+        assert!((0..20).any(|_| steps(true) == 3));
+        assert_eq!(steps(false), 0);
     }
 }

@@ -226,7 +226,7 @@ impl Writer {
         }
         if let Some(preallocator) = &self.preallocator {
             preallocator.unpark();
-        } else if let Err(error) = self.shared.space.preallocate() {
+        } else if let Err(error) = self.shared.space.preallocate(|| false) {
             self.shared.fail(error);
         }
     }

@@ -189,6 +189,11 @@ impl Settings {
         self.election_timeout * 4
     }
 
+    /// Returns how long opening a connection to a member may take.
+    fn connect_timeout(&self) -> Duration {
+        for_distance(Duration::from_millis(500), self.election_timeout)
+    }
+
     fn to_config(&self) -> Result<Config, Failure> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let election = millis(self.election_timeout);
@@ -213,6 +218,13 @@ impl Settings {
             .validate()
             .map_err(|error| Failure::new(1, format!("the Raft settings are invalid: {error}")))
     }
+}
+
+/// Extends the timeout of a call to another member, which takes three round trips with TLS.
+///
+/// A long election timeout means that the members are far apart. One second is the limit, as for most other calls.
+pub fn for_distance(timeout: Duration, election_timeout: Duration) -> Duration {
+    timeout.max(Duration::from_secs(1).min(election_timeout / 2))
 }
 
 /// A running member.
@@ -272,6 +284,7 @@ impl Consensus {
             keys: settings.keys.clone(),
             in_flight: settings.append_in_flight.max(1),
             heartbeat_timeout: settings.election_timeout,
+            connect_timeout: settings.connect_timeout(),
             peers: peers.clone(),
             standby: Arc::clone(&standby),
             leadership: Arc::clone(&leadership),

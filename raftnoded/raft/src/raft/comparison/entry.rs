@@ -39,7 +39,8 @@ fn matches(one: Mark, other: Mark) -> bool {
 impl Consensus {
     /// Checks once, before the leader can send anything. Returns whether this member may take part.
     pub(in crate::raft) async fn check_before_start(&self) -> bool {
-        self.check_entry(None, FIRST_TIMEOUT).await;
+        let timeout = crate::raft::for_distance(FIRST_TIMEOUT, self.settings.election_timeout);
+        self.check_entry(None, timeout).await;
         self.stop.borrow().is_none()
     }
 

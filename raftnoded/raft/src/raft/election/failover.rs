@@ -41,9 +41,6 @@ const MAX_PAUSE: Duration = Duration::from_millis(40);
 /// How long another member's election is left alone. Its votes are synced to disk.
 const ELECTION: Duration = Duration::from_millis(100);
 
-/// How long one call to the leader may take.
-const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The pause after a call that proves nothing.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -169,9 +166,10 @@ impl Consensus {
         let expected = self
             .key_of(leader)
             .map_or(Expected::Certified, Expected::Key);
+        let timeout = self.settings.connect_timeout();
         let call = self
             .standby
-            .call(self.keys(), &address, expected, request, CALL_TIMEOUT);
+            .call(self.keys(), &address, expected, request, timeout);
         let (connection, reply) = call.await?;
         Ok((reply, protocol::open(connection)))
     }

@@ -223,6 +223,13 @@ impl LogStore {
         self.shared.journal.wal().is_some_and(Wal::is_space_low)
     }
 
+    /// See [`Wal::set_spare_room`].
+    pub(crate) fn set_spare_room(&self, has_spare_room: bool) {
+        if let Some(wal) = self.shared.journal.wal() {
+            wal.set_spare_room(has_spare_room);
+        }
+    }
+
     /// See [`Wal::make_room`].
     pub fn make_room(&self) {
         if let Some(wal) = self.shared.journal.wal() {

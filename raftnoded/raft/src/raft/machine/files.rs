@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeSet,
     fs::{self, File},
-    io::{self, BufReader, Write},
+    io::{self, Write},
     path::PathBuf,
     sync::Arc,
 };
@@ -32,7 +32,6 @@ const SCRUBBED: &str = "scrubbed";
 /// The members whose data [differs](crate::raft::comparison), one on each line.
 const DIFFERING: &str = "differing";
 const TEMPORARY: &str = "incoming-";
-pub(super) const READ_BUFFER: usize = 1 << 20;
 
 /// A sync of the log waits for the writes that the disk has queued. So a snapshot is synced after this many bytes.
 const SYNC_EVERY: usize = 2 << 20;
@@ -118,8 +117,7 @@ impl SnapshotFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             file => file.map_err(Failure::io("read", &path))?,
         };
-        let stream = BufReader::with_capacity(READ_BUFFER, file);
-        let restored = state_machine::restore(stream, engine, Some(cluster_id));
+        let restored = state_machine::restore(file, engine, Some(cluster_id));
         let (header, _) = restored.map_err(|error| {
             let message = format!("the snapshot {} cannot be used: {error}", path.display());
             match error {
@@ -327,6 +325,46 @@ mod tests {
         fs::write(&path, bytes).unwrap();
         let error = files.load(&Memory::new(), 7).unwrap_err().to_string();
         assert!(error.contains(CURRENT), "{error}");
+    }
+
+    #[test]
+    fn a_snapshot_stays_out_of_the_page_cache() {
+        const MIB: u64 = 1 << 20;
+
+        let directory = tempfile::tempdir().unwrap();
+        let files = SnapshotFiles::open(directory.path().to_owned()).unwrap();
+        let fetched = || {
+            let counters = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            let bytes = counters
+                .lines()
+                .find_map(|it| it.strip_prefix("read_bytes: "));
+            bytes.map_or(0, |it| it.parse::<u64>().unwrap())
+        };
+        let is_read_from_disk = || {
+            let before = fetched();
+            fs::read(files.path()).unwrap();
+            fetched() - before > 8 * MIB
+        };
+        let engine = applied(20);
+        let mut batch = Batch::new(&engine);
+        for number in 0..16 {
+            batch.put(&[u8::MAX, number][..], vec![number; MIB as usize]);
+        }
+        engine.write(batch.into_writes()).unwrap();
+
+        files.save(engine.snapshot(), 7, 21).unwrap();
+        let after_saving = is_read_from_disk();
+        assert_eq!(loaded(&files), Some(20));
+        let after_loading = is_read_from_disk();
+
+        let mut evict = std::process::Command::new("dd");
+        evict
+            .args(["iflag=nocache", "count=0"])
+            .stdin(File::open(files.path()).unwrap());
+        if evict.output().is_err() || !is_read_from_disk() {
+            return eprintln!("skipped: the temporary directory does not show reads from a disk");
+        }
+        assert_eq!([after_saving, after_loading], [true; 2]);
     }
 
     #[test]

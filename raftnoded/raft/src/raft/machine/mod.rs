@@ -20,7 +20,7 @@ mod throttle;
 
 use std::{
     collections::VecDeque,
-    io::{self, BufReader},
+    io,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -58,7 +58,7 @@ use crate::{
     },
 };
 use backlog::Backlog;
-use files::{READ_BUFFER, SnapshotFiles};
+use files::SnapshotFiles;
 
 /// The most entries applied as one write to the engine.
 const MAX_RUN: usize = 4096;
@@ -616,7 +616,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             // The file is verified, and an error stops the member.
             engine.release(state_machine::layout::keys::BULK);
             progress.with_space_after(full::install_pauses(), || {
-                let stream = BufReader::with_capacity(READ_BUFFER, Uncached::open(&file)?);
+                let stream = Uncached::open(&file)?;
                 state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)
             })?;
             if volatile {

@@ -464,8 +464,9 @@ impl Consensus {
             if self.raft.trigger().transfer_leader(next).await.is_err() {
                 return;
             }
-            self.leader_changed(Some(self.id.node), ATTEMPT_TIMEOUT)
-                .await;
+            let timeout =
+                crate::raft::for_distance(ATTEMPT_TIMEOUT, self.settings.election_timeout);
+            self.leader_changed(Some(self.id.node), timeout).await;
         }
     }
 

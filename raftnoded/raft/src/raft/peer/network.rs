@@ -53,9 +53,6 @@ use crate::{
     tls::Keys,
 };
 
-/// How long opening a connection may take.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The usual [`Patience`] with entries. A follower's disk may be slow.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -72,6 +69,8 @@ pub struct Context {
     /// How long a heartbeat may stay unanswered. openraft sends no other one meanwhile, so a connection that was
     /// swallowed must be replaced before the follower runs for leader.
     pub(crate) heartbeat_timeout: Duration,
+    /// How long opening a connection may take.
+    pub(crate) connect_timeout: Duration,
     pub peers: Peers,
     pub(crate) standby: Arc<Standby>,
     pub leadership: Arc<Leadership>,
@@ -156,11 +155,12 @@ impl Link {
         };
         let (address, name) = (self.address(), &self.info.name);
         let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
-        let slow_from = Instant::now() + self.context.heartbeat_timeout.min(CONNECT_TIMEOUT);
+        let timeout = self.context.connect_timeout;
+        let slow_from = Instant::now() + self.context.heartbeat_timeout.min(timeout);
         let called = self
             .context
             .standby
-            .call(keys, &address, expected, request, CONNECT_TIMEOUT)
+            .call(keys, &address, expected, request, timeout)
             .await;
         let peers = &self.context.peers;
         peers.set_slow_handshake(self.id, Instant::now() >= slow_from);
@@ -268,16 +268,9 @@ impl Link {
             acknowledged: acknowledged.into(),
         };
         let (address, keys) = (self.address(), self.context.keys.clone());
-        let expected = Expected::member(&self.info);
+        let (expected, timeout) = (Expected::member(&self.info), self.context.connect_timeout);
         tokio::spawn(async move {
-            protocol::ask(
-                keys.as_deref(),
-                &address,
-                expected,
-                request,
-                CONNECT_TIMEOUT,
-            )
-            .await
+            protocol::ask(keys.as_deref(), &address, expected, request, timeout).await
         });
     }
 

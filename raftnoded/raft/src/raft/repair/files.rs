@@ -91,13 +91,14 @@ impl Consensus {
         let before = durable();
         let mut next = run_blocking(open).await?.map_err(named)?;
         // A snapshot that is replaced keeps its disk space while it is open.
-        while let Some(reader) = next.filter(|_| durable() == before) {
+        while let Some(reader) = next.take_if(|_| durable() == before) {
             let began = Instant::now();
             let read = run_blocking(move || read_piece(reader)).await?;
             next = read.map_err(io::Error::other).map_err(named)?;
             sleep(began.elapsed() * PAUSE).await;
         }
-        Ok(())
+        // Closing a file that was replaced frees it, which takes time.
+        run_blocking(move || drop(next)).await
     }
 
     async fn renew_snapshot(&self) -> io::Result<()> {
@@ -124,9 +125,9 @@ impl Consensus {
 }
 
 /// Reads the next records. Returns the reader, unless it has reached the end.
-fn read_piece(
-    mut reader: SnapshotReader<Uncached>,
-) -> Result<Option<SnapshotReader<Uncached>>, FormatError> {
+fn read_piece<R: io::Read>(
+    mut reader: SnapshotReader<R>,
+) -> Result<Option<SnapshotReader<R>>, FormatError> {
     let end = reader.offset() + PIECE_BYTES;
     while reader.offset() < end {
         if reader.next().transpose()?.is_none() {

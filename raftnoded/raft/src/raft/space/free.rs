@@ -478,6 +478,7 @@ impl Consensus {
             let has_spare_room =
                 self.space.level() == Level::Ok && self.space.has(3 * self.engine.persist_bytes());
             self.progress.has_spare_room.store(has_spare_room, Relaxed);
+            self.log.set_spare_room(has_spare_room);
             if self.space.memory.level() < Level::Full {
                 had_memory = Instant::now();
             }

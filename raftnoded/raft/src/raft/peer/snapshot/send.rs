@@ -16,7 +16,7 @@ use crate::{
         machine::SnapshotData,
         peer::{
             catch_up::{CatchUp, Obstacle},
-            network::{CONNECT_TIMEOUT, Link, RaftSnapshot},
+            network::{Link, RaftSnapshot},
             protocol::{Channel, SnapshotFrame, SnapshotReply},
         },
         types::{LogId, Vote},
@@ -106,7 +106,7 @@ impl Link {
         let sending = async {
             if self.catch_up(|it| it.has_failed()) {
                 // The member may decline. It has answered the hello within this time.
-                sleep(CONNECT_TIMEOUT).await;
+                sleep(self.context.connect_timeout).await;
             }
             tracing::info!(
                 peer = self.id,
