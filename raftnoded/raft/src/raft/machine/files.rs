@@ -267,20 +267,27 @@ mod tests {
 
     /// An engine that has applied one put at an index.
     fn applied(index: u64) -> Memory {
+        with_values(index, 1, index.to_string())
+    }
+
+    /// An engine that has applied `count` puts, the last one at `index`.
+    fn with_values(index: u64, count: u64, value: String) -> Memory {
         let engine = Memory::new();
         let mut batch = Batch::new(&engine);
         state_machine::initialize(&mut batch).unwrap();
         engine.write(batch.into_writes()).unwrap();
-        let put = common::types::Put::new("default", "k", index.to_string());
-        let put = Proposal::decode(&state_machine::encode(
-            &put.into(),
-            None,
-            Policy::default(),
-            Author::default(),
-        ))
-        .unwrap();
         let mut applier = Applier::new(&engine).unwrap();
-        applier.apply(index, put).unwrap().unwrap();
+        for index in index + 1 - count..=index {
+            let put = common::types::Put::new("default", index.to_string(), value.clone());
+            let put = Proposal::decode(&state_machine::encode(
+                &put.into(),
+                None,
+                Policy::default(),
+                Author::default(),
+            ))
+            .unwrap();
+            applier.apply(index, put).unwrap().unwrap();
+        }
         let writes = applier.finish(Some(Position { term: 1, index })).writes;
         engine.write(writes).unwrap();
         engine
@@ -343,15 +350,9 @@ mod tests {
         let is_read_from_disk = || {
             let before = fetched();
             fs::read(files.path()).unwrap();
-            fetched() - before > 8 * MIB
+            fetched() - before > 5 * MIB
         };
-        let engine = applied(20);
-        let mut batch = Batch::new(&engine);
-        for number in 0..16 {
-            batch.put(&[u8::MAX, number][..], vec![number; MIB as usize]);
-        }
-        engine.write(batch.into_writes()).unwrap();
-
+        let engine = with_values(20, 20, "x".repeat(MIB as usize / 2));
         files.save(engine.snapshot(), 7, 21).unwrap();
         let after_saving = is_read_from_disk();
         assert_eq!(loaded(&files), Some(20));

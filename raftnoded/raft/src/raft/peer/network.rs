@@ -310,6 +310,14 @@ impl Link {
         pre_vote: bool,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let peers = &self.context.peers;
+        // A failover repeats its pre-vote faster than a distant member answers. The vote would wait behind them all.
+        if pre_vote && peers.vote_request(self.id).is_some() {
+            return Err(broken(&io::Error::other(
+                "the previous request has no answer yet",
+            )));
+        }
+        let _unanswered = peers.start_vote_request(self.id, request.last_log_id);
         let request = ControlRequest::Vote {
             vote: request.vote.into(),
             last: request.last_log_id.map(Into::into),

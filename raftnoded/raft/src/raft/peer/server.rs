@@ -573,6 +573,10 @@ impl Consensus {
                     self.vote_requests.send_modify(|all| {
                         all.insert(from, last);
                     });
+                    // Two members with equal logs that ask each other would split the votes. The lower id goes first.
+                    let is_rival = pre_vote
+                        && self.id.node < from
+                        && self.peers.vote_request(from) == Some(last);
                     let response = if pre_vote {
                         self.raft.pre_vote(request).await
                     } else {
@@ -581,7 +585,7 @@ impl Consensus {
                     response.map_or(ControlReply::Failed, |response| ControlReply::Vote {
                         vote: response.vote.into(),
                         last: response.last_log_id.map(Into::into),
-                        granted: response.vote_granted,
+                        granted: response.vote_granted && !is_rival,
                     })
                 }
                 ControlRequest::Term => match self.witness() {

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -57,6 +57,8 @@ struct Peer {
     unreachable: bool,
     /// Whether the last attempt to connect took too long for an election.
     has_slow_handshake: bool,
+    /// The last entry that this member has named in a request for its vote, until that is answered.
+    vote_request: Weak<Option<LogId>>,
     round_trip: RoundTrip,
     checks: Checks,
     capacity: Option<Capacity>,
@@ -161,6 +163,18 @@ impl Peers {
 
     pub(crate) fn has_slow_handshake(&self, id: u64) -> bool {
         self.read(id, |peer| peer.has_slow_handshake)
+    }
+
+    /// Notes a request for the vote of a member, until the result is dropped. `last` is the end of the own log.
+    pub(super) fn start_vote_request(&self, id: u64, last: Option<LogId>) -> impl Sized + use<> {
+        let request = Arc::new(last);
+        self.update(id, |peer| peer.vote_request = Arc::downgrade(&request));
+        request
+    }
+
+    /// Returns the last entry in the vote request that a member has yet to answer.
+    pub(super) fn vote_request(&self, id: u64) -> Option<Option<LogId>> {
+        self.read(id, |peer| peer.vote_request.upgrade().map(|last| *last))
     }
 
     /// Notes that a member has answered a request.
