@@ -99,9 +99,11 @@ async fn distant_survivors_do_not_split_the_votes() {
     for _ in 0..3 {
         let (cluster, links) = Cluster::prepare_behind_links(3, &SETTINGS, 0);
         let mut cluster = cluster.started().await;
+        cluster.followers_connected().await;
         links.delay(Delay::new(Duration::from_millis(60), Duration::ZERO));
         let keys = cluster.client().await.namespace("default");
         keys.put("k", "v").await.expect("put");
+        cluster.settled().await;
         let old = cluster.leader().await;
         let before = cluster.status(old).await.expect("status").term;
         cluster.members_mut()[old].kill();

@@ -220,9 +220,9 @@ impl Settings {
     }
 }
 
-/// Extends the timeout of a call to another member, which takes three round trips with TLS.
+/// Raises the timeout of a call to another member to half the election timeout, up to the second that most calls have.
 ///
-/// A long election timeout means that the members are far apart. One second is the limit, as for most other calls.
+/// A long election timeout means that the members are far apart, and a call takes three round trips with TLS.
 pub fn for_distance(timeout: Duration, election_timeout: Duration) -> Duration {
     timeout.max(Duration::from_secs(1).min(election_timeout / 2))
 }

@@ -14,7 +14,7 @@
 //!
 //! The survivors run in the order of their ids, [`TURN`] apart, so that they do not split the
 //! votes. A member does not wait for one with a shorter log, which cannot win. If the members are far apart, their
-//! pre-votes cross anyway, and the one with the lower id refuses the other.
+//! pre-votes cross anyway. If their logs are equal, the member with the lower id then refuses once.
 //!
 //! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
 //! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.

@@ -311,8 +311,8 @@ impl Link {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peers = &self.context.peers;
-        // A failover repeats its pre-vote faster than a distant member answers. The vote would wait behind them all.
-        if pre_vote && peers.vote_request(self.id).is_some() {
+        // A failover repeats pre-votes faster than a distant member answers. Queuing them would delay the vote.
+        if pre_vote && peers.owes_vote(self.id) {
             return Err(broken(&io::Error::other(
                 "the previous request has no answer yet",
             )));

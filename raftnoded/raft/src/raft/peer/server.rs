@@ -576,7 +576,9 @@ impl Consensus {
                     // Two members with equal logs that ask each other would split the votes. The lower id goes first.
                     let is_rival = pre_vote
                         && self.id.node < from
-                        && self.peers.vote_request(from) == Some(last);
+                        && self
+                            .peers
+                            .pre_vote_crosses(from, request.vote.leader_id.term, last);
                     let response = if pre_vote {
                         self.raft.pre_vote(request).await
                     } else {

@@ -57,8 +57,10 @@ struct Peer {
     unreachable: bool,
     /// Whether the last attempt to connect took too long for an election.
     has_slow_handshake: bool,
-    /// The last entry that this member has named in a request for its vote, until that is answered.
+    /// The last log id in the vote request that it has yet to answer.
     vote_request: Weak<Option<LogId>>,
+    /// The last term in which its pre-vote has crossed such a request.
+    crossed_in: u64,
     round_trip: RoundTrip,
     checks: Checks,
     capacity: Option<Capacity>,
@@ -165,16 +167,27 @@ impl Peers {
         self.read(id, |peer| peer.has_slow_handshake)
     }
 
-    /// Notes a request for the vote of a member, until the result is dropped. `last` is the end of the own log.
+    /// Marks a vote request as unanswered until the guard is dropped. `last` is the end of this member's log.
+    #[must_use]
     pub(super) fn start_vote_request(&self, id: u64, last: Option<LogId>) -> impl Sized + use<> {
         let request = Arc::new(last);
         self.update(id, |peer| peer.vote_request = Arc::downgrade(&request));
         request
     }
 
-    /// Returns the last entry in the vote request that a member has yet to answer.
-    pub(super) fn vote_request(&self, id: u64) -> Option<Option<LogId>> {
-        self.read(id, |peer| peer.vote_request.upgrade().map(|last| *last))
+    /// Returns whether a member has yet to answer a vote request.
+    pub(super) fn owes_vote(&self, id: u64) -> bool {
+        self.read(id, |peer| peer.vote_request.strong_count() > 0)
+    }
+
+    /// Notes the pre-vote of a member. Returns whether it crosses a request of this member with an equal log.
+    ///
+    /// That counts only once per term, because this member may be unable to win.
+    pub(super) fn pre_vote_crosses(&self, id: u64, term: u64, last: Option<LogId>) -> bool {
+        self.update(id, |peer| {
+            peer.vote_request.upgrade().is_some_and(|own| *own == last)
+                && std::mem::replace(&mut peer.crossed_in, term) != term
+        })
     }
 
     /// Notes that a member has answered a request.
@@ -409,6 +422,17 @@ mod tests {
 
     use super::*;
     use crate::raft::types::{MemberInfo, Membership, log_id};
+
+    #[test]
+    fn a_pre_vote_crosses_an_unanswered_request_once_per_term() {
+        let peers = Peers::default();
+        let unanswered = peers.start_vote_request(2, None);
+        let crosses = |term| peers.pre_vote_crosses(2, term, None);
+        assert_eq!([5, 5, 6].map(crosses), [true, false, true]);
+        assert!(!peers.pre_vote_crosses(2, 7, Some(log_id(1, 1))));
+        drop(unanswered);
+        assert!(!crosses(7) && !peers.owes_vote(2));
+    }
 
     #[test]
     fn a_found_address_is_valid_until_the_membership_has_a_new_one() {
