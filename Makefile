@@ -154,6 +154,10 @@ QUICK := --locked --workspace --no-default-features --features tests/simulation 
 SKIP_SLOW := $(addprefix --skip ,$(shell grep '^[a-z:_]' tests/slow.txt))
 FIRST_TIER := $(if $(HAS_ROCKSDB),$(OPTIMIZED),$(QUICK))
 
+# watched SECONDS: `cargo test`, which names the tests that hang once it has printed nothing for that long.
+watched = $(CARGO) test --config "target.'cfg(unix)'.runner = ['$(CURDIR)/.cargo/test-runner', '$(1)']"
+TEST := $(call watched,900)
+
 # These ignored tests have their own commands.
 SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request:: rolling:: patroni:: ::record the_debian_package)
 
@@ -167,7 +171,7 @@ test: $(if $(HAS_ROCKSDB),setup-all,setup) ## Check format and lints, and run th
 	messages=$$($(CARGO) build $(FIRST_TIER) --all-targets --quiet --message-format json)
 	[[ $$messages != *'"level":"warning"'* ]] || { echo "please fix the warnings above; try make fix" >&2; exit 1; }
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
-	$(CARGO) test $(FIRST_TIER) --no-fail-fast $(if $(HAS_ROCKSDB),,-- $(SKIP_SLOW))
+	$(if $(HAS_ROCKSDB),$(TEST),$(call watched,120)) $(FIRST_TIER) --no-fail-fast $(if $(HAS_ROCKSDB),,-- $(SKIP_SLOW))
 
 test-all: test setup-all previous-release ## Run make test, and add slow tests, RocksDB, fault scenarios and real client libraries
 	@.ci/lint-scripts
@@ -178,7 +182,7 @@ test-all: test setup-all previous-release ## Run make test, and add slow tests, 
 	cargo clippy --locked --workspace $(NO_ROCKSDB) --lib --bins --test tests -- -D warnings
 	RUSTDOCFLAGS="-D warnings" cargo doc $(WITH_ROCKSDB) --no-deps --document-private-items
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
-	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)
+	$(TEST) $(WITH_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)
 	$(UPGRADE) compatibility::rolling::short
 
 test-one: setup ## Run the tests whose names contain NAME, in the tier that they need
@@ -192,8 +196,8 @@ test-one: setup ## Run the tests whose names contain NAME, in the tier that they
 	  $(MAKE) --no-print-directory setup-all
 	  $(prebuilt-rocksdb)
 	  $(CARGO) build $(WITH_ROCKSDB) --bins --examples
-	  $(CARGO) test $(WITH_ROCKSDB) --lib --bins -- "$$name"
-	  $(CARGO) test $(WITH_ROCKSDB) --test tests -- --include-ignored $(SKIP_ON_REQUEST) "$$name"
+	  $(TEST) $(WITH_ROCKSDB) --lib --bins -- "$$name"
+	  $(TEST) $(WITH_ROCKSDB) --test tests -- --include-ignored $(SKIP_ON_REQUEST) "$$name"
 	  exit
 	else
 	  build=($(QUICK))
@@ -202,7 +206,7 @@ test-one: setup ## Run the tests whose names contain NAME, in the tier that they
 	  build+=(--tests)
 	fi
 	[[ $$(count "$${build[@]}" --) != 0 ]] || { echo "no test has \"$$name\" in its name" >&2; exit 1; }
-	$(CARGO) test "$${build[@]}" -- "$$name"
+	$(TEST) "$${build[@]}" -- "$$name"
 
 test-deb: setup-rocksdb ## Install the Debian package into a new Debian system and start it there
 	@$(call install,PATH=$$PATH:/usr/sbin; command -v debootstrap && command -v lintian,debootstrap lintian)

@@ -13,6 +13,7 @@ pub(crate) mod packages;
 pub(crate) mod redis_server;
 pub(crate) mod resp;
 pub(crate) mod run;
+mod runner;
 mod seed;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation;

@@ -1,11 +1,8 @@
-//! Gives each simulation a process: the test starts its own program again, and names itself.
-//!
-//! tokio and others derive random numbers from global counters, so other tests in the process would change the run.
+//! Runs each simulation in [its own process](simulator::isolate), and collects its story.
 
 use std::{
-    env,
     fs::{self, File},
-    process::{Command, Stdio},
+    process::Stdio,
     thread,
     time::{Duration, Instant},
 };
@@ -14,9 +11,6 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use super::{machine, tell};
 use crate::harness::{SEED, cluster::Slot, seed};
-
-/// This variable is set in the process of a simulation.
-const INSIDE: &str = "RAFTNODE_SIMULATED";
 
 /// A run that takes this much real time hangs.
 const HANGS: Duration = Duration::from_secs(600);
@@ -48,7 +42,7 @@ impl Outcome {
 
 /// Calls `launch`, which may run `test` with any seeds.
 pub(crate) fn run_many(test: impl AsyncFnOnce() + Send, launch: impl FnOnce(&Launcher)) {
-    if env::var_os(INSIDE).is_none() {
+    if !simulator::is_isolated() {
         let _slot = Slot::shared();
         let test = thread::current().name().expect("a test").to_owned();
         return launch(&Launcher { test });
@@ -75,9 +69,8 @@ impl Launcher {
         // The names of temporary files follow from the seed, so runs must not share a folder.
         let folder = tempfile::tempdir().expect("temporary directory");
         let (began, story) = (Instant::now(), folder.path().join("story"));
-        let mut child = Command::new(env::current_exe().expect("path of the test binary"))
-            .args([&self.test, "--exact", "--include-ignored", "--nocapture"])
-            .envs([(INSIDE, "1"), (SEED, &seed.to_string())])
+        let mut child = simulator::isolate(&self.test)
+            .env(SEED, seed.to_string())
             // Otherwise TLS mixes the instructions RDRAND and RDSEED of x86 into its random numbers.
             .env("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000")
             .env("TMPDIR", folder.path())

@@ -15,6 +15,7 @@
 //! | [`network`] | Carries bytes between sockets, over links that may be slow or cut. |
 //! | [`disk`] | Remembers what was not synced, and loses it in a crash. |
 //! | [`machine`] | Starts and ends processes, and has their faults. |
+//! | [`isolation`] | Keeps other tests out of the process. |
 //!
 //! # Caveats
 //!
@@ -26,6 +27,7 @@
 //!   repeatable only as the first one in its process.
 
 mod disk;
+mod isolation;
 mod machine;
 mod network;
 mod scheduler;
@@ -35,6 +37,7 @@ mod tests;
 
 use std::{panic, thread, time::Duration};
 
+pub use isolation::{is_isolated, isolate};
 pub use machine::{Crash, Ending, Machine};
 pub use network::Link;
 pub use scheduler::outside;
@@ -44,7 +47,11 @@ use scheduler::{State, Thread};
 const STACK_BYTES: usize = 16 << 20;
 
 /// Runs a test in a new simulation. The test has a machine without faults.
+///
+/// # Panics
+/// Panics unless [`isolate`] has started this process.
 pub fn run<T: Send>(seed: u64, test: impl FnOnce() -> T + Send) -> T {
+    assert!(is_isolated(), "a simulation needs its own process");
     // A new thread has drawn no random numbers yet.
     let mut builder = thread::Builder::new().stack_size(STACK_BYTES);
     if let Some(name) = thread::current().name() {

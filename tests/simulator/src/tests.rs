@@ -14,6 +14,22 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+/// Runs the calling test in its own process.
+fn alone(test: impl FnOnce()) {
+    if is_isolated() {
+        return test();
+    }
+    let output = isolate(thread::current().name().unwrap()).output().unwrap();
+    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"));
+}
+
+#[test]
+#[should_panic = "needs its own process"]
+fn a_simulation_refuses_to_run_beside_other_tests() {
+    run(1, || ());
+}
+
 fn idle() -> u8 {
     loop {
         sleep(SECOND);
@@ -22,85 +38,93 @@ fn idle() -> u8 {
 
 #[test]
 fn the_seed_decides_the_order_of_threads_and_their_random_numbers() {
-    let race = |seed| {
-        run(seed, || {
-            let (sender, receiver) = mpsc::channel();
-            thread::scope(|scope| {
-                for (number, sender) in vec![sender; 8].into_iter().enumerate() {
-                    scope.spawn(move || sender.send((number, rand::random::<u64>())));
-                }
-            });
-            (Vec::from_iter(receiver), fingerprint())
-        })
-    };
-    assert_eq!(race(1), race(1));
-    let order = |seed| Vec::from_iter(race(seed).0.into_iter().map(|it| it.0));
-    assert_ne!(order(1), order(2));
+    alone(|| {
+        let race = |seed| {
+            run(seed, || {
+                let (sender, receiver) = mpsc::channel();
+                thread::scope(|scope| {
+                    for (number, sender) in vec![sender; 8].into_iter().enumerate() {
+                        scope.spawn(move || sender.send((number, rand::random::<u64>())));
+                    }
+                });
+                (Vec::from_iter(receiver), fingerprint())
+            })
+        };
+        assert_eq!(race(1), race(1));
+        let order = |seed| Vec::from_iter(race(seed).0.into_iter().map(|it| it.0));
+        assert_ne!(order(1), order(2));
+    });
 }
 
 #[test]
 fn time_passes_only_while_all_threads_wait() {
-    run(1, || {
-        let (began, (sender, receiver)) = (Instant::now(), mpsc::channel());
-        let late = thread::spawn(move || {
-            sleep(3600 * SECOND);
-            sender.send(())
+    alone(|| {
+        run(1, || {
+            let (began, (sender, receiver)) = (Instant::now(), mpsc::channel());
+            let late = thread::spawn(move || {
+                sleep(3600 * SECOND);
+                sender.send(())
+            });
+            assert!(receiver.recv_timeout(60 * SECOND).is_err());
+            assert_eq!(began.elapsed(), 60 * SECOND);
+            late.join().unwrap().unwrap();
+            assert_eq!(began.elapsed(), 3600 * SECOND);
         });
-        assert!(receiver.recv_timeout(60 * SECOND).is_err());
-        assert_eq!(began.elapsed(), 60 * SECOND);
-        late.join().unwrap().unwrap();
-        assert_eq!(began.elapsed(), 3600 * SECOND);
     });
 }
 
 #[test]
 fn a_crash_tears_only_what_was_not_synced() {
-    let crash = |survival| {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("file");
-        run(1, || {
-            let (machine, path) = (Machine::new(directory.path()), path.clone());
-            machine.start(move || {
-                let mut file = File::create(path).unwrap();
-                file.write_all(&[1; 1 << 16]).unwrap();
-                file.sync_data().unwrap();
-                file.write_all_at(&[2; 1 << 16], 1 << 15).unwrap();
-                idle()
+    alone(|| {
+        let crash = |survival| {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("file");
+            run(1, || {
+                let (machine, path) = (Machine::new(directory.path()), path.clone());
+                machine.start(move || {
+                    let mut file = File::create(path).unwrap();
+                    file.write_all(&[1; 1 << 16]).unwrap();
+                    file.sync_data().unwrap();
+                    file.write_all_at(&[2; 1 << 16], 1 << 15).unwrap();
+                    idle()
+                });
+                sleep(SECOND);
+                let is_silent = false;
+                machine.crash(Crash {
+                    survival,
+                    is_silent,
+                });
             });
-            sleep(SECOND);
-            let is_silent = false;
-            machine.crash(Crash {
-                survival,
-                is_silent,
-            });
-        });
-        fs::read(path).unwrap()
-    };
-    assert_eq!(crash(0.0), [1; 1 << 16]);
-    assert_eq!(crash(1.0)[1 << 15..], [2; 1 << 16]);
-    let torn = crash(0.5);
-    assert_eq!(torn[..1 << 15], [1; 1 << 15]);
-    let replaced = &torn[1 << 15..1 << 16];
-    assert!(replaced.contains(&1) && replaced.contains(&2));
+            fs::read(path).unwrap()
+        };
+        assert_eq!(crash(0.0), [1; 1 << 16]);
+        assert_eq!(crash(1.0)[1 << 15..], [2; 1 << 16]);
+        let torn = crash(0.5);
+        assert_eq!(torn[..1 << 15], [1; 1 << 15]);
+        let replaced = &torn[1 << 15..1 << 16];
+        assert!(replaced.contains(&1) && replaced.contains(&2));
+    });
 }
 
 #[test]
 fn a_full_disk_lets_no_file_grow() {
-    let directory = tempfile::tempdir().unwrap();
-    let ending = run(1, || {
-        let machine = Machine::new(directory.path());
-        machine.start(|| {
-            let mut file = File::create(machine.directory().join("file")).unwrap();
-            file.write_all(b"old").unwrap();
-            machine.set_free_space(0);
-            assert_eq!(file.write(b"x").unwrap_err().kind(), ErrorKind::StorageFull);
-            file.write_all_at(b"new", 0).unwrap();
-            7
+    alone(|| {
+        let directory = tempfile::tempdir().unwrap();
+        let ending = run(1, || {
+            let machine = Machine::new(directory.path());
+            machine.start(|| {
+                let mut file = File::create(machine.directory().join("file")).unwrap();
+                file.write_all(b"old").unwrap();
+                machine.set_free_space(0);
+                assert_eq!(file.write(b"x").unwrap_err().kind(), ErrorKind::StorageFull);
+                file.write_all_at(b"new", 0).unwrap();
+                7
+            });
+            sleep(SECOND);
+            machine.ending()
         });
-        sleep(SECOND);
-        machine.ending()
+        assert_eq!(ending, Some(Ending::Exited(7)));
     });
-    assert_eq!(ending, Some(Ending::Exited(7)));
 }
 
 /// Returns a machine that sends `bytes` and then idles, and the connection on which they arrive.
@@ -120,29 +144,33 @@ fn sender(bytes: usize) -> (&'static Machine, TcpStream) {
 
 #[test]
 fn a_link_has_a_delay_and_a_rate() {
-    run(1, || {
-        let (machine, mut socket) = sender(128 << 10);
-        change_link(Some(machine), None, |link| {
-            (link.delay, link.rate) = (SECOND, Some(64 << 10));
+    alone(|| {
+        run(1, || {
+            let (machine, mut socket) = sender(128 << 10);
+            change_link(Some(machine), None, |link| {
+                (link.delay, link.rate) = (SECOND, Some(64 << 10));
+            });
+            socket.read_exact(&mut [0; 128 << 10]).unwrap();
+            assert_eq!(elapsed().as_millis(), 3001);
         });
-        socket.read_exact(&mut [0; 128 << 10]).unwrap();
-        assert_eq!(elapsed().as_millis(), 3001);
     });
 }
 
 #[test]
 fn a_kill_closes_connections_and_a_power_cut_does_not() {
-    run(1, || {
-        for is_silent in [false, true] {
-            let (machine, mut socket) = sender(0);
-            let survival = 0.0;
-            machine.crash(Crash {
-                survival,
-                is_silent,
-            });
-            assert_eq!(socket.read(&mut [0]).is_err(), is_silent);
-            machine.start(idle);
-            assert_eq!(socket.read(&mut [0]).unwrap(), 0);
-        }
+    alone(|| {
+        run(1, || {
+            for is_silent in [false, true] {
+                let (machine, mut socket) = sender(0);
+                let survival = 0.0;
+                machine.crash(Crash {
+                    survival,
+                    is_silent,
+                });
+                assert_eq!(socket.read(&mut [0]).is_err(), is_silent);
+                machine.start(idle);
+                assert_eq!(socket.read(&mut [0]).unwrap(), 0);
+            }
+        });
     });
 }
