@@ -13,6 +13,7 @@
 //! - The members use the memory store. A member counts its data, but its process always takes the same memory.
 //! - No time passes while a script runs, so only its other limits stop it.
 
+mod conditions;
 mod launch;
 mod machine;
 mod tests;

@@ -1,9 +1,17 @@
 //! Each fault of the simulation has the effect of the real one.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::ErrorKind,
+    net::ToSocketAddrs,
+    time::{Duration, Instant},
+};
 
 use common::{Error, types::Consistency};
-use tokio::time::{sleep, timeout};
+use simulator::{Ending, Lookup};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 
 use super::{cut, heal, machine};
 use crate::harness::{
@@ -101,3 +109,72 @@ async fn signals_stop_and_end_a_member() {
 }
 
 simulated!(signals_stop_and_end_a_member);
+
+async fn a_connection_and_its_refusal_take_a_round_trip() {
+    let mut cluster = Cluster::single(&[]).await;
+    let member = Some(machine(&cluster.members()[0]));
+    for (from, to) in [(None, member), (member, None)] {
+        simulator::change_link(from, to, |link| link.delay = Duration::from_secs(1));
+    }
+    for error in [None, Some(ErrorKind::ConnectionRefused)] {
+        let began = Instant::now();
+        let connected = TcpStream::connect(cluster.address(0)).await;
+        assert_eq!(connected.err().map(|it| it.kind()), error);
+        assert_eq!(began.elapsed().as_secs(), 2);
+        cluster.member(0).kill();
+    }
+}
+
+simulated!(a_connection_and_its_refusal_take_a_round_trip);
+
+async fn a_write_takes_a_round_trip_and_a_sync() {
+    let cluster = Cluster::start(&[]).await;
+    cluster.settled().await;
+    let direct = cluster.direct(cluster.leader().await).await;
+    cluster.set_round_trip(Duration::from_millis(40));
+    cluster.set_sync_time(Duration::from_millis(100));
+    let began = Instant::now();
+    direct.put("default", "k", "v").await.expect("put");
+    assert!(began.elapsed() >= Duration::from_millis(140));
+}
+
+simulated!(a_write_takes_a_round_trip_and_a_sync);
+
+async fn a_lookup_is_instant_or_slow_or_fails() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    cluster.use_host_names();
+    let member = &cluster.members()[0];
+    for (lookup, minutes, code) in [
+        (Lookup::Instant, 0, 0),
+        (Lookup::Slow(MINUTE), 1, 0),
+        (Lookup::Failing, 0, 1),
+    ] {
+        cluster.set_lookup(lookup);
+        let name = member.named_peer();
+        machine(member).start(move || {
+            let began = Instant::now();
+            let found = name.to_socket_addrs();
+            assert_eq!(began.elapsed(), minutes * MINUTE);
+            found.is_err().into()
+        });
+        sleep(2 * MINUTE).await;
+        assert_eq!(machine(member).ending(), Some(Ending::Exited(code)));
+    }
+}
+
+simulated!(a_lookup_is_instant_or_slow_or_fails);
+
+async fn a_host_name_follows_its_member() {
+    let mut cluster = Access::Closed.prepare(3, &[]);
+    cluster.use_host_names();
+    let mut cluster = cluster.started().await;
+    let moved = cluster.follower().await;
+    cluster.member(moved).kill();
+    cluster.member(moved).change_address();
+    cluster.member(moved).start();
+    let space = cluster.client().await.namespace("default");
+    space.put("k", "v").await.expect("put");
+    cluster.assert_replicas_equal("default").await;
+}
+
+simulated!(a_host_name_follows_its_member);

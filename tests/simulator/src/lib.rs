@@ -13,6 +13,7 @@
 //! | --- | --- |
 //! | [`scheduler`] | Decides which thread runs, and advances the time. |
 //! | [`network`] | Carries bytes between sockets, over links that may be slow or cut. |
+//! | [`names`] | Looks up host names. |
 //! | [`disk`] | Remembers what was not synced, and loses it in a crash. |
 //! | [`machine`] | Starts and ends processes, and has their faults. |
 //! | [`isolation`] | Keeps other tests out of the process. |
@@ -29,6 +30,7 @@
 mod disk;
 mod isolation;
 mod machine;
+mod names;
 mod network;
 mod scheduler;
 mod system;
@@ -39,6 +41,7 @@ use std::{panic, thread, time::Duration};
 
 pub use isolation::{is_isolated, isolate};
 pub use machine::{Crash, Ending, Machine};
+pub use names::{Lookup, set_address};
 pub use network::Link;
 pub use scheduler::outside;
 use scheduler::{State, Thread};

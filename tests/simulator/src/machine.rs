@@ -10,7 +10,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use crate::{STACK_BYTES, current, network::Host, scheduler::Thread, with};
+use crate::{Lookup, STACK_BYTES, current, network::Host, scheduler::Thread, with};
 
 /// The exit code of a Rust program after a panic.
 const PANICKED: u8 = 101;
@@ -26,6 +26,7 @@ pub struct Machine {
     is_disk_stalled: AtomicBool,
     sync_millis: AtomicU64,
     free_space: AtomicU64,
+    lookup: Mutex<Lookup>,
     /// The milliseconds by which the monotonic clock has jumped.
     jumped: AtomicU64,
     /// The seconds by which the wall clock is ahead.
@@ -72,6 +73,7 @@ impl Machine {
             is_disk_stalled: AtomicBool::new(false),
             sync_millis: AtomicU64::new(1),
             free_space: AtomicU64::new(Self::DISK_BYTES),
+            lookup: Mutex::default(),
             jumped: AtomicU64::new(0),
             ahead: AtomicI64::new(0),
         }))
@@ -145,7 +147,7 @@ impl Machine {
         self.is_disk_stalled.store(is_stalled, Relaxed);
     }
 
-    /// Sets how long a sync takes. It is a millisecond at first.
+    /// Sets how long a sync takes, in whole milliseconds. It is a millisecond at first.
     pub fn set_sync_time(&self, time: Duration) {
         self.sync_millis.store(time.as_millis() as u64, Relaxed);
     }
@@ -166,6 +168,15 @@ impl Machine {
     /// Sets the free bytes of the disk. Writes do not change them, but fail if they need more.
     pub fn set_free_space(&self, bytes: u64) {
         self.free_space.store(bytes, Relaxed);
+    }
+
+    /// Sets how the name server answers.
+    pub fn set_lookup(&self, lookup: Lookup) {
+        *self.lookup.lock() = lookup;
+    }
+
+    pub(crate) fn lookup(&self) -> Lookup {
+        *self.lookup.lock()
     }
 
     /// Sets the wall clock this many seconds ahead of the true date.

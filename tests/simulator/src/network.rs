@@ -47,7 +47,7 @@ impl Host {
 pub struct Link {
     /// Whether it holds back all bytes. New connections hang if either direction is cut.
     pub is_cut: bool,
-    /// The time that bytes take, beyond a millisecond.
+    /// The time that bytes take, beyond a millisecond. A new connection, or its refusal, takes a round trip.
     pub delay: Duration,
     /// The most bytes per second on each connection.
     pub rate: Option<u64>,
@@ -70,8 +70,33 @@ pub(crate) struct Network {
 struct Connection {
     /// The client and the server.
     ends: [End; 2],
-    /// The listener, while a cut keeps the connection from reaching it.
-    pending: Option<SockAddr>,
+    pending: Option<Handshake>,
+}
+
+/// The first round trip of a connection, over a link that is delayed or cut.
+struct Handshake {
+    listener: SockAddr,
+    /// When it ends. `None` until the link carries it.
+    due: Option<u64>,
+    /// The bytes that fill the buffer of the client. A runtime takes a socket that is writable for connected.
+    filler: usize,
+}
+
+impl Handshake {
+    fn begin(client: &Socket, listener: SockAddr) -> io::Result<Self> {
+        // A Unix socket is writable while at most a quarter of its buffer is used.
+        let filler = client.send(&vec![0; client.send_buffer_size()? / 4 + 1])?;
+        Ok(Self {
+            listener,
+            due: None,
+            filler,
+        })
+    }
+
+    fn finish(&self, [client, server]: &[End; 2]) -> io::Result<()> {
+        server.socket.connect(&self.listener)?;
+        (&client.socket).read_exact(&mut vec![0; self.filler])
+    }
 }
 
 /// The socket with which the network talks to one end of a connection.
@@ -106,6 +131,11 @@ fn bound(name: &SockAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     socket.bind(name)?;
     Ok(socket)
+}
+
+/// Returns the delays of both ways in milliseconds, unless one is cut.
+fn round_trip([there, back]: [Option<Link>; 2]) -> Option<u64> {
+    Some((there?.delay + back?.delay).as_millis() as u64)
 }
 
 impl Network {
@@ -168,8 +198,8 @@ impl Network {
         let (server, listener) = self.listeners.get(&to).cloned().ok_or_else(refused)?;
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, self.next_port()));
         let to_server = bound(&name(from)?)?;
-        let is_open = self.ways(host, server).iter().all(Option::is_some);
-        if is_open {
+        let is_instant = round_trip(self.ways(host, server)) == Some(0);
+        if is_instant {
             to_server.connect(&listener)?;
         }
         let gate_name = name(to)?;
@@ -184,7 +214,9 @@ impl Network {
         self.events.add(&to_server, 2 * number + 1);
         let connection = Connection {
             ends: [End::new(host, to_client), End::new(server, to_server)],
-            pending: (!is_open).then_some(listener),
+            pending: (!is_instant)
+                .then(|| Handshake::begin(socket, listener))
+                .transpose()?,
         };
         self.connections.insert(number, connection);
         self.active.insert(number);
@@ -218,12 +250,16 @@ impl Network {
         }
         let mut next = u64::MAX;
         self.each(|_, connection, ways| {
-            if let Some(listener) = &connection.pending {
-                if ways.iter().any(Option::is_none) {
+            if let Some(handshake) = &mut connection.pending {
+                let Some(trip) = round_trip(ways) else {
+                    return true;
+                };
+                let due = *handshake.due.get_or_insert(now + trip);
+                next = next.min(due);
+                if due > now {
                     return true;
                 }
-                next = now;
-                if connection.ends[1].socket.connect(listener).is_err() {
+                if handshake.finish(&connection.ends).is_err() {
                     return false;
                 }
                 connection.pending = None;

@@ -7,6 +7,7 @@ use std::{
     cell::Cell,
     collections::{BTreeMap, BTreeSet},
     ffi::c_short,
+    net::IpAddr,
     os::fd::RawFd,
     ptr,
     sync::atomic::{
@@ -51,6 +52,8 @@ pub(crate) struct State {
     pub(crate) owners: BTreeMap<RawFd, &'static Machine>,
     pub(crate) machines: usize,
     pub(crate) network: Network,
+    /// The address of each host name.
+    pub(crate) names: BTreeMap<String, IpAddr>,
     pub(crate) disks: Disks,
     /// Makes the choices of the simulation.
     pub(crate) rng: StdRng,
@@ -110,6 +113,7 @@ pub(crate) fn enter<T>(seed: u64, test: impl FnOnce() -> T) -> T {
         owners: BTreeMap::new(),
         machines: 0,
         network: Network::new(),
+        names: BTreeMap::new(),
         disks: Disks::default(),
         entropy: StdRng::from_rng(&mut rng),
         rng,

@@ -1,7 +1,7 @@
-//! TCP.
+//! TCP and host names.
 
 use std::{
-    ffi::{c_int, c_short, c_void},
+    ffi::{CStr, c_char, c_int, c_short, c_void},
     io,
     net::SocketAddr,
     os::fd::BorrowedFd,
@@ -9,12 +9,13 @@ use std::{
     time::Duration,
 };
 
-use libc::{sockaddr, socklen_t};
+use libc::{addrinfo, sockaddr, socklen_t};
 use socket2::{SockAddr, SockAddrStorage, SockRef, Socket};
 
 use super::{files::owned, real, status};
 use crate::{
     machine::host,
+    names,
     network::{Host, Network, address_of},
     outside,
     scheduler::{Event, Thread},
@@ -106,7 +107,36 @@ replace! {
     };
 
     fn connect(file: c_int, address: *const sockaddr, length: socklen_t) -> c_int = |thread, original| {
-        with_network(thread, (file, address, length), Network::connect).unwrap_or_else(original)
+        let result = with_network(thread, (file, address, length), Network::connect);
+        if result == Some(0) {
+            wait_for(thread, file, libc::POLLOUT);
+        }
+        result.unwrap_or_else(original)
+    };
+
+    // A runtime asks for the error after a handshake. The network can end a refused one only with a reset.
+    fn getsockopt(
+        file: c_int, level: c_int, name: c_int, value: *mut c_void, length: *mut socklen_t
+    ) -> c_int = |_, original| {
+        let (result, error) = (original(), value.cast::<c_int>());
+        if (result, level, name) == (0, libc::SOL_SOCKET, libc::SO_ERROR) && *error == libc::ECONNRESET {
+            *error = libc::ECONNREFUSED;
+        }
+        result
+    };
+
+    fn getaddrinfo(
+        name: *const c_char, service: *const c_char, hints: *const addrinfo, found: *mut *mut addrinfo
+    ) -> c_int = |thread, original| {
+        let name = (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy());
+        let Some(name) = name.filter(|it| it.ends_with(names::DOMAIN)) else { return outside(original) };
+        match names::look_up(thread, &name) {
+            Ok(address) => {
+                let digits = format!("{address}\0");
+                outside(|| libc::getaddrinfo(digits.as_ptr().cast(), service, hints, found))
+            }
+            Err(code) => code,
+        }
     };
 
     fn accept4(file: c_int, address: *mut sockaddr, length: *mut socklen_t, flags: c_int) -> c_int = |thread, original| {
