@@ -14,6 +14,8 @@
 //! In a closed cluster, a connection starts with a TLS handshake; see [`Credentials`].
 
 mod codec;
+#[doc(hidden)]
+pub mod names;
 mod rotation;
 mod socket;
 

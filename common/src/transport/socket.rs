@@ -520,7 +520,7 @@ pub async fn refuse_tls(mut socket: Socket) -> io::Result<()> {
 /// [`io::ErrorKind::PermissionDenied`] if the server belongs to another cluster, or is not closed.
 /// [`io::ErrorKind::NotConnected`] if it waits to join one.
 pub async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Result<Socket> {
-    let socket = TcpStream::connect(address).await?;
+    let socket = super::names::connect(address).await?;
     tune(&socket)?;
     let Some(credentials) = credentials else {
         return Ok(socket.into());

@@ -1,0 +1,163 @@
+//! Lets members find each other while their name server is slow or down. Only `raftnoded` may use it.
+//!
+//! Each connection looks its host up, so a new address counts at once. If the lookup fails or takes long, the connection
+//! uses the last known addresses, and the lookup continues in the background.
+//!
+//! A member checks who answers, so an outdated address does no harm. A new client could not tell its cluster from another
+//! one. That is why only the runtime of a member [remembers](remember) addresses.
+
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Shared},
+};
+use parking_lot::Mutex;
+use tokio::{
+    net::{TcpStream, lookup_host},
+    runtime::{self, Handle},
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
+
+/// How long a lookup may delay connections to a known host.
+const PATIENCE: Duration = Duration::from_millis(50);
+
+/// The most lookups at a time. Each blocks a thread until the name server answers, and the same threads read data.
+const MAX_LOOKUPS: usize = 8;
+
+/// The most hosts that are remembered. A node that asks to join can name any.
+const MAX_HOSTS: usize = 256;
+
+/// The hosts of each runtime that remembers them. Simulated members share a process.
+static RUNTIMES: Mutex<Vec<(runtime::Id, Arc<Hosts>)>> = Mutex::new(Vec::new());
+
+type Found = Result<Vec<SocketAddr>, Arc<io::Error>>;
+
+/// A lookup, which all connections to its host share.
+#[derive(Clone)]
+struct Lookup {
+    began: Instant,
+    result: Shared<BoxFuture<'static, Found>>,
+}
+
+#[derive(Default)]
+struct Host {
+    /// The result of the last lookup that has succeeded.
+    addresses: Option<Vec<SocketAddr>>,
+    running: Option<Lookup>,
+    has_lookup_failed: bool,
+    /// When it accepted the last connection, unless it did not.
+    reached: Option<Instant>,
+}
+
+struct Hosts {
+    by_name: Mutex<BTreeMap<String, Host>>,
+    threads: Semaphore,
+}
+
+/// Makes the current runtime remember the addresses of hosts.
+pub fn remember() {
+    if Hosts::current().is_none() {
+        let hosts = Hosts {
+            by_name: Mutex::default(),
+            threads: Semaphore::new(MAX_LOOKUPS),
+        };
+        RUNTIMES
+            .lock()
+            .push((Handle::current().id(), Arc::new(hosts)));
+    }
+}
+
+/// Returns whether the host of an address accepts connections, although its name does not resolve.
+pub fn is_unresolved(address: &str) -> bool {
+    let Some(((name, _), hosts)) = split(address).zip(Hosts::current()) else {
+        return false;
+    };
+    let by_name = hosts.by_name.lock();
+    by_name
+        .get(name)
+        .is_some_and(|host| host.has_lookup_failed && host.reached.is_some())
+}
+
+/// Opens a TCP connection to `HOST:PORT`.
+pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    let Some(((name, port), hosts)) = split(address).zip(Hosts::current()) else {
+        return TcpStream::connect(address).await;
+    };
+    let found = hosts.resolve(name).await;
+    let mut addresses = found.map_err(|error| io::Error::new(error.kind(), error))?;
+    for address in &mut addresses {
+        address.set_port(port);
+    }
+    let connected = TcpStream::connect(&*addresses).await;
+    hosts.update(name, |host| {
+        host.reached = connected.is_ok().then(Instant::now)
+    });
+    connected
+}
+
+/// Returns the host name and the port, unless the address needs no lookup.
+fn split(address: &str) -> Option<(&str, u16)> {
+    if address.parse::<SocketAddr>().is_ok() {
+        return None;
+    }
+    let (name, port) = address.rsplit_once(':')?;
+    Some((name, port.parse().ok()?))
+}
+
+impl Hosts {
+    fn current() -> Option<Arc<Self>> {
+        let own = Handle::try_current().ok()?.id();
+        let all = RUNTIMES.lock();
+        all.iter()
+            .find(|(id, _)| *id == own)
+            .map(|(_, hosts)| Arc::clone(hosts))
+    }
+
+    fn update<T>(&self, name: &str, change: impl FnOnce(&mut Host) -> T) -> T {
+        let mut by_name = self.by_name.lock();
+        if by_name.len() > MAX_HOSTS {
+            let oldest = by_name.values().map(|host| host.reached).min().flatten();
+            by_name.retain(|_, host| host.reached > oldest);
+        }
+        change(by_name.entry(name.to_owned()).or_default())
+    }
+
+    async fn resolve(self: &Arc<Self>, name: &str) -> Found {
+        let (lookup, known) = self.update(name, |host| {
+            let lookup = host.running.get_or_insert_with(|| self.start_lookup(name));
+            (lookup.clone(), host.addresses.clone())
+        });
+        let Some(known) = known else {
+            return lookup.result.await;
+        };
+        match timeout_at(lookup.began + PATIENCE, lookup.result).await {
+            Ok(Ok(found)) => Ok(found),
+            Ok(Err(_)) | Err(_) => Ok(known),
+        }
+    }
+
+    /// Starts a lookup in a task, so that it counts even if all its connections have given up.
+    fn start_lookup(self: &Arc<Self>, name: &str) -> Lookup {
+        let result = Arc::clone(self).look_up(name.to_owned()).boxed().shared();
+        tokio::spawn(result.clone());
+        Lookup {
+            began: Instant::now(),
+            result,
+        }
+    }
+
+    async fn look_up(self: Arc<Self>, name: String) -> Found {
+        let _thread = self.threads.acquire().await;
+        let found = lookup_host((name.as_str(), 0)).await.map(Vec::from_iter);
+        self.update(&name, |host| {
+            host.running = None;
+            host.has_lookup_failed = found.is_err();
+            if let Ok(addresses) = &found {
+                host.addresses = Some(addresses.clone());
+            }
+        });
+        found.map_err(Arc::new)
+    }
+}
