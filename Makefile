@@ -300,13 +300,13 @@ bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH
 	$(recent-etcd)
 	cargo build --locked --release $(PROGRAMS)
 	cargo build --locked --release -p floor
-	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput:: $(if $(BENCH_SUBJECTS)$(BENCH_LOADS),,benchmarks::etcd::)
+	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput:: $(if $(BENCH_SUBJECTS)$(BENCH_LOADS),,benchmarks::etcd:: --skip slow_failover)
 
 bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, latency, lists, watches or failover; BENCH_SUBJECTS)
 	@$(prebuilt-rocksdb)
 	$(recent-etcd)
 	cargo build --locked --release $(PROGRAMS)
-	$(BENCHMARK) benchmarks::etcd::$(BENCH_ONLY)
+	$(BENCHMARK) benchmarks::etcd::$(BENCH_ONLY) $(if $(BENCH_ONLY),,--skip slow_failover)
 
 bench-instructions: setup-all ## Count the instructions and allocations of a request (BENCH_SUBJECTS, BENCH_LOADS, BENCH_PROFILES=FOLDER)
 	@$(call install,command -v valgrind,valgrind)
@@ -315,8 +315,9 @@ bench-instructions: setup-all ## Count the instructions and allocations of a req
 	BENCH_PROFILES=$(abspath $(BENCH_PROFILES)) $(BENCHMARK) benchmarks::instructions::
 
 bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd
-	@$(recent-etcd)
-	$(BENCHMARK) benchmarks::leader:: $(if $(BENCH_SUBJECTS),,benchmarks::etcd::failover::)
+	@$(call install,command -v strace,strace)
+	$(recent-etcd)
+	$(BENCHMARK) benchmarks::leader:: $(if $(BENCH_SUBJECTS),,benchmarks::etcd::failover:: benchmarks::etcd::slow_failover::)
 
 bench-sick-member: optimized ## Count the locks that a sick member costs, compared with etcd (needs root)
 	@$(call install,command -v iptables && command -v ip && command -v strace && command -v redis-cli,iptables iproute2 strace redis-tools)

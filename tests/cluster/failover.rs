@@ -148,6 +148,21 @@ async fn one_false_alarm_does_not_depose_the_leader() {
     load.stop().await.verify(&cluster).await;
 }
 
+#[tokio::test]
+async fn a_follower_that_forwards_writes_stays_fit_although_a_new_connection_fails() {
+    let (cluster, links) = Cluster::prepare_behind_links(3, &["--election-timeout", "3s"], SEED);
+    let cluster = cluster.started().await;
+    let leader = cluster.leader().await;
+    let follower = cluster.follower().await;
+    links.refuse(follower, leader);
+    let details = wait_for("the follower reports the link", async || {
+        let details = cluster.details(follower).await?;
+        (!details.unreachable_voters.is_empty()).then_some(details)
+    })
+    .await;
+    assert_eq!(details.unfit, None);
+}
+
 /// The follower with missing entries runs first, and must lose.
 #[tokio::test]
 async fn a_member_with_missing_entries_does_not_become_leader() {

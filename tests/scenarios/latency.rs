@@ -5,7 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::harness::{
-    cluster::{Cluster, wait_at_most},
+    cluster::{Cluster, FAST_ELECTIONS, wait_at_most},
     faults::links::Delay,
     run::{Plan, Run},
 };
@@ -76,12 +76,10 @@ async fn s05_slow_links_and_broken_connections(store: &'static str) {
 
 scenario!(s05_slow_links_and_broken_connections);
 
-/// The proxy delays the handshake of TCP only one way. So connecting takes as long as with round trips of 200 ms.
 #[tokio::test]
 async fn a_closed_cluster_spans_continents() {
-    let settings = ["--heartbeat", "500ms", "--election-timeout", "2s"];
-    let (mut cluster, links) = Cluster::prepare_behind_links(3, &settings, 0);
-    links.delay(Delay::new(Duration::from_millis(120), Duration::ZERO));
+    let (mut cluster, links) = Cluster::prepare_behind_links(3, &FAST_ELECTIONS, 0);
+    links.delay(Delay::new(Duration::from_millis(250), Duration::ZERO));
     cluster.close();
     let mut cluster = cluster.started().await;
     let client = cluster.client().await.with_timeout(Duration::from_secs(60));

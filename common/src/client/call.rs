@@ -220,6 +220,24 @@ impl Client {
         .await
     }
 
+    /// Returns whether the leader itself replies on the connection for writes. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn reaches_leader(&self) -> bool {
+        let deadline = Instant::now() + self.timeout;
+        let greeted = self.call(deadline, Kind::Idempotent, |link, context| async move {
+            // Writes take a detour through another member.
+            if !link.leads() {
+                return Ok(Ok(false));
+            }
+            let welcome = link.data.greet(context, None).await?;
+            Ok(welcome.and_then(|welcome| match welcome.leader {
+                Some(leader) if leader.id == welcome.node_id => Ok(true),
+                leader => Err(Error::NotLeader { leader }),
+            }))
+        });
+        greeted.await.unwrap_or(false)
+    }
+
     /// Sends a read to a member that has its features.
     async fn send_read<T, F, Fut>(
         &self,
@@ -467,7 +485,9 @@ impl Client {
                     };
                     if !matches!(result, Ok(Ok(_))) {
                         let is_late = Instant::now() + REPLY_MARGIN >= until;
-                        timeouts = timeouts.saturating_add(1) * u8::from(is_late);
+                        // A member that reports the timeout itself does not hang, so that counts twice.
+                        let count = 1 + u8::from(result.is_ok());
+                        timeouts = timeouts.saturating_add(count) * u8::from(is_late);
                     }
                     match result {
                         Err(RpcError::Send(error)) => unsendable(&*error),
@@ -569,7 +589,7 @@ impl Client {
             Kind::Once | Kind::Idempotent => (self.timeout / 3).clamp(MIN_ATTEMPT, MAX_ATTEMPT),
         };
         let doublings = timeouts.saturating_sub(1).min(MAX_DOUBLINGS);
-        deadline.min(Instant::now() + limit * (1 << doublings))
+        deadline.min(Instant::now() + (limit + self.router.allowance()) * (1 << doublings))
     }
 
     /// Returns when another member leads, or this one hangs. A read would use up its timeout at a former leader that

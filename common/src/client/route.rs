@@ -126,6 +126,13 @@ impl Router {
         self.state.lock()
     }
 
+    /// Returns the time that the member in this process adds to its timeouts.
+    pub(super) fn allowance(&self) -> Duration {
+        self.local
+            .as_ref()
+            .map_or(Duration::ZERO, |member| member.allowance())
+    }
+
     /// Whether new connections are slow enough to open them in advance.
     pub(super) fn needs_standby(&self) -> bool {
         self.config.credentials.is_some() && !self.config.relay

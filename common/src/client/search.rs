@@ -307,7 +307,10 @@ impl Router {
         if self.config.relay {
             hello.program.push_str(FORWARDING);
         }
-        let timeout = self.config.connect_timeout;
+        let timeout = self
+            .config
+            .connect_timeout
+            .saturating_add(2 * self.allowance());
         let (link, welcome) = match &self.local {
             Some(member) if member.address() == address => Link::local(member, hello),
             _ => Link::open(address, self.config.credentials.as_ref(), hello, timeout).await?,
@@ -328,7 +331,9 @@ impl Router {
         let open = self.state().cached_link(address);
         // A firewall may have dropped the idle connection, so the timeout is short.
         if let Some(link) = open
-            && let Some((link, welcome)) = link.greet(await_leader, STAGGER + wait).await
+            && let Some((link, welcome)) = link
+                .greet(await_leader, STAGGER + self.allowance() + wait)
+                .await
         {
             self.check_cluster(address, &welcome.cluster_id)?;
             return Ok((link, welcome));

@@ -82,6 +82,11 @@ pub trait EmbeddedMember: Send + Sync {
     /// Returns the reply to a [`Hello`](crate::transport::Hello).
     fn welcome(&self) -> Welcome;
 
+    /// Returns the time that the network and the disks of the cluster add to a write.
+    fn allowance(&self) -> std::time::Duration {
+        std::time::Duration::ZERO
+    }
+
     /// Runs a request. With `follow_leader`, returns `NotLeader` instead of forwarding it.
     fn call(
         &self,

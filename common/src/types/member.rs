@@ -178,6 +178,8 @@ pub struct MemberDetails {
     pub differing: Vec<u64>,
     /// The ids of members whose data differs, while no majority tells which is right.
     pub disputing: Vec<u64>,
+    /// The milliseconds that it adds to its timeouts, because of the round trips and syncs that it has measured.
+    pub allowance_ms: u64,
 }
 
 /// A file system.
@@ -230,6 +232,18 @@ pub struct Lag {
 impl Lag {
     /// A member that lacks an older entry does not keep up. Its disk may hang or be full.
     pub const MAX_BEHIND: Duration = Duration::from_secs(2);
+
+    /// Returns the part of the lag that the [allowance](MemberDetails::allowance_ms) of the leader does not explain.
+    #[must_use]
+    pub fn beyond(&self, allowance: Duration) -> Self {
+        Self {
+            behind: self.behind.saturating_sub(allowance),
+            last_contact: self
+                .last_contact
+                .map(|since| since.saturating_sub(allowance)),
+            ..*self
+        }
+    }
 
     /// Returns whether the member acknowledges entries in time. After `silence` without a reply, it
     /// is considered down.

@@ -7,7 +7,7 @@ use common::{
     client::Route,
     protocol::Lineage,
     transport::Credentials,
-    types::{Lag, Member, MemberStatus, Role, TransferDirection},
+    types::{Lag, Member, MemberDetails, MemberStatus, Role, TransferDirection},
 };
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use tokio::net::TcpStream;
@@ -37,7 +37,7 @@ const QUORUM_LOST: Duration = Duration::from_secs(3);
 pub(crate) type Reply = (String, Result<MemberStatus, Error>);
 
 /// Asks the endpoints and every member that they name, with the credentials of a client. Each has
-/// `timeout` to respond.
+/// `timeout` to respond, and more if the others say that the cluster is slow.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if no member responds.
@@ -54,13 +54,14 @@ pub(crate) async fn ask(
     let mut relay: Option<String> = None;
     let mut reports = Vec::new();
     let mut far = Vec::new();
+    let mut extra = Duration::ZERO;
     loop {
         for route in next.drain(..) {
             if !asked.contains(&route) {
                 asked.push(route.clone());
                 pending.push(route.clone());
                 waiting.push(async move {
-                    let report = client.report_of(route.clone(), timeout).await;
+                    let report = client.report_of(route.clone(), timeout + extra).await;
                     (route, report)
                 });
             }
@@ -82,6 +83,9 @@ pub(crate) async fn ask(
             Ok(_) => _ = relay.get_or_insert_with(|| address.clone()),
             Err(_) => {}
         }
+        if let Ok(report) = &report {
+            extra = extra.max(extra_time(&report.details));
+        }
         replies.retain(|(known, _)| *known != address);
         reports.extend(report.clone());
         replies.push((address, report.map(|report| report.status)));
@@ -92,7 +96,12 @@ pub(crate) async fn ask(
     }
     // In the order of the endpoints, no matter which responded first.
     replies.sort_by_key(|(address, _)| asked.iter().position(|route| route.address() == address));
-    let mut survey = assemble(replies)?;
+    let allowance = allowance(
+        reports
+            .iter()
+            .map(|report| (&report.status, &report.details)),
+    );
+    let mut survey = assemble(replies, allowance)?;
     for report in &reports {
         survey.add_details(&report.status, &report.details);
     }
@@ -105,6 +114,20 @@ pub(crate) async fn ask(
         survey.remarks.extend(remark);
     }
     Ok(survey)
+}
+
+/// Returns the further time that the status of a distant member may take: four round trips.
+fn extra_time(details: &MemberDetails) -> Duration {
+    (2 * Duration::from_millis(details.allowance_ms)).min(2 * MEMBER_TIMEOUT)
+}
+
+/// Returns the lag that the leader expects from the network and the disks.
+pub(crate) fn allowance<'a>(
+    reports: impl Iterator<Item = (&'a MemberStatus, &'a MemberDetails)>,
+) -> Duration {
+    let leaders = reports.filter(|(status, _)| status.role == Role::Leader);
+    let latest = leaders.max_by_key(|(status, _)| status.term);
+    Duration::from_millis(latest.map_or(0, |(_, details)| details.allowance_ms))
 }
 
 /// Names the members that responded through another one and accept no connection from here.
@@ -138,11 +161,11 @@ fn silent(replies: &[Reply]) -> impl Iterator<Item = &Member> {
     })
 }
 
-/// Combines the replies of all members.
+/// Combines the replies of all members. A lag counts only beyond the [`allowance`].
 ///
 /// # Errors
 /// [`Error::Unreachable`] if no member responded.
-pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
+pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Survey, Error> {
     let mut reports: Vec<(String, MemberStatus)> = Vec::new();
     let mut errors: Vec<(String, Error)> = Vec::new();
     for (address, reply) in replies {
@@ -192,14 +215,14 @@ pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
     let leader = Leader::find(&members);
     let mut members: Vec<MemberReport> = members
         .into_iter()
-        .map(|(member, reply)| seen(member, reply, commit, leader.status.as_ref()))
+        .map(|(member, reply)| seen(member, reply, commit, leader.status.as_ref(), allowance))
         .collect();
     let voters = members.iter().filter(|seen| seen.member.voter);
     let voters_up = voters.clone().filter(|seen| seen.is_up()).count();
     let voters = voters.count();
     // Nodes that are in no membership: they form a cluster, wait for one, or were removed.
     for (_, status) in reports {
-        let mut other = seen(own_entry(&status), Ok(status), commit, None);
+        let mut other = seen(own_entry(&status), Ok(status), commit, None, allowance);
         if other.member.id != 0 && voters > 0 {
             other.health = Health::Removed;
         }
@@ -222,6 +245,7 @@ pub(crate) fn assemble(replies: Vec<Reply>) -> Result<Survey, Error> {
         remarks,
         is_closed: false,
         relay: None,
+        allowance,
         in_contact: leader.in_contact,
         quorum_lost: leader.quorum_lost,
     })
@@ -313,6 +337,7 @@ fn seen(
     answer: Result<MemberStatus, String>,
     commit: u64,
     leader: Option<&MemberStatus>,
+    allowance: Duration,
 ) -> MemberReport {
     let known = leader.and_then(|leader| leader.lags.iter().find(|lag| lag.id == member.id));
     let itself = leader.filter(|leader| leader.id == member.id);
@@ -325,7 +350,7 @@ fn seen(
         _ => ENTRIES_FAR_BEHIND,
     };
     let is_late = lag.is_some_and(|lag| lag > most)
-        || known.is_some_and(|known| known.behind > Lag::MAX_BEHIND);
+        || known.is_some_and(|known| known.beyond(allowance).behind > Lag::MAX_BEHIND);
     let health = match status {
         None => Health::Unreachable,
         Some(status) => match status.role {
@@ -369,7 +394,8 @@ fn seen(
     let heard = status.and_then(|status| status.since_leader);
     MemberReport {
         entries_behind: lag.or(lacks),
-        keeps_up: !is_late && known.is_none_or(|known| known.keeps_up(QUORUM_LOST)),
+        keeps_up: !is_late
+            && known.is_none_or(|known| known.beyond(allowance).keeps_up(QUORUM_LOST)),
         time_behind: known.map(|known| known.behind),
         last_contact: heard.or(known.and_then(|known| known.last_contact)),
         member,

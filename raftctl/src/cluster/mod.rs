@@ -33,7 +33,7 @@ use crate::output::{
     Exit, Failure,
     text::{counted, counted_as, size},
 };
-pub(crate) use ask::{MEMBER_TIMEOUT, Reply, ask, assemble, peer_address};
+pub(crate) use ask::{MEMBER_TIMEOUT, Reply, allowance, ask, assemble, peer_address};
 use effect::Counts;
 pub(crate) use findings::{Finding, Weight};
 pub(crate) use upgrade::NextStep;
@@ -287,6 +287,8 @@ pub(crate) struct Survey {
     pub(crate) is_closed: bool,
     /// The address of a member that relays connections to the others.
     relay: Option<String>,
+    /// See [`allowance`].
+    allowance: Duration,
     /// The time since the leader heard from a majority or, if the leader did not respond, since
     /// another member heard from it.
     in_contact: Option<Duration>,
@@ -330,14 +332,16 @@ impl Survey {
         };
         let is_stuck = |lag: &&Lag| {
             let is_voter = self.member(lag.id).is_some_and(|seen| seen.member.voter);
-            is_voter && lag.matched.is_some() && lag.behind > Lag::MAX_BEHIND
+            is_voter && lag.matched.is_some() && lag.beyond(self.allowance).behind > Lag::MAX_BEHIND
         };
         leader.lags.iter().filter(is_stuck).count() + self.quorum() > self.voters
     }
 
     /// Whether too few voters are up: few responded, and the members do not know better.
     fn lacks_voters(&self) -> bool {
-        let in_contact = self.in_contact.is_some_and(|since| since < IN_CONTACT);
+        let in_contact = self
+            .in_contact
+            .is_some_and(|since| since < IN_CONTACT + self.allowance);
         self.voters_up < self.quorum() && !(in_contact && self.leader.is_some())
     }
 

@@ -82,7 +82,7 @@ pub(crate) fn survey(statuses: Vec<MemberStatus>, down: &[u64]) -> Survey {
             Err(Error::Unreachable { reason }),
         )
     }));
-    assemble(replies).unwrap()
+    assemble(replies, Duration::ZERO).unwrap()
 }
 
 pub(super) fn all_well() -> Vec<MemberStatus> {
@@ -276,7 +276,7 @@ fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
     let mut foreign = status(1, Role::Leader, Some(1));
     foreign.cluster_id = "beef".to_owned();
     replies.push(("other:7420".to_owned(), Ok(foreign)));
-    let survey = assemble(replies).unwrap();
+    let survey = assemble(replies, Duration::ZERO).unwrap();
     assert_eq!(survey.members.len(), 3);
     assert_eq!(survey.worst(), Weight::Notice);
     assert_eq!(
@@ -299,7 +299,12 @@ fn a_restored_member_replaces_a_cluster_without_a_majority() {
         let old = all_well().into_iter().take(survivors);
         let replies = old.chain([restored.clone()]).enumerate();
         let replies = replies.map(|(at, status)| (format!("host{at}:7420"), Ok(status)));
-        assert_eq!(assemble(replies.collect()).unwrap().cluster_id, expected);
+        assert_eq!(
+            assemble(replies.collect(), Duration::ZERO)
+                .unwrap()
+                .cluster_id,
+            expected
+        );
     }
 }
 
@@ -354,16 +359,19 @@ fn a_member_that_waits_for_disk_space_is_starting() {
 #[test]
 fn if_no_member_responds_every_attempt_is_named() {
     let reason = || "Connection refused".to_owned();
-    let error = assemble(vec![
-        (
-            "a:1".to_owned(),
-            Err(Error::Unreachable { reason: reason() }),
-        ),
-        (
-            "b:2".to_owned(),
-            Err(Error::Unreachable { reason: reason() }),
-        ),
-    ])
+    let error = assemble(
+        vec![
+            (
+                "a:1".to_owned(),
+                Err(Error::Unreachable { reason: reason() }),
+            ),
+            (
+                "b:2".to_owned(),
+                Err(Error::Unreachable { reason: reason() }),
+            ),
+        ],
+        Duration::ZERO,
+    )
     .unwrap_err();
     assert_eq!(
         error.to_string(),

@@ -122,7 +122,11 @@ mod tests {
         statuses.sort_by_key(|status| status.id);
         statuses.truncate(supported.len());
         let reply = |it: &MemberStatus| (it.client_address.clone(), Ok(it.clone()));
-        let mut survey = assemble(statuses.iter().map(reply).collect()).unwrap();
+        let mut survey = assemble(
+            statuses.iter().map(reply).collect(),
+            std::time::Duration::ZERO,
+        )
+        .unwrap();
         for (status, supported) in statuses.iter().zip(supported) {
             let mut details = MemberDetails::default();
             (details.level, details.supported_level) = (level, *supported);

@@ -451,7 +451,11 @@ impl Monitor {
             .chain(others)
             .filter_map(reply)
             .collect();
-        match cluster::assemble(replies) {
+        let reports = self
+            .probes
+            .values()
+            .filter_map(|probe| Some((probe.status.as_ref()?, &probe.details)));
+        match cluster::assemble(replies, cluster::allowance(reports)) {
             Ok(mut survey) => {
                 survey.is_closed = self.is_closed;
                 for probe in self.probes.values() {

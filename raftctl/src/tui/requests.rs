@@ -410,6 +410,7 @@ async fn poll(
     replies: Sender<Reply>,
 ) {
     let mut log_read: Option<Instant> = None;
+    let mut timeout = MEMBER_TIMEOUT;
     loop {
         let wanted = polling.borrow_and_update().clone();
         let began = Instant::now();
@@ -423,7 +424,13 @@ async fn poll(
             namespaces: wanted.namespaces,
             ..ActivityRequest::default()
         };
-        let result = observer.report(request, MEMBER_TIMEOUT).await;
+        let result = observer.report(request, timeout).await;
+        // After a failure, the next request needs a new connection. A distant member takes longer for that.
+        timeout = if result.is_ok() {
+            MEMBER_TIMEOUT
+        } else {
+            3 * MEMBER_TIMEOUT
+        };
         let (address, took) = (route.address().to_owned(), began.elapsed());
         let reply: Reply = Box::new(move |it| {
             let result = result.map(|(report, activity)| {

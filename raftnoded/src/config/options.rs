@@ -139,11 +139,11 @@ options! {
     /// Heartbeat interval of the leader [default: 100ms]
     #[arg(value_name = "TIME")]
     heartbeat / "RAFTNODED_HEARTBEAT": Span = Span(Duration::from_millis(100)),
-    /// Shortest time without a leader before a member starts an election. The longest is twice
-    /// that. Increase it for a WAN [default: 300ms]
+    /// Shortest time without a leader before a member starts an election. It grows by itself on
+    /// slow networks and disks [default: 300ms]
     #[arg(value_name = "TIME")]
     election_timeout / "RAFTNODED_ELECTION_TIMEOUT": Span = Span(Duration::from_millis(300)),
-    /// Large append requests in flight to each member. Increase it for a WAN [default: 2]
+    /// Large append requests in flight to each member. More speed up bulk writes over a WAN [default: 2]
     #[arg(value_name = "N")]
     append_in_flight / "RAFTNODED_APPEND_IN_FLIGHT": u32 = 2,
     /// Worker threads [default: half of the cores]

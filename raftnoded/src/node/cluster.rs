@@ -21,7 +21,8 @@ use crate::{
         failure::{DATA, Failure, REMOVED},
     },
     raft::{
-        Admission, Consensus, JoinRequest, RequiredLevel, StopReason, announce_difference,
+        Admission, Consensus, JoinRequest, RequiredLevel, StopReason, Timeouts,
+        announce_difference,
         log::LogStore,
         membership::formation::{self, FormationError},
         peer::discovery,
@@ -31,9 +32,6 @@ use crate::{
     state_machine::{Position, SUPPORTED_LEVEL},
     wal::REPLACE,
 };
-
-/// How long another node may take to answer before this member starts.
-const SURVEY_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl Node {
     /// Returns the cluster that this member belongs to, or finds one.
@@ -132,8 +130,11 @@ impl Node {
     /// Asks other nodes whether this member may take part.
     async fn check_membership(&mut self, membership: &Membership) -> Result<(), Failure> {
         let cluster_id = membership.cluster_id;
-        let timeout = crate::raft::for_distance(SURVEY_TIMEOUT, self.config.election_timeout.0);
-        self.survey(membership, timeout).await?;
+        let timeout = Timeouts::first_call(self.config.election_timeout.0);
+        let nodes = self.survey(membership, timeout).await?;
+        if nodes.iter().all(|(_, node)| node.boot == self.info().boot) {
+            self.survey(membership, Timeouts::CALL).await?;
+        }
         // A cluster that has run may serve clients, so only an explicit request to join another one stops it.
         let should_join = self.config.join.is_some() && self.ignores_cluster_settings();
         if !membership.alone || (membership.log_begun && !should_join) {

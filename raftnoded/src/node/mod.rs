@@ -40,9 +40,6 @@ use crate::{
 /// How long current requests may take when the member stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the handover of leadership may take when the member stops.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The pause before a restart for lack of space, which may be needed again at once.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
@@ -92,6 +89,7 @@ impl Node {
 
     /// Runs until `shutdown` is true, or until a fault.
     pub(crate) async fn run(mut self, shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
+        common::transport::names::remember();
         match self.serve(shutdown.clone()).await {
             Err(failure) if is_out_of_space(&failure) => {
                 tracing::warn!(error = %failure, "restarting for lack of disk space");
@@ -147,7 +145,7 @@ impl Node {
             }
             () = repair::damage_found(engine.as_deref()) => None,
             () = consensus.resume_store() => {
-                consensus.hand_over(None, HAND_OVER_TIMEOUT).await;
+                consensus.hand_over().await;
                 Some(Failure::new(1, "RocksDB has stopped: disk quota exceeded"))
             }
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
@@ -169,7 +167,7 @@ impl Node {
         }
         let draining = self.service.drain(DRAIN_TIMEOUT);
         let handing_over = async {
-            consensus.hand_over(None, HAND_OVER_TIMEOUT).await;
+            consensus.hand_over().await;
             // The damage may have stopped consensus. The others elect a leader as soon as this port is closed.
             if damage.is_some() {
                 self.peers.shutdown().await;

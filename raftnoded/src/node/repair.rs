@@ -36,7 +36,7 @@ use crate::{
         memory,
     },
     raft::{
-        MemorySpace, NodeState,
+        MemorySpace, NodeState, Timeouts,
         log::LogStore,
         machine::files::SnapshotFiles,
         repair::{Fetch, Fetched, Obstacle},
@@ -51,9 +51,6 @@ const MAX_REPAIRS: usize = 5;
 
 /// How often the engine is asked for damage.
 const WATCH_EVERY: Duration = Duration::from_millis(100);
-
-/// How long another member may take to identify itself.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The shortest pause between two attempts to fetch the state.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -190,7 +187,7 @@ impl Node {
         let (began, mut hopeful_at) = (Instant::now(), Instant::now());
         self.report(damage, "asking the other members");
         loop {
-            let nodes = self.survey(membership, SURVEY_TIMEOUT).await?;
+            let nodes = self.survey(membership, Timeouts::CALL).await?;
             let asked = Instant::now();
             let (mut donors, mut objections) = (Vec::new(), Vec::new());
             for (address, node) in &nodes {

@@ -16,9 +16,13 @@ use std::{num::NonZeroUsize, sync::Arc};
 use common::{Client, token::TokenId};
 use lru::LruCache;
 use parking_lot::Mutex;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{MAX_TIMEOUT, rpc};
-use crate::service::{Identity, Service};
+use crate::{
+    process::tasks,
+    service::{Identity, Service},
+};
 
 /// The maximum number of tokens whose client is kept.
 const MAX_CLIENTS: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
@@ -28,6 +32,7 @@ pub(super) struct Gateway {
     clients: Clients,
     /// For requests that concern only this member, such as logins and health checks.
     pub(super) service: Arc<Service>,
+    _checking: AbortOnDropHandle<()>,
 }
 
 impl Gateway {
@@ -35,7 +40,13 @@ impl Gateway {
         let member = Arc::new(rpc::Local(Arc::clone(&service)));
         let credentials = service.keys().map(|keys| keys.credentials().clone());
         let clients = Clients::new(Client::embedded(member, MAX_TIMEOUT, credentials));
-        Self { clients, service }
+        let client = clients.get(Identity::Cluster);
+        let check = move |service| Service::check_forwarding(service, client.clone());
+        Self {
+            _checking: tasks::restarting("checking the link to the leader", &service, check),
+            clients,
+            service,
+        }
     }
 
     /// Returns a client with the rights of a sender. Its timeout is [`MAX_TIMEOUT`].

@@ -1,9 +1,6 @@
 //! A connection, and its tarpc service [`Control`]. [`data`](super::data) has the other service.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use common::{
@@ -39,9 +36,6 @@ use super::{
     rules::control::{self, ControlRules},
 };
 use crate::process::logging;
-
-/// The maximum duration of a transfer of leadership.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection of the Rust client. Other protocols have one inside the process.
 #[derive(Clone)]
@@ -177,7 +171,7 @@ impl Control for Allowed {
         let replica = self.0.service.replica()?;
         let reply_deadline = self.0.call(None, &context).reply_deadline();
         let left = reply_deadline.saturating_duration_since(Instant::now());
-        let timeout = left.min(TRANSFER_TIMEOUT);
+        let timeout = left.min(replica.consensus.timeouts().handover());
         replica.consensus.transfer_leader(to, timeout).await
     }
 

@@ -84,8 +84,8 @@ impl Census {
         reply.ok()
     }
 
-    async fn ask_status(&self, client: &Client, member: &Member) {
-        let ask = async |it: &mut Observer| it.status(STATUS_TIMEOUT).await;
+    async fn ask_status(&self, client: &Client, member: &Member, timeout: Duration) {
+        let ask = async |it: &mut Observer| it.status(timeout).await;
         let report = self.ask(client, member, ask).await;
         // A new node may have taken its address.
         let report = report.filter(|it| it.status.id == member.id);
@@ -116,7 +116,8 @@ impl Service {
         list: &ListTopics,
     ) -> Result<BTreeMap<Bytes, u64>, Error> {
         let members = self.other_members()?;
-        let ask = async |it: &mut Observer| it.topics(list, TOPICS_TIMEOUT).await;
+        let ask =
+            async |it: &mut Observer| it.topics(list, TOPICS_TIMEOUT + 2 * self.allowance()).await;
         let asked = members.iter().map(|it| self.census.ask(client, it, ask));
         let theirs = join_all(Vec::from_iter(asked)).await.into_iter().flatten();
         let mut counts = BTreeMap::new();
@@ -172,6 +173,7 @@ impl Service {
     ) -> Result<BTreeMap<NodeId, Instant>, Error> {
         let (members, mut requests) = (self.other_members()?, BTreeMap::new());
         let own = self.own.upgrade().ok_or(Error::ShuttingDown)?;
+        let timeout = STATUS_TIMEOUT + self.allowance();
         self.census.others.send_modify(|others| {
             others.retain(|id, _| members.iter().any(|it| it.id == *id));
             for member in members {
@@ -188,7 +190,9 @@ impl Service {
                 let (own, client) = (Arc::clone(&own), client.clone());
                 let began = other.asked.get_or_insert_with(|| {
                     // In a task, because the caller may not wait for the reply.
-                    tokio::spawn(async move { own.census.ask_status(&client, &member).await });
+                    tokio::spawn(
+                        async move { own.census.ask_status(&client, &member, timeout).await },
+                    );
                     Instant::now()
                 });
                 requests.insert(other.member.id, *began);

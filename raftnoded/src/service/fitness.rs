@@ -5,13 +5,19 @@
 //!
 //! An ordinary write is not such a wait. A member that is cut off cannot tell whether the others work. If they do not,
 //! a reconnect would not help, and the client would lose the outcome of its write.
+//!
+//! Ending a wait is not always enough. Behind a load balancer, a client retries on the same connection, and a pool sends
+//! its next write on an idle one. So an unfit member also *sheds* connections, unless it knows that no member works.
 
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
-use common::Error;
+use common::{Client, Error};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
@@ -21,6 +27,9 @@ use crate::process::deadline;
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
 const JUDGE_START_EVERY: Duration = Duration::from_millis(20);
+
+/// A longer gap between two verdicts means that the process has stood still.
+const PAUSE: Duration = JUDGE_EVERY.saturating_mul(5);
 
 /// Why a member is unfit. The text follows its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -98,17 +107,57 @@ impl From<Dismissal> for Error {
     }
 }
 
+/// Keeps a member from taking its own pause for a fault.
+///
+/// After a pause, all that it knows is old, and the news waits in its sockets. So a member that was fit gets some time to
+/// run before it is judged again. Further pauses do not extend that time.
+#[derive(Default)]
+struct Respite {
+    judged_at: Option<Instant>,
+    was_fit: bool,
+    left: Duration,
+}
+
+impl Respite {
+    /// Returns the verdict that counts. A respite lasts for `length`.
+    fn filter(&mut self, verdict: Option<Unfit>, length: Duration, now: Instant) -> Option<Unfit> {
+        let gap = self
+            .judged_at
+            .replace(now)
+            .map_or(Duration::ZERO, |before| now - before);
+        self.left = if gap > PAUSE && self.was_fit {
+            length
+        } else {
+            self.left.saturating_sub(gap.min(PAUSE))
+        };
+        self.was_fit = verdict.is_none();
+        verdict.filter(|_| self.left.is_zero())
+    }
+}
+
+/// What one verdict leaves for the next.
+#[derive(Default)]
+struct Record {
+    /// When the state last had everything that was committed. Consensus forgets that when the member changes its role.
+    current_at: Option<Instant>,
+    respite: Respite,
+}
+
 pub(super) struct Fitness {
     verdict: watch::Sender<Option<Unfit>>,
-    /// When the state last had everything that was committed. Consensus forgets that when the member changes its role.
-    current_at: Mutex<Option<Instant>>,
+    sheds: watch::Sender<bool>,
+    record: Mutex<Record>,
+    /// Whether the connection for writes has failed its last check.
+    cannot_forward: AtomicBool,
 }
 
 impl Default for Fitness {
     fn default() -> Self {
         Self {
             verdict: watch::Sender::new(Some(Unfit::Starting)),
-            current_at: Mutex::default(),
+            sheds: watch::Sender::new(false),
+            record: Mutex::default(),
+            cannot_forward: AtomicBool::new(false),
         }
     }
 }
@@ -165,6 +214,38 @@ impl Service {
         verdict.and_then(|_| self.judge())
     }
 
+    /// Returns whether clients should replace their connections to this member.
+    pub(crate) fn sheds_connections(&self) -> bool {
+        *self.fitness.sheds.borrow()
+    }
+
+    /// Waits until [`Self::sheds_connections`] has this value.
+    pub(crate) async fn await_shedding(&self, sheds: bool) {
+        // The sender is in `self`.
+        let _ = self
+            .fitness
+            .sheds
+            .subscribe()
+            .wait_for(|now| *now == sheds)
+            .await;
+    }
+
+    /// Checks the connection on which `client` forwards writes, while new connections to the leader fail.
+    pub(crate) async fn check_forwarding(self: Arc<Self>, client: Client) {
+        loop {
+            sleep(JUDGE_EVERY).await;
+            let Some(consensus) = self.replica.get().map(|replica| &replica.consensus) else {
+                continue;
+            };
+            let fails = consensus.doubts_link_to_leader()
+                && !client
+                    .with_timeout(consensus.timeouts().commit())
+                    .reaches_leader()
+                    .await;
+            self.fitness.cannot_forward.store(fails, Ordering::Relaxed);
+        }
+    }
+
     /// Keeps the verdict up to date.
     pub async fn judge_regularly(self: Arc<Self>) {
         loop {
@@ -180,8 +261,21 @@ impl Service {
 
     /// Publishes a new verdict, and returns it.
     pub(super) fn judge(&self) -> Option<Unfit> {
-        let mut current_at = self.fitness.current_at.lock();
-        let verdict = self.examine(&mut current_at);
+        let mut record = self.fitness.record.lock();
+        let verdict = self.examine(&mut record);
+        let is_sick = matches!(
+            verdict,
+            Some(Unfit::Behind | Unfit::CutOff | Unfit::CannotForward)
+        );
+        let sheds = is_sick
+            && self
+                .replica
+                .get()
+                .is_some_and(|replica| !replica.consensus.is_majority_down());
+        // This comes first, so that a client retries its wait on a new connection.
+        self.fitness
+            .sheds
+            .send_if_modified(|known| std::mem::replace(known, sheds) != sheds);
         self.fitness.verdict.send_if_modified(|known| {
             let before = std::mem::replace(known, verdict);
             match (before, verdict) {
@@ -197,7 +291,7 @@ impl Service {
         verdict
     }
 
-    fn examine(&self, current_at: &mut Option<Instant>) -> Option<Unfit> {
+    fn examine(&self, record: &mut Record) -> Option<Unfit> {
         if self.requests.is_closed() {
             return Some(Unfit::Stopping);
         }
@@ -207,16 +301,43 @@ impl Service {
         };
         let (consensus, now) = (&replica.consensus, Instant::now());
         let age = consensus.state_age();
-        *current_at = age.and_then(|age| now.checked_sub(age)).max(*current_at);
+        record.current_at = age
+            .and_then(|age| now.checked_sub(age))
+            .max(record.current_at);
         let (leader, unreachable) = (consensus.view().leader, consensus.unreachable_voters());
-        match *current_at {
+        let failover = consensus.timeouts().failover();
+        let verdict = match record.current_at {
             None => Some(Unfit::Starting),
             Some(_) if leader.is_some() && consensus.is_behind() => Some(Unfit::Behind),
-            Some(at) if now - at > consensus.longest_failover() => Some(Unfit::CutOff),
+            Some(at) if now - at > failover => Some(Unfit::CutOff),
             Some(_) => {
                 let is_unreachable = unreachable.iter().any(|(id, _)| Some(*id) == leader);
-                is_unreachable.then_some(Unfit::CannotForward)
+                let has_failed = self.fitness.cannot_forward.load(Ordering::Relaxed);
+                (is_unreachable && has_failed).then_some(Unfit::CannotForward)
             }
-        }
+        };
+        record.respite.filter(verdict, failover, now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_delay_a_verdict_but_do_not_prevent_it() {
+        let mut respite = Respite::default();
+        let mut now = Instant::now();
+        let mut is_unfit_after = |gap, verdict| {
+            now += gap;
+            respite.filter(verdict, 2 * PAUSE, now).is_some()
+        };
+        let cut_off = Some(Unfit::CutOff);
+        assert!(!is_unfit_after(JUDGE_EVERY, None));
+        assert!(is_unfit_after(JUDGE_EVERY, cut_off));
+        assert!(is_unfit_after(9 * PAUSE, cut_off));
+        assert!(!is_unfit_after(JUDGE_EVERY, None));
+        let verdicts = [9 * PAUSE; 3].map(|gap| is_unfit_after(gap, cut_off));
+        assert_eq!(verdicts, [false, false, true]);
     }
 }

@@ -24,7 +24,7 @@ use crate::{
     tls::Keys,
 };
 
-/// How long the leader may take to reply.
+/// How long the leader may take to reply in a fast cluster.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long this member may take to apply the read index. Asking the leader would be faster than a longer wait.
@@ -84,11 +84,12 @@ async fn run_rounds(
 async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> {
     let (leader, witness) = (consensus.leader()?, consensus.witness()?);
     let sent = Instant::now();
-    let client = forwarder.client(&leader.address, sent + ASK_TIMEOUT).ok()?;
+    let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
+    let client = forwarder.client(&leader.address, sent + timeout).ok()?;
     tokio::select! {
         biased;
         reply = client.read_index(witness) => reply.ok().inspect(|_| consensus.note_answer(leader.id, sent)),
-        () = consensus.leader_changed(Some(leader.id), ASK_TIMEOUT) => None,
+        () = consensus.leader_changed(Some(leader.id), timeout) => None,
     }
 }
 

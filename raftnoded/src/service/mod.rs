@@ -430,6 +430,13 @@ impl Service {
             .is_none_or(|it| it.consensus.misses_heartbeats())
     }
 
+    /// See [`Timeouts::allowance`](crate::raft::Timeouts::allowance).
+    pub(crate) fn allowance(&self) -> Duration {
+        self.replica
+            .get()
+            .map_or(Duration::ZERO, |replica| replica.consensus.allowance())
+    }
+
     /// Returns the limits of this member.
     pub fn bounds(&self) -> &Bounds {
         &self.node.bounds

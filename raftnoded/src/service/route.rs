@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{Call, Identity, Replica, Service, observe::activity::Work};
-use crate::tls::Keys;
+use crate::{raft::Timeouts, tls::Keys};
 
 /// A forwarded request has this much less time, so that its caller still gets an error.
 const MARGIN: Duration = Duration::from_millis(20);
@@ -47,6 +47,7 @@ impl Forwarder {
             _ => {
                 let mut config = ClientConfig::new([address]);
                 config.relay = true;
+                config.connect_timeout = Timeouts::CALL;
                 config.credentials = self.credentials.clone();
                 let client = Client::new(config);
                 *current = Some((address.to_owned(), client.clone()));

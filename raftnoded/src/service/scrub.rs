@@ -55,7 +55,9 @@ impl Service {
         let address = member.client_address.as_str();
         let mut config = ClientConfig::new([address]);
         config.credentials = self.keys().map(|keys| keys.credentials().clone());
-        let report = Client::new(config).report_of(address, TIMEOUT).await;
+        let report = Client::new(config)
+            .report_of(address, TIMEOUT + self.allowance())
+            .await;
         let is_member = |it: &Report| {
             it.status.id == member.id
                 && it.status.cluster_id == format!("{:032x}", replica.cluster_id)

@@ -5,6 +5,7 @@
 mod failover;
 mod latency;
 mod lists;
+mod slow_failover;
 mod watches;
 
 use super::{setup::Raftnode, throughput};

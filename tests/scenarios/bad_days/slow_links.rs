@@ -112,53 +112,18 @@ fn a_leader_with_distant_followers_serves_redis_clients() {
 }
 
 #[test]
-fn a_leader_whose_heartbeats_time_out_is_replaced() {
+fn a_distant_leader_serves_until_its_followers_miss_it() {
     simulation::run(async || {
         let cluster = Cluster::start(&FAST_ELECTIONS).await;
-        // Each round trip is longer than the election timeout, but short enough to connect.
-        for delay in (160..=240).step_by(20).map(Duration::from_millis) {
+        for (millis, stays) in [(160, true), (250, true), (900, false)] {
             change_all_links(&cluster, |link| link.delay = Duration::ZERO);
-            cluster.settled().await;
+            sleep(Duration::from_secs(5)).await;
             let leader = cluster.leader().await;
-            move_away(&cluster, leader, delay);
-            // The replies to a write would count in place of those to heartbeats.
-            sleep(Duration::from_secs(2)).await;
-            let space = cluster
-                .client_of((leader + 1) % 3)
-                .await
-                .with_timeout(Duration::from_secs(5))
-                .namespace("default");
-            let written = space.put("k", "v").await;
-            assert!(written.is_ok(), "{delay:?}: {written:?}");
-        }
-    });
-}
-
-#[test]
-fn steady_writes_do_not_keep_a_distant_leader_in_office() {
-    simulation::run(async || {
-        let cluster = Cluster::start(&FAST_ELECTIONS).await;
-        for delay in [180, 230, 270].map(Duration::from_millis) {
-            change_all_links(&cluster, |link| link.delay = Duration::ZERO);
-            // A member pauses between its handovers.
-            sleep(Duration::from_secs(10)).await;
-            cluster.settled().await;
-            let leader = cluster.leader().await;
-            let space = cluster.client_of(leader).await.namespace("default");
-            space.put("k", "v").await.unwrap();
-            move_away(&cluster, leader, delay);
-            let write_until_fast = async |number| {
-                sleep(delay / 4 * number).await;
-                loop {
-                    let sent = Instant::now();
-                    if space.put("k", "v").await.is_ok() && sent.elapsed() < delay {
-                        break;
-                    }
-                }
-            };
-            let writing = join_all((0..8).map(write_until_fast));
-            let written = timeout(Duration::from_secs(8), writing).await;
-            assert!(written.is_ok(), "{delay:?}");
+            move_away(&cluster, leader, Duration::from_millis(millis));
+            sleep(Duration::from_secs(5)).await;
+            let follower = cluster.direct((leader + 1) % 3).await;
+            follower.put("default", "k", "v").await.unwrap();
+            assert_eq!(cluster.leader().await == leader, stays, "{millis} ms");
         }
     });
 }

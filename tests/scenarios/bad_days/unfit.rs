@@ -265,6 +265,68 @@ fn an_election_sends_no_client_away() {
 }
 
 #[test]
+fn a_pause_of_the_member_ends_no_watch() {
+    simulation::run(async || {
+        let mut cluster = start().await;
+        let leader = cluster.leader().await;
+        for paused in [&[(leader + 1) % 3][..], &[leader], &[0, 1, 2]] {
+            let client = cluster.grpc(paused[0]);
+            let mut watch = client.watch(Watch::key("k")).await.unwrap();
+            paused
+                .iter()
+                .for_each(|index| cluster.member(*index).pause());
+            sleep(2 * LEAVES_WITHIN).await;
+            paused
+                .iter()
+                .for_each(|index| cluster.member(*index).resume());
+            sleep(LEAVES_WITHIN).await;
+            client.call(Put::new("k", "v")).await.unwrap();
+            assert_eq!(watch.next().await.unwrap().events.len(), 1, "{paused:?}");
+        }
+    });
+}
+
+/// Sends some bytes. Returns the replies within a time, and whether the connection has closed.
+async fn listen(address: &str, request: &[u8], time: Duration) -> (Vec<u8>, bool) {
+    let mut socket = TcpStream::connect(address).await.unwrap();
+    socket.write_all(request).await.unwrap();
+    let mut replies = Vec::new();
+    let ended = timeout(time, socket.read_to_end(&mut replies)).await;
+    (replies, ended.is_ok())
+}
+
+/// Returns which connections a member sheds: idle ones of gRPC, Redis and a Sentinel, and one with a long poll.
+async fn shed_connections(address: &str) -> [bool; 4] {
+    const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    const GOAWAY: &[u8] = b"\0\0\x08\x07\0\0\0\0\0";
+    const POLL: &[u8] = b"GET /v1/watch/default?key=k&wait=60s HTTP/1.1\r\nhost: localhost\r\n\r\n";
+    let requests = [PREFACE, b"PING\r\n", b"SUBSCRIBE +switch-master\r\n", POLL];
+    let all = join_all(requests.map(|request| listen(address, request, LEAVES_WITHIN))).await;
+    let has_goaway = all[0].0.windows(GOAWAY.len()).any(|bytes| bytes == GOAWAY);
+    [has_goaway, all[1].1, all[2].1, all[3].1]
+}
+
+#[test]
+fn a_member_sheds_connections_only_if_another_one_may_work() {
+    simulation::run(async || {
+        let mut cluster = start().await;
+        let sick = cluster.follower().await;
+        let address = cluster.address(sick).to_owned();
+        assert_eq!(shed_connections(&address).await, [false; 4]);
+        isolate(&cluster, sick);
+        assert_eq!(shed_connections(&address).await, [true, true, false, true]);
+        // These clients connect to a member that is unfit already.
+        assert_eq!(shed_connections(&address).await, [true, false, false, true]);
+        heal();
+        sleep(2 * LEAVES_WITHIN).await;
+        for step in [1, 2] {
+            cluster.member((sick + step) % 3).kill();
+        }
+        assert_eq!(shed_connections(&address).await, [false; 4]);
+    });
+}
+
+#[test]
 fn a_restarted_member_serves_no_old_state_as_current() {
     simulation::run(async || {
         let mut cluster = start().await;

@@ -135,8 +135,8 @@ async fn members_and_clients_fail_over_on_standby_connections() {
         })
     };
     let used = wait_for("the followers have standby connections", async || {
-        let (opened, used) = (standby(&cluster, "opened"), standby(&cluster, "used"));
-        (opened[0] > used[0] && opened[1] > used[1]).then_some(used)
+        let (kept, used) = (standby(&cluster, "kept"), standby(&cluster, "used"));
+        (kept[0] > used[0] && kept[1] > used[1]).then_some(used)
     })
     .await;
     let mut before = BTreeSet::new();

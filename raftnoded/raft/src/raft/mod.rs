@@ -14,6 +14,10 @@
 //! when the state contains everything acknowledged before the call. Then the caller reads the
 //! engine. [`reads`] has that queue. A stale read skips it. A follower gets its read index as a [`witness`].
 //!
+//! # Time
+//!
+//! [`timing`] measures round trips and syncs, and gives the timeouts between members.
+//!
 //! # Invariants
 //!
 //! ```text
@@ -61,6 +65,7 @@ mod space;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timing;
 pub mod types;
 mod upgrade;
 mod watch_channel;
@@ -107,6 +112,7 @@ use peer::{
 };
 use reads::ReadIndex;
 use server_metrics::ServerMetrics;
+use timing::{Timing, stretch};
 use types::{MemberId, MemberInfo, TypeConfig};
 use upgrade::Levels;
 use witness::Witnesses;
@@ -126,6 +132,7 @@ pub use space::{
     free::FreeSpace,
     memory::{MemorySpace, Reservation},
 };
+pub use timing::Timeouts;
 pub use upgrade::{RequiredLevel, UpgradeStep};
 
 type RaftHandle = Raft<TypeConfig, Machine>;
@@ -175,8 +182,7 @@ pub struct Settings {
     /// The keys of other members, as last known.
     pub member_keys: Vec<(u64, KeyHash)>,
     pub heartbeat: Duration,
-    /// The shortest time without a leader after which a member runs for leader. The longest is
-    /// twice that.
+    /// The lower bound of the election timeout. See [`timing`].
     pub election_timeout: Duration,
     /// How many append requests may be unanswered on one connection.
     pub append_in_flight: usize,
@@ -184,16 +190,6 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Returns the time after which a silent member is considered down: longer than any election.
-    fn silence(&self) -> Duration {
-        self.election_timeout * 4
-    }
-
-    /// Returns how long opening a connection to a member may take.
-    fn connect_timeout(&self) -> Duration {
-        for_distance(Duration::from_millis(500), self.election_timeout)
-    }
-
     fn to_config(&self) -> Result<Config, Failure> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let election = millis(self.election_timeout);
@@ -220,13 +216,6 @@ impl Settings {
     }
 }
 
-/// Raises the timeout of a call to another member to half the election timeout, up to the second that most calls have.
-///
-/// A long election timeout means that the members are far apart, and a call takes three round trips with TLS.
-pub fn for_distance(timeout: Duration, election_timeout: Duration) -> Duration {
-    timeout.max(Duration::from_secs(1).min(election_timeout / 2))
-}
-
 /// A running member.
 #[derive(Clone)]
 pub struct Consensus {
@@ -243,7 +232,7 @@ pub struct Consensus {
     batcher: Batcher,
     read_index: ReadIndex,
     peers: Peers,
-    standby: Arc<Standby>,
+    timing: Arc<Timing>,
     leadership: Arc<Leadership>,
     freshness: Arc<freshness::Freshness>,
     samples: Arc<LogSamples>,
@@ -276,17 +265,17 @@ impl Consensus {
         let id = settings.member;
         let (progress, clock) = (machine.progress(), machine.clock());
         let peers = Peers::default();
-        let standby = Arc::default();
+        let timing = Arc::new(Timing::new(id.node, settings.election_timeout));
+        log.report_to(Arc::clone(&timing));
         let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
         let stop = watch::Sender::new(None);
         let context = Arc::new(Context {
             id,
             keys: settings.keys.clone(),
             in_flight: settings.append_in_flight.max(1),
-            heartbeat_timeout: settings.election_timeout,
-            connect_timeout: settings.connect_timeout(),
+            timing: Arc::clone(&timing),
             peers: peers.clone(),
-            standby: Arc::clone(&standby),
+            standby: Standby::default(),
             leadership: Arc::clone(&leadership),
             progress: Arc::clone(&progress),
             engine: machine.engine(),
@@ -299,13 +288,15 @@ impl Consensus {
         let replayed = machine::replay::replay(log.clone(), &mut machine).await;
         replayed.map_err(start_failure)?;
         machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
-        let raft = Raft::new(id.node, config, factory, log.clone(), machine).await;
+        let raft = Raft::new(id.node, config, factory, log.clone(), machine);
+        let raft = stretch::scope(Arc::clone(&timing), raft).await;
         let raft = raft.map_err(start_failure)?;
         // With a disk that hangs, the member must still start, and say so.
-        let _ = tokio::time::timeout(settings.silence(), published(&raft, &log)).await;
+        let _ = tokio::time::timeout(timing.timeouts().silence(), published(&raft, &log)).await;
         let new_keys = settings.member_keys.iter().copied().collect();
         let date = Date::default();
         let own_log = log.clone();
+        let network = Arc::clone(&context);
         let witnesses = move || {
             let (state, context) = (Arc::clone(&context.engine), Arc::clone(&context));
             Witnesses::new(
@@ -344,7 +335,7 @@ impl Consensus {
             clock,
             date,
             peers,
-            standby,
+            timing,
             leadership,
             freshness: Arc::default(),
             samples: Arc::default(),
@@ -358,7 +349,7 @@ impl Consensus {
             engine,
             stop,
         };
-        consensus.spawn_tasks();
+        consensus.spawn_tasks(network);
         if consensus.check_before_start().await {
             server.set_phase(Phase::Member(Arc::new(consensus.clone())));
         }
@@ -366,12 +357,12 @@ impl Consensus {
     }
 
     /// Spawns the tasks that run until consensus stops.
-    fn spawn_tasks(&self) {
+    fn spawn_tasks(&self, network: Arc<Context>) {
         let (raft, peers) = (self.raft.clone(), self.peers.clone());
-        let silence = self.settings.silence();
+        let timing = Arc::clone(&self.timing);
         essential(
             "leadership",
-            Arc::clone(&self.leadership).follow(raft, self.server_metrics.clone(), peers, silence),
+            Arc::clone(&self.leadership).follow(raft, self.server_metrics.clone(), peers, timing),
         );
         essential(
             "replication lag",
@@ -379,10 +370,9 @@ impl Consensus {
         );
         essential("log compaction", self.clone().compact_regularly());
         essential("failover", self.clone().watch_leader_process());
-        essential("the distance of the leader", self.clone().watch_distance());
         essential(
             "standby connections",
-            self.clone().keep_standby_connections(),
+            self.clone().keep_standby_connections(network),
         );
         essential("links", self.clone().check_links());
         essential("disk space and memory", self.clone().watch_free_space());
@@ -504,6 +494,16 @@ impl Consensus {
     /// Waits until a read of the engine is linearizable.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         self.read_index.wait().await
+    }
+
+    /// Returns the timeouts that suit the current conditions.
+    pub fn timeouts(&self) -> Timeouts {
+        self.timing.timeouts()
+    }
+
+    /// Returns [`Timeouts::allowance`] without a lock.
+    pub fn allowance(&self) -> Duration {
+        self.timing.allowance()
     }
 
     /// Returns how many batches of requests should be in progress at a time.

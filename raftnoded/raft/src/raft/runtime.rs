@@ -1,4 +1,5 @@
-//! The runtime of openraft: tokio, with supervised tasks and a cheaper [watch channel](super::watch_channel).
+//! The runtime of openraft: tokio, with supervised tasks, [stretched](stretch) timers and a cheaper
+//! [watch channel](super::watch_channel).
 //!
 //! openraft notices the panic of its main task, but not that of a replication task. The follower
 //! would get no more entries.
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime as Tokio};
 
-use super::watch_channel::Ordered;
+use super::{timing::stretch, watch_channel::Ordered};
 use crate::process::tasks;
 
 #[derive(Debug)]
@@ -17,7 +18,7 @@ impl AsyncRuntime for Runtime {
     type JoinError = <Tokio as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <Tokio as AsyncRuntime>::Sleep;
-    type Instant = <Tokio as AsyncRuntime>::Instant;
+    type Instant = stretch::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <Tokio as AsyncRuntime>::ThreadLocalRng;
@@ -31,7 +32,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        tasks::essential("consensus", future)
+        tasks::essential("consensus", stretch::inherit(future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -39,7 +40,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        Tokio::sleep_until(deadline)
+        tokio::time::sleep_until(deadline.0)
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
@@ -53,7 +54,7 @@ impl AsyncRuntime for Runtime {
         deadline: Self::Instant,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout_at(deadline, future)
+        tokio::time::timeout_at(deadline.0, future)
     }
 
     fn is_panic(error: &Self::JoinError) -> bool {

@@ -209,8 +209,7 @@ impl Consensus {
                 ))
             })?;
         // A follower that lacks a purged entry needs a whole snapshot.
-        let is_close =
-            |lag: &Lag| lag.matched < Some(last) && lag.keeps_up(self.settings.silence());
+        let is_close = |lag: &Lag| lag.matched < Some(last) && self.timeouts().keeps_up(lag);
         let since = Instant::now();
         while self.lags().iter().any(is_close) || self.spare_needed(Some(last)) < Some(last) {
             self.wait_for("the followers", since).await?;

@@ -18,9 +18,6 @@ use super::{
 };
 use crate::{process::disk::Level, state_machine};
 
-/// An outage that exceeds the longest election by this time is no ordinary failover.
-const FAILOVER_MARGIN: Duration = Duration::from_secs(1);
-
 /// The state of consensus on this member.
 #[derive(Clone, Debug)]
 pub struct View {
@@ -129,13 +126,8 @@ impl Consensus {
     /// Returns whether this member has long known of an entry that it has not applied or stored.
     pub fn is_behind(&self) -> bool {
         // A follower whose disk hangs still applies entries, but only each time that the leader reconnects.
-        self.freshness.behind(self.applied(), Instant::now()) > Some(Lag::MAX_BEHIND)
+        self.freshness.behind(self.applied(), Instant::now()) > Some(self.timeouts().commit())
             || (self.disk_hangs() && !self.leads())
-    }
-
-    /// Returns the longest time for which a sound member hears of no commit while the leader changes.
-    pub fn longest_failover(&self) -> Duration {
-        self.settings.silence() + FAILOVER_MARGIN
     }
 
     /// Returns whether several heartbeats are overdue. This is known long before an election.
@@ -144,7 +136,11 @@ impl Consensus {
             return true;
         };
         let limit = 3 * self.settings.heartbeat;
-        if age <= limit || !self.leads() || self.has_lost_quorum() {
+        if !self.leads() {
+            // The leader sends a heartbeat only after the reply to the previous one.
+            return age > limit && age > limit + self.timeouts().round_trip();
+        }
+        if age <= limit || self.has_lost_quorum() {
             return age > limit;
         }
         // A leader counts from when it sent the request, so on a slow link even a new reply exceeds the limit. The next
@@ -185,7 +181,7 @@ impl Consensus {
     /// no fuller than `fullest`.
     pub(super) fn acknowledging(&self, fullest: Level) -> BTreeSet<u64> {
         let lags = self.lags().into_iter();
-        let others = lags.filter(|lag| lag.keeps_up(self.settings.silence()));
+        let others = lags.filter(|lag| self.timeouts().keeps_up(lag));
         let others = others.map(|lag| (lag.id, self.peers.disk(lag.id)));
         let own =
             (self.log.waiting() <= Lag::MAX_BEHIND).then(|| (self.id.node, self.space.level()));

@@ -1,6 +1,6 @@
 //! HTTP/2 on a socket, and the state of a connection: its login, and the memory of its streams.
 
-use std::{convert::Infallible, io, pin::pin, sync::Arc};
+use std::{convert::Infallible, io, pin::pin, sync::Arc, time::Duration};
 
 use axum::http::{HeaderMap, HeaderValue, header};
 use common::{Error, transport::Socket};
@@ -51,6 +51,10 @@ const _: () = assert!((MAX_WAITING_UPLOADS as u32 + 4) * STREAM_WINDOW < CONNECT
 /// A stream produces no further message while this many of its bytes wait for the client.
 const SEND_BUFFER: usize = 16 << 10;
 
+/// How long a new connection may stay at a member that sheds them. Its client may know no other member, and must not
+/// reconnect in a tight loop.
+const MIN_STAY: Duration = Duration::from_secs(1);
+
 /// The state of a connection. With HTTP/1, each request has its own.
 pub(in crate::server) struct Connection {
     pub(super) gateway: Arc<Gateway>,
@@ -62,7 +66,7 @@ pub(in crate::server) struct Connection {
     waiting_uploads: Semaphore,
 }
 
-/// Serves HTTP/2 until the connection ends, or until the member stops and its calls have their responses.
+/// Serves HTTP/2 until the connection ends, or until the member stops or sheds it and its calls have their responses.
 pub(in crate::server) async fn serve(
     socket: Socket,
     newcomer: Newcomer<'_>,
@@ -103,8 +107,16 @@ pub(in crate::server) async fn serve(
         .auto_date_header(false)
         .serve_connection(TokioIo::new(socket), service);
     let mut connection = pin!(connection);
+    let shed = async {
+        if gateway.service.sheds_connections() {
+            tokio::time::sleep(MIN_STAY).await;
+        }
+        gateway.service.await_shedding(true).await;
+    };
     tokio::select! {
         biased;
+        // A client must get GOAWAY before the errors of its streams, or it would retry them here.
+        () = shed => {}
         ended = &mut connection => return ended.map_err(io::Error::other),
         () = stopping.cancelled() => {}
         () = is_refused.cancelled(), if capacity == Capacity::Exceeded => {}

@@ -18,7 +18,7 @@ use std::{
 use axum::{
     Router,
     body::Body,
-    http::{HeaderValue, Method, Request, header, uri::Authority},
+    http::{HeaderValue, Method, Request, StatusCode, header, uri::Authority},
     response::{IntoResponse, Response},
 };
 use common::transport::Socket;
@@ -154,9 +154,10 @@ impl Server {
     fn respond_as_etcd(&self, request: Request<Incoming>, peer: Peer) -> Responding {
         let is_refused = peer.capacity == Capacity::Exceeded;
         let connection = etcd::Connection::new(&self.gateway, peer);
+        let gateway = Arc::clone(&self.gateway);
         Box::pin(async move {
             let mut response = etcd::respond(connection, request).await;
-            if is_refused {
+            if is_refused || is_shed(&gateway, &response) {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
             }
@@ -224,6 +225,7 @@ impl Server {
                 // A stranger learns only the status.
                 response = response.status().into_response();
             }
+            let is_shed = is_shed(&gateway, &response);
             let headers = response.headers_mut();
             headers.insert(
                 header::X_CONTENT_TYPE_OPTIONS,
@@ -232,12 +234,17 @@ impl Server {
             headers
                 .entry(header::CACHE_CONTROL)
                 .or_insert(HeaderValue::from_static("no-cache"));
-            if capacity == Capacity::Exceeded || is_anonymous {
+            if capacity == Capacity::Exceeded || is_anonymous || is_shed {
                 headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
             }
             Ok(response)
         })
     }
+}
+
+/// Returns whether the client should retry on a new connection, which a load balancer gives to another member.
+fn is_shed(gateway: &Gateway, response: &Response) -> bool {
+    response.status() == StatusCode::SERVICE_UNAVAILABLE && gateway.service.sheds_connections()
 }
 
 /// Closes a connection so that the client receives the last response: closing a socket that has

@@ -20,6 +20,7 @@ use super::{
     link::Link,
     pipeline::{MAX_BYTES, MAX_STEPS, store_if},
     session::{Origin, Session},
+    shedding::Shedding,
 };
 use crate::{
     hub::Credit,
@@ -120,6 +121,7 @@ impl<'a> Connection<'a> {
         let mut parser = Parser::new(self.session.bounds.max_run_bytes());
         let login_deadline = Instant::now() + HELLO_TIMEOUT;
         let mut stopped = pin!(stopping.cancelled());
+        let mut shedding = Shedding::new(&self.server.gateway.service);
         loop {
             let mut requests = Vec::new();
             let mut bytes = 0;
@@ -173,6 +175,7 @@ impl<'a> Connection<'a> {
                 has_input = self.link.receive() => has_input?,
                 () = &mut stopped => false,
                 () = too_late => false,
+                () = shedding.due(), if !self.session.is_with_sentinel() => false,
                 due = self.session.await_message() => due.map(|()| true)?,
             };
             if !has_input || (is_stranger && Instant::now() >= login_deadline) {

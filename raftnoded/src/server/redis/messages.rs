@@ -97,6 +97,12 @@ impl Subscriptions {
 }
 
 impl Session {
+    /// Returns whether the client uses this member as a Sentinel, which works even while the member is unfit.
+    pub(super) fn is_with_sentinel(&self) -> bool {
+        self.role.is_sentinel()
+            || (self.subscriptions.subscriber.is_some() && self.subscriptions.is_of_sentinel())
+    }
+
     /// Waits until the connection should call [`Connection::deliver`]. Fails if a subscriber must leave this member.
     pub(super) async fn await_message(&self) -> io::Result<()> {
         let Some(subscriber) = &self.subscriptions.subscriber else {

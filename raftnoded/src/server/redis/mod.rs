@@ -5,7 +5,7 @@
 //! - [`connection`]: reads the commands of a client, and checks its token. [`session`] has its state, and
 //!   [`link`] its socket.
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
-//! - [`attend`]: withdraws the commands of a client that has left.
+//! - [`attend`]: withdraws the commands of a client that has left. [`shedding`] sends an idle one away.
 //! - [`requeue`]: lets a worker put a job back into a full cluster.
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions. [`sources`] adds the messages of the cluster
 //!   itself, such as those of [`sentinel`].
@@ -31,6 +31,7 @@ mod pipeline;
 mod requeue;
 mod sentinel;
 mod session;
+mod shedding;
 mod shrink;
 mod sources;
 mod transaction;

@@ -160,7 +160,16 @@ pub(super) async fn serve(
                 token: hello.token.filter(|_| sender != Identity::Cluster),
                 ..hello
             };
-            return relay::relay(connection, credentials, hello, id, members, stopping).await;
+            return relay::relay(
+                connection,
+                credentials,
+                hello,
+                id,
+                members,
+                service.allowance(),
+                stopping,
+            )
+            .await;
         }
     }
     let protocol = hello.protocol.min(LATEST_PROTOCOL);
@@ -215,6 +224,10 @@ impl EmbeddedMember for Local {
 
     fn welcome(&self) -> Welcome {
         self.0.welcome()
+    }
+
+    fn allowance(&self) -> Duration {
+        self.0.allowance()
     }
 
     fn call(

@@ -20,7 +20,7 @@ use futures::SinkExt;
 use tokio::io::{AsyncWriteExt, copy_bidirectional};
 use tokio_util::sync::CancellationToken;
 
-/// How long a connection to the other member may take. Clients wait longer for a reply.
+/// How long a connection to the other member may take in a fast cluster. Clients wait longer for a reply.
 const CONNECT: Duration = Duration::from_millis(700);
 
 /// Relayed connections at a time: each needs a second open file.
@@ -33,9 +33,11 @@ pub(super) async fn relay(
     hello: Hello,
     id: NodeId,
     members: &[Member],
+    allowance: Duration,
     stopping: CancellationToken,
 ) -> io::Result<()> {
-    let opened = tokio::time::timeout(CONNECT, open(id, members, credentials, hello)).await;
+    let opened =
+        tokio::time::timeout(CONNECT + allowance, open(id, members, credentials, hello)).await;
     let mut member = match opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
         Ok(member) => member,
         Err(error) => {

@@ -4,6 +4,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use common::{
     Error,
+    transport::names,
     types::{Disk, Grant, MemberDetails, MemberStatus, Role},
 };
 
@@ -41,6 +42,7 @@ impl Service {
         details.waiting_for_memory = pools.iter().map(|pool| pool.delayed as u64).sum();
         details.unreachable_voters = self.unreachable_voters();
         details.unfit = self.unfit().map(|it| it.to_string());
+        details.allowance_ms = self.allowance().as_millis() as u64;
         details.redis_address = self.node.redis_address.clone();
         if let Some(replica) = self.replica.get() {
             let (consensus, scrub) = (&replica.consensus, replica.consensus.scrub_status());
@@ -111,6 +113,7 @@ impl Service {
         if let Some(replica) = self.replica.get() {
             fill(&mut status, replica);
             status.alarms.extend(contact_alarm(&status));
+            status.notices.extend(names_notice(&status));
         } else if let Some(alarm) = self.start_alarm() {
             status.alarms.push(alarm);
         } else if node.disk.level() == Level::Exhausted {
@@ -165,6 +168,19 @@ impl Service {
             Some(_) | None => Ok(()),
         }
     }
+}
+
+fn names_notice(status: &MemberStatus) -> Option<String> {
+    // Only the links to the other voters are checked regularly.
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.voter && member.id != status.id);
+    let mut addresses = voters.flat_map(|member| [&member.peer_address, &member.client_address]);
+    let address = addresses.find(|address| names::is_unresolved(address))?;
+    Some(format!(
+        "cannot resolve {address}, and uses its last known address: repair the name server before you restart a member"
+    ))
 }
 
 fn contact_alarm(status: &MemberStatus) -> Option<String> {

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::Contradiction;
 use crate::{
     raft::{
-        Consensus,
+        Consensus, Timeouts,
         log::LogStore,
         peer::protocol::{Answer, Mark, Question},
         types::{Vote, position},
@@ -23,9 +23,8 @@ use crate::{
 /// The pause between two checks.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// How long a member may take to answer. The first check delays the start, so it waits less.
+/// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(4);
-const FIRST_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// No member has this id, because ids begin at 1.
 const NOBODY: u64 = 0;
@@ -39,8 +38,10 @@ fn matches(one: Mark, other: Mark) -> bool {
 impl Consensus {
     /// Checks once, before the leader can send anything. Returns whether this member may take part.
     pub(in crate::raft) async fn check_before_start(&self) -> bool {
-        let timeout = crate::raft::for_distance(FIRST_TIMEOUT, self.settings.election_timeout);
-        self.check_entry(None, timeout).await;
+        let timeout = Timeouts::first_call(self.settings.election_timeout);
+        if !self.check_entry(None, timeout).await && !self.timing.has_replies() {
+            self.check_entry(None, Timeouts::CALL).await;
+        }
         self.stop.borrow().is_none()
     }
 

@@ -30,7 +30,7 @@ use futures::future::join_all;
 use tokio::{sync::watch, time::sleep};
 
 use super::{
-    Consensus, StopReason,
+    Consensus, StopReason, Timeouts,
     peer::protocol::{self, Answer, Expected, Question, Reply, Request},
     run_blocking,
     types::{MemberId, MemberInfo},
@@ -40,9 +40,6 @@ use crate::tls::Keys;
 
 /// How often a verdict is repeated.
 const REPEAT_EVERY: Duration = Duration::from_secs(5);
-
-/// How long a member may take to note a verdict.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Members = BTreeMap<u64, MemberInfo>;
 
@@ -107,7 +104,7 @@ impl Comparisons {
 pub async fn announce_difference(keys: Option<&Keys>, member: MemberId, addresses: &[String]) {
     let telling = addresses.iter().map(|address| {
         let (expected, request) = (Expected::Certified, Request::Differs(member));
-        protocol::ask(keys, address, expected, request, VERDICT_TIMEOUT)
+        protocol::ask(keys, address, expected, request, Timeouts::CALL)
     });
     join_all(Vec::from_iter(telling)).await;
 }

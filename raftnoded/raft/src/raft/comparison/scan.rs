@@ -129,7 +129,7 @@ impl Consensus {
     pub(in crate::raft) fn must_compare_first(&self) -> bool {
         // There is no scan without a leader, and the damaged member may be needed to elect one.
         let may_scan = self.view().leader.is_some()
-            || self.comparisons.started_at.elapsed() < self.longest_failover();
+            || self.comparisons.started_at.elapsed() < self.timeouts().failover();
         let mut must_wait = false;
         self.comparisons.update(|state| {
             must_wait = may_scan
@@ -147,7 +147,7 @@ impl Consensus {
             let is_requested = timeout(CHECK_EVERY, self.scan_requested()).await.is_ok();
             let is_current = self
                 .state_age()
-                .is_some_and(|age| age < self.longest_failover());
+                .is_some_and(|age| age < self.timeouts().failover());
             let is_due = due <= Instant::now() && is_current && (is_owed || self.leads());
             if !is_requested && !is_due {
                 continue;

@@ -12,9 +12,9 @@
 //! changes nothing, not even the term. Safety depends on votes, terms and logs as always, and reads
 //! use the read index and not the lease.
 //!
-//! The survivors run in the order of their ids, [`TURN`] apart, so that they do not split the
-//! votes. A member does not wait for one with a shorter log, which cannot win. If the members are far apart, their
-//! pre-votes cross anyway. If their logs are equal, the member with the lower id then refuses once.
+//! The survivors run in the order of their ids, one election apart, so that they do not split the
+//! votes. A member does not wait for one with a shorter log, which cannot win. If the pre-votes of two members with equal
+//! logs cross anyway, the one with the lower id refuses once.
 //!
 //! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
 //! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.
@@ -27,19 +27,19 @@ use tokio::{sync::watch, time::Instant};
 
 use super::leader::LeaderTerm;
 use crate::raft::{
-    Consensus,
+    Consensus, Timeouts,
     peer::protocol::{self, Channel, ControlConnection, Expected, Reply, Request},
     types::{LogId, Vote},
 };
 
-/// The time between the turns of two survivors: more than an election takes.
+/// The least time between the turns of two survivors: more than an election takes in a fast cluster.
 const TURN: Duration = Duration::from_millis(15);
 
 /// The first and the longest pause between two attempts. Other members may get their proof later.
 const FIRST_PAUSE: Duration = Duration::from_millis(3);
 const MAX_PAUSE: Duration = Duration::from_millis(40);
 
-/// How long another member's election is left alone. Its votes are synced to disk.
+/// How long another member's election is left alone in a fast cluster.
 const ELECTION: Duration = Duration::from_millis(100);
 
 /// The pause after a call that proves nothing.
@@ -167,16 +167,14 @@ impl Consensus {
         let expected = self
             .key_of(leader)
             .map_or(Expected::Certified, Expected::Key);
-        let timeout = self.settings.connect_timeout();
-        let call = self
-            .standby
-            .call(self.keys(), &address, expected, request, timeout);
+        let call = protocol::call(self.keys(), &address, expected, request, Timeouts::CALL);
         let (connection, reply) = call.await?;
         Ok((reply, protocol::open(connection)))
     }
 
     /// Runs for leader until there is a settled one, or until the election timeout takes over.
     async fn run_for_leader(&self, dead: u64, vote: &Vote) {
+        self.timing.expect_election();
         // On any member but the named one, this request only drops the lease.
         let drop_lease = TransferLeaderRequest::new(*vote, dead, None);
         if self.raft.handle_transfer_leader(drop_lease).await.is_err() {
@@ -189,7 +187,8 @@ impl Consensus {
         let mut seen = *vote;
         let mut not_before = began;
         let mut pause = FIRST_PAUSE;
-        while began.elapsed() < self.settings.election_timeout {
+        while began.elapsed() < self.timeouts().reply() {
+            let timeouts = self.timeouts();
             let (now, membership) = {
                 let metrics = metrics.borrow_watched();
                 (metrics.vote, metrics.membership_config.clone())
@@ -203,7 +202,9 @@ impl Consensus {
             if !is_voter || is_settled(self.id.node, vote, &now, committed) {
                 return;
             }
-            if now != *vote && now.is_committed() {
+            // The metrics show a vote only after its sync.
+            let is_voting = self.log.vote() != Some(now);
+            if is_voting || (now != *vote && now.is_committed()) {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
             }
@@ -213,14 +214,15 @@ impl Consensus {
                 if now != seen {
                     seen = now;
                     if can_win(now.leader_id().voted_for) {
-                        not_before = Instant::now() + ELECTION;
+                        not_before = Instant::now() + ELECTION + timeouts.allowance();
                     }
                 }
                 let first = membership
                     .voter_ids()
                     .filter(|id| *id < self.id.node && *id != dead && can_win(*id))
                     .count();
-                not_before + TURN * u32::try_from(first).unwrap_or(u32::MAX)
+                not_before
+                    + TURN.max(timeouts.allowance()) * u32::try_from(first).unwrap_or(u32::MAX)
             };
             let wait = if Instant::now() < turn {
                 turn
@@ -229,7 +231,8 @@ impl Consensus {
                 if self.raft.trigger().elect(true).await.is_err() {
                     return;
                 }
-                let next = Instant::now() + pause;
+                // Another attempt discards the pre-votes that this one has collected.
+                let next = Instant::now() + pause.max(timeouts.round_trip() * 5 / 4);
                 pause = (pause * 3 / 2).min(MAX_PAUSE);
                 next
             };

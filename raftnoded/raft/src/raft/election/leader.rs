@@ -22,6 +22,7 @@ use crate::raft::{
     RaftHandle,
     peer::table::Peers,
     server_metrics::ServerMetrics,
+    timing::Timing,
     types::{TypeConfig, Vote},
 };
 
@@ -156,13 +157,13 @@ impl Leadership {
     }
 
     /// Keeps track of the leader until consensus stops, and of the addresses in the membership. A
-    /// leader that is silent for `silence` does not count.
+    /// leader that has long been silent does not count.
     pub(in crate::raft) async fn follow(
         self: Arc<Self>,
         raft: RaftHandle,
         mut metrics: ServerMetrics,
         peers: Peers,
-        silence: Duration,
+        timing: Arc<Timing>,
     ) {
         // The leader in the log is from the last run. It counts when it is heard.
         let mut before = metrics.borrow_watched().vote;
@@ -170,6 +171,7 @@ impl Leadership {
         let mut since: Option<Instant> = None;
         let mut pause = FIRST_PAUSE;
         loop {
+            let silence = timing.timeouts().silence();
             let (elected, vote) = {
                 let metrics = metrics.borrow_watched();
                 let current = &metrics.membership_config;

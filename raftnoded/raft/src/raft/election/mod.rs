@@ -1,5 +1,4 @@
-//! The current leader, and its replacement if it dies or is too far away.
+//! The current leader, and its replacement if it dies.
 
-mod distance;
 pub(super) mod failover;
 pub(super) mod leader;

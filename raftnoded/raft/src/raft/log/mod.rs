@@ -28,8 +28,8 @@ use std::{
     io,
     ops::ControlFlow,
     path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
 };
 
 use common::types::Latencies;
@@ -44,6 +44,7 @@ use tokio::sync::watch;
 use super::{
     codec::{self, ENTRY_HEAD},
     comparison::Contradiction,
+    timing::Timing,
     types::{Entry, LogId, MemberId, MemberInfo, Membership, TypeConfig, Vote, log_id, position},
 };
 use crate::{
@@ -78,6 +79,7 @@ struct Shared {
     journal: Box<dyn Journal>,
     segment_bytes: u64,
     state: Mutex<State>,
+    timing: OnceLock<Arc<Timing>>,
 }
 
 /// Returns the bytes that an entry takes in memory, approximately.
@@ -144,11 +146,30 @@ impl LogStore {
             shared: Arc::new(Shared {
                 journal,
                 segment_bytes,
+                timing: OnceLock::new(),
                 state: Mutex::new(State {
                     index,
                     ..State::default()
                 }),
             }),
+        })
+    }
+
+    /// Reports votes, commits and the time of syncs from now on. The metrics of openraft would tell them only after it
+    /// has checked its timers.
+    pub(super) fn report_to(&self, timing: Arc<Timing>) {
+        let _ = self.shared.timing.set(timing);
+    }
+
+    /// Returns a callback for the next sync that also reports its time.
+    fn timed(&self, done: impl FnOnce(io::Result<()>) + Send + 'static) -> Done {
+        let timing = self.shared.timing.get().cloned();
+        let queued = Instant::now();
+        Box::new(move |result| {
+            if let Some(timing) = timing {
+                timing.synced(queued);
+            }
+            done(result);
         })
     }
 
@@ -437,7 +458,7 @@ impl LogStore {
         records: &[RecordRef<'_>],
     ) -> io::Result<impl Future<Output = io::Result<()>> + Send + use<>> {
         let (synced, wait) = tokio::sync::oneshot::channel();
-        let done: Done = Box::new(move |result| {
+        let done = self.timed(move |result| {
             let _ = synced.send(result);
         });
         let appended = self.shared.journal.append(records, Some(done));
@@ -466,22 +487,43 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         failpoint!(LogVoteBefore);
+        if let Some(timing) = self.shared.timing.get() {
+            timing.voted(vote);
+        }
         let synced = {
             let mut state = self.state();
             let payload = codec::encode_vote(*vote);
-            let synced =
-                self.append_synced(&[data(record::VOTE, vote.leader_id.term, &payload)])?;
+            let records = [data(record::VOTE, vote.leader_id.term, &payload)];
+            // The term and the choice must survive a crash. The news that this candidate has won need not, and the
+            // sync of its first entry includes it. That saves two of the five syncs of a failover.
+            let is_durable = state
+                .index
+                .vote
+                .is_some_and(|old| old.leader_id == vote.leader_id);
+            let synced = if is_durable {
+                self.append_unsynced(&records)?;
+                None
+            } else {
+                Some(self.append_synced(&records)?)
+            };
             state.index.vote = Some(*vote);
             synced
         };
-        synced.await?;
+        if let Some(synced) = synced {
+            synced.await?;
+        }
         failpoint!(LogVoteAfter);
         Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(id) = committed else { return Ok(()) };
-        self.state().index.committed = Some(id);
+        let before = self.state().index.committed.replace(id);
+        if before.is_none_or(|before| before.committed_leader_id() != id.committed_leader_id())
+            && let Some(timing) = self.shared.timing.get()
+        {
+            timing.leader_works();
+        }
         self.append_unsynced(&[mark(record::COMMITTED, id)])
             .map(drop)
     }
@@ -507,7 +549,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 ..mark(*kind, entry.log_id)
             })
             .collect();
-        let done: Done = Box::new(move |result| callback.io_completed(result));
+        let done = self.timed(move |result| callback.io_completed(result));
         let mut state = self.state();
         let appended = self.shared.journal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;

@@ -59,7 +59,7 @@ impl Consensus {
         let leader = self.outlook(retention, purgeable);
         let mut failed = Vec::new();
         for lag in self.lags() {
-            let round = self.settings.election_timeout;
+            let round = self.timeouts().reply();
             let has_caught_up = |matched| self.samples.has_caught_up(matched, round);
             if lag.matched.is_some_and(has_caught_up) {
                 self.peers.catch_up(lag.id, CatchUp::complete);

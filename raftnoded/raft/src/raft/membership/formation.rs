@@ -29,6 +29,7 @@ use crate::{
         failure::{DATA, Failure, REJECTED},
     },
     raft::{
+        Timeouts,
         peer::{
             protocol::{
                 self, Admission, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, Request,
@@ -44,12 +45,6 @@ use crate::{
 
 /// The pause between two rounds of questions.
 const ASK_EVERY: Duration = Duration::from_millis(100);
-
-/// How long a founder may take to answer.
-const FOUNDER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a member may take to add this node. It waits for a majority.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A new cluster, and this member's id in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -119,7 +114,7 @@ pub async fn form(
             if founders.contains_key(name) {
                 continue;
             }
-            let found = identify(server.keys(), address, Expected::Certified, FOUNDER_TIMEOUT);
+            let found = identify(server.keys(), address, Expected::Certified, Timeouts::CALL);
             let reason = match found.await.node() {
                 Err(reason) => format!("{address}: {reason}"),
                 Ok(node) => match &node.state {
@@ -304,7 +299,8 @@ async fn ask_member(
     for _ in 0..4 {
         // A stranger does not get the token.
         let (expected, join) = (Expected::Certified, Request::Join(request.clone()));
-        let asked = protocol::ask(keys, &address, expected, join, JOIN_TIMEOUT);
+        // The leader first calls this node, and then waits for a majority.
+        let asked = protocol::ask(keys, &address, expected, join, 2 * Timeouts::SYNCED_CALL);
         let reason = match asked.await {
             Ok(Reply::Done) => "the leader admits this node".to_owned(),
             Ok(Reply::LeaderAt { peer_address } | Reply::ClientPort { peer_address, .. }) => {

@@ -28,7 +28,7 @@ use openraft::{
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{
-    Consensus,
+    Consensus, Timeouts,
     peer::protocol::{self, Admission, Expected, NodeState, Reply, Request, identify},
     types::{MemberId, MemberInfo, StoredMembership, TargetRole},
 };
@@ -36,24 +36,12 @@ use crate::{process::disk::Level, tls::Keys};
 pub(super) use plan::quorum;
 use plan::{ClusterView, MembershipStep};
 
-/// How long a change may take to be committed: much longer than it needs with a majority.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long a change waits for the one before it.
-const TURN_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long another node may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// How often the leader looks for the next step, while there may be one and while there is none.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 const CHECK_SETTLED_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause after a step that failed.
 const FAILED_PAUSE: Duration = Duration::from_millis(500);
-
-/// How long a handover may take.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often the leader asks whether a member that does not reply waits to be admitted.
 const ADMIT_EVERY: Duration = Duration::from_millis(1500);
@@ -128,11 +116,11 @@ impl Consensus {
             .collect();
         let replies = |id: &u64| {
             let since = self.peers.since_reply(*id);
-            *id == self.id.node || since.is_some_and(|since| since < self.settings.silence())
+            *id == self.id.node || since.is_some_and(|since| since < self.timeouts().silence())
         };
         let has_caught_up = |id: &u64| {
             let matched = self.peers.matched(*id, term);
-            let round = self.settings.election_timeout;
+            let round = self.timeouts().reply();
             matched.is_some_and(|last| self.samples.has_caught_up(last.index(), round))
         };
         let mut situation = ClusterView {
@@ -162,7 +150,7 @@ impl Consensus {
                 **id == self.id.node || since.is_some_and(|since| since < began.elapsed())
             };
             let count = members().iter().filter(replies).count();
-            if count >= enough || !self.leads() || began.elapsed() >= self.settings.silence() {
+            if count >= enough || !self.leads() || began.elapsed() >= self.timeouts().silence() {
                 return count;
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -207,7 +195,7 @@ impl Consensus {
     /// Transfers leadership, because another member must make a change that takes the vote of this
     /// leader. Returns an error that names the new leader.
     async fn step_down(&self) -> Error {
-        match self.transfer_leader(None, HAND_OVER_TIMEOUT).await {
+        match self.transfer_leader(None, self.timeouts().handover()).await {
             Ok(next) => Error::NotLeader { leader: Some(next) },
             // Nothing was changed, so the client may retry.
             Err(Error::OutcomeUnknown { reason }) => Error::NoLeader { reason },
@@ -225,7 +213,9 @@ impl Consensus {
         if !self.leads() {
             return Err(self.not_leader());
         }
-        let Ok(turn) = tokio::time::timeout(TURN_TIMEOUT, self.changes.turn.lock()).await else {
+        let Ok(turn) =
+            tokio::time::timeout(self.timeouts().commit(), self.changes.turn.lock()).await
+        else {
             return Err(self.changes.in_progress());
         };
         *self.changes.current.lock() = what;
@@ -270,9 +260,10 @@ impl Consensus {
                 result => result,
             }
         };
-        let Ok(result) = tokio::time::timeout(COMMIT_TIMEOUT, change).await else {
+        let timeout = self.timeouts().change();
+        let Ok(result) = tokio::time::timeout(timeout, change).await else {
             return Err(unknown(format!(
-                "the change was not committed within {COMMIT_TIMEOUT:?}; it will be if a majority \
+                "the change was not committed within {timeout:.0?}; it will be if a majority \
                  comes back"
             )));
         };
@@ -385,7 +376,7 @@ impl Consensus {
     async fn admit(&self, id: u64, info: &MemberInfo) {
         let address = &info.peer_address;
         let (keys, expected) = (self.keys(), Expected::member(info));
-        let found = identify(keys, address, expected, ANSWER_TIMEOUT);
+        let found = identify(keys, address, expected, Timeouts::CALL);
         let found = found.await.node();
         if !found.is_ok_and(|node| {
             node.state == NodeState::Waiting && node.incarnation == info.incarnation
@@ -397,7 +388,7 @@ impl Consensus {
             return tracing::warn!(id, name = info.name, %error, "node not admitted");
         }
         let request = Request::Admit(self.admission(id, info.incarnation));
-        match protocol::ask(keys, address, expected, request, ANSWER_TIMEOUT).await {
+        match protocol::ask(keys, address, expected, request, Timeouts::CALL).await {
             Ok(Reply::Done) => tracing::info!(id, name = info.name, "node admitted"),
             Ok(reply) => tracing::warn!(id, name = info.name, ?reply, "node not admitted"),
             Err(error) => tracing::warn!(id, name = info.name, %error, "node not admitted"),
@@ -436,7 +427,7 @@ impl Consensus {
                 let until = Instant::now() + DISMISS_FOR;
                 while Instant::now() < until {
                     let (keys, request) = (keys.as_deref(), request.clone());
-                    let asked = protocol::ask(keys, &address, expected, request, ANSWER_TIMEOUT);
+                    let asked = protocol::ask(keys, &address, expected, request, Timeouts::CALL);
                     if asked.await.is_ok() {
                         return;
                     }

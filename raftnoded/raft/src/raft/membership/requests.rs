@@ -12,10 +12,10 @@ use common::{
 };
 use openraft::ChangeMembers;
 
-use super::{ANSWER_TIMEOUT, invalid, removal, set, unknown};
+use super::{invalid, removal, set, unknown};
 use crate::{
     raft::{
-        Consensus, ReadError,
+        Consensus, ReadError, Timeouts,
         peer::protocol::{
             AddressUpdate, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, identify,
         },
@@ -23,12 +23,6 @@ use crate::{
     },
     tls::Keys,
 };
-
-/// How long a majority may take to confirm that this member leads.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long one attempt to hand leadership over may take.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn unavailable<T>(address: &str, reason: String) -> Result<T, Error> {
     let address = address.to_owned();
@@ -251,7 +245,7 @@ impl Consensus {
 
     async fn identify_member(&self, address: &str, info: &MemberInfo) -> Result<NodeInfo, String> {
         let expected = Expected::member(info);
-        identify(self.keys(), address, expected, ANSWER_TIMEOUT)
+        identify(self.keys(), address, expected, Timeouts::CALL)
             .await
             .node()
     }
@@ -259,7 +253,7 @@ impl Consensus {
     /// Finds the node that waits at either of its addresses. Returns it with its address for members.
     async fn waiting_node(&self, given: &str) -> Result<(String, NodeInfo), Error> {
         let ask =
-            async |at: &str| identify(self.keys(), at, Expected::Anyone, ANSWER_TIMEOUT).await;
+            async |at: &str| identify(self.keys(), at, Expected::Anyone, Timeouts::CALL).await;
         let (address, found) = match ask(given).await {
             Found::ClientPort { peer_address, .. } => {
                 let found = ask(&peer_address).await;
@@ -394,7 +388,7 @@ impl Consensus {
     /// Waits until a majority confirms that this member leads, and until it has applied everything that
     /// was committed before.
     pub(in crate::raft) async fn confirm_leadership(&self) -> Result<(), Error> {
-        match tokio::time::timeout(CONFIRM_TIMEOUT, self.read_barrier()).await {
+        match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),
             Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
@@ -433,7 +427,7 @@ impl Consensus {
             return Err(invalid("no other voter is reachable"));
         }
         let until = Instant::now() + timeout;
-        self.hand_over(to, timeout).await;
+        self.hand_over_to(to, timeout).await;
         loop {
             // This member knows that it does not lead a moment before it knows the new leader.
             let leader = self.leader();
@@ -450,9 +444,12 @@ impl Consensus {
         }
     }
 
-    /// If this member leads, hands leadership to a voter, or to the one with the longest log, and
-    /// waits until that member leads.
-    pub async fn hand_over(&self, to: Option<u64>, timeout: Duration) {
+    /// If this member leads, hands leadership to the voter with the longest log, and waits until that one takes over.
+    pub async fn hand_over(&self) {
+        self.hand_over_to(None, self.timeouts().handover()).await;
+    }
+
+    async fn hand_over_to(&self, to: Option<u64>, timeout: Duration) {
         let until = Instant::now() + timeout;
         let mut tried = Vec::new();
         while self.leads() && Instant::now() < until {
@@ -464,8 +461,7 @@ impl Consensus {
             if self.raft.trigger().transfer_leader(next).await.is_err() {
                 return;
             }
-            let timeout =
-                crate::raft::for_distance(ATTEMPT_TIMEOUT, self.settings.election_timeout);
+            let timeout = self.timeouts().succession();
             self.leader_changed(Some(self.id.node), timeout).await;
         }
     }
@@ -516,7 +512,7 @@ impl Consensus {
             let mut config = ClientConfig::new([&address]);
             config.credentials = self.keys().map(|keys| keys.credentials().clone());
             let client = Client::new(config);
-            match client.status_of(&address, ANSWER_TIMEOUT).await {
+            match client.status_of(&address, Timeouts::CALL).await {
                 Ok(status) if status.id == id && status.name == *name => {}
                 Ok(status) => {
                     let reason = format!("{} answers there, not {name}", status.name);

@@ -29,7 +29,7 @@ use super::protocol::{
     self, AddressUpdate, Expected, Found, NodeInfo, NodeState, Reply, Request, identify,
 };
 use crate::{
-    raft::{Consensus, types::MemberId},
+    raft::{Consensus, Timeouts, types::MemberId},
     state_machine::Position,
     tls::Keys,
 };
@@ -44,12 +44,6 @@ const ASK_FOR: Duration = Duration::from_secs(60);
 
 /// How often a cluster of one looks for other clusters.
 const SEARCH_EVERY: Duration = Duration::from_secs(2);
-
-/// How long another member may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long the leader may take to change the membership.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The pause after the leader rejected new addresses.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
@@ -156,7 +150,7 @@ pub async fn find_stranger(
     addresses: &[String],
 ) -> Option<Stranger> {
     let asking = addresses.iter().map(|address| async move {
-        let (expected, timeout) = (Expected::Anyone, ANSWER_TIMEOUT);
+        let (expected, timeout) = (Expected::Anyone, Timeouts::CALL);
         let node = match protocol::ask(keys, address, expected, Request::Identify, timeout).await {
             Ok(Reply::Node(node)) => Some(*node),
             Ok(Reply::Refused { .. }) => None,
@@ -275,7 +269,7 @@ impl Consensus {
             if !addresses.is_empty() {
                 let is_member = |key| self.is_member_key(key);
                 let (keys, cluster) = (self.keys(), self.id.cluster);
-                let nodes = survey(keys, is_member, cluster, addresses, ANSWER_TIMEOUT).await;
+                let nodes = survey(keys, is_member, cluster, addresses, Timeouts::CALL).await;
                 let reason = stop_reason(self.id, self.settings.boot, &nodes);
                 if reason.is_some() {
                     self.stop.send_replace(reason);
@@ -353,7 +347,7 @@ impl Consensus {
                     &info.peer_address,
                     expected,
                     request,
-                    CHANGE_TIMEOUT,
+                    2 * Timeouts::CALL + self.timeouts().change(),
                 )
             }))
             .await

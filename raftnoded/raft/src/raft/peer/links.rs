@@ -1,20 +1,21 @@
-//! Checks that each member can connect to each voter, and reads the voter's [date](crate::raft::date) and
-//! [capacity](crate::raft::space::voters).
+//! Checks that each member can connect to each voter. A check also measures the [round trip](crate::raft::timing), and
+//! reads the voter's [date](crate::raft::date) and [capacity](crate::raft::space::voters).
 //!
 //! Only the links of the leader are in use, and those only in one direction. A firewall that blocks another link would
 //! go unnoticed until the next election fails. A member needs both ports: it forwards requests to the client port.
 
 use std::{
     collections::BTreeSet,
+    io,
     time::{Duration, Instant},
 };
 
 use futures::future::join_all;
 
 use super::protocol::{self, Expected, Reply, Request};
-use crate::raft::{Consensus, date::wall_clock, types::MemberInfo};
+use crate::raft::{Consensus, Timeouts, date::wall_clock, types::MemberInfo, witness::is_majority};
 
-/// The pause between two checks. It is also their timeout.
+/// The pause between two checks.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The pause after a failure, so that a report ends soon after its cause.
@@ -30,10 +31,26 @@ pub(super) struct Checks {
     pub failures: u32,
     /// The address at which the last one failed.
     address: String,
+    /// Whether both of its ports refuse connections, so that its process has probably ended.
+    is_down: bool,
     /// The voters to which that voter could not connect.
     reported: Vec<u64>,
     /// Whether that voter has another CA than this member.
     has_other_ca: bool,
+}
+
+impl Checks {
+    fn failed_at(address: &str, is_down: bool) -> Self {
+        Self {
+            address: address.to_owned(),
+            is_down,
+            ..Self::default()
+        }
+    }
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::ConnectionRefused
 }
 
 impl Consensus {
@@ -70,18 +87,17 @@ impl Consensus {
         let checks = self
             .try_ports(id, info)
             .await
-            .unwrap_or_else(|address| Checks {
+            .unwrap_or_else(|failed| Checks {
                 failures: self.peers.checks(id).failures.saturating_add(1),
-                address,
-                ..Checks::default()
+                ..failed
             });
         let is_well = checks.failures == 0 && checks.reported.is_empty();
         self.peers.set_checks(id, checks);
         is_well
     }
 
-    /// Returns the result of a successful check, or else the address of the voter that does not work.
-    async fn try_ports(&self, to: u64, info: &MemberInfo) -> Result<Checks, String> {
+    /// Checks both ports of a voter once.
+    async fn try_ports(&self, to: u64, info: &MemberInfo) -> Result<Checks, Checks> {
         let address = self
             .peers
             .address(to)
@@ -93,12 +109,17 @@ impl Consensus {
                 &address,
                 Expected::member(info),
                 request,
-                INTERVAL,
+                Timeouts::CALL,
             )
             .await;
             called.map(|(connection, reply)| (connection.get_ref().peer(), reply))
         };
         let mut called = call(Request::Measure { cluster, to }).await;
+        if called.is_ok() {
+            // The handshakes of TCP and TLS take a round trip each.
+            let trips = 2 + u32::from(self.keys().is_some());
+            self.timing.replied(to, asked, trips);
+        }
         // An earlier release refuses what it does not know.
         if let Ok((_, Reply::Refused { .. })) = called {
             asked = Instant::now();
@@ -117,7 +138,12 @@ impl Consensus {
                 (peer, Some(date), unreachable, None)
             }
             Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new(), None),
-            Ok(_) | Err(_) => return Err(address),
+            Err(error) if is_refusal(&error) => {
+                let other_port = protocol::connect(&info.client_address).await;
+                let is_down = other_port.is_err_and(|error| is_refusal(&error));
+                return Err(Checks::failed_at(&address, is_down));
+            }
+            Ok(_) | Err(_) => return Err(Checks::failed_at(&address, false)),
         };
         self.peers.set_capacity(to, capacity);
         let has_other_ca = peer
@@ -130,7 +156,7 @@ impl Consensus {
                 has_other_ca,
                 ..Checks::default()
             }),
-            Err(_) => Err(info.client_address.clone()),
+            Err(_) => Err(Checks::failed_at(&info.client_address, false)),
         }
     }
 
@@ -155,6 +181,22 @@ impl Consensus {
         let all = membership.voter_ids().map(|id| (id, self.peers.checks(id)));
         let broken = all.filter(|(_, checks)| checks.failures >= FAILURES);
         broken.map(|(id, checks)| (id, checks.address)).collect()
+    }
+
+    /// Returns whether this member hears a leader, but its last attempt to connect to it has failed.
+    pub fn doubts_link_to_leader(&self) -> bool {
+        self.leadership
+            .leader()
+            .is_some_and(|id| !self.peers.is_measured(id))
+    }
+
+    /// Returns whether so many processes have ended that no member can have a majority.
+    pub fn is_majority_down(&self) -> bool {
+        let membership = self.metrics().membership_config;
+        let others = membership
+            .voter_ids()
+            .filter(|id| !self.peers.checks(*id).is_down);
+        !is_majority(&membership, &Vec::from_iter(others))
     }
 
     /// Returns an alarm while the replacement of the CA is not complete.

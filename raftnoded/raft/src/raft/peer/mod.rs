@@ -3,6 +3,7 @@
 pub(super) mod catch_up;
 mod dialer;
 pub mod discovery;
+mod hedge;
 mod links;
 pub(super) mod network;
 mod pace;

@@ -4,17 +4,10 @@
 //! transfers share another one, and a snapshot opens its own. Append requests are pipelined: some
 //! may be sent before the first is answered.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    future::Future,
-    io,
-    pin::Pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, future::Future, io, pin::Pin, sync::Arc, time::Duration};
 
 use common::transport::{Connection, Wire, exchange};
-use futures::{FutureExt, SinkExt, Stream, StreamExt, stream, stream::Fuse};
+use futures::{FutureExt, SinkExt, Stream, StreamExt, future::OptionFuture, stream, stream::Fuse};
 use openraft::{
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
@@ -25,16 +18,16 @@ use openraft::{
     },
 };
 use tokio::{
-    sync::{Mutex, Semaphore},
+    sync::Semaphore,
     time::{Instant, Sleep},
 };
 
 use super::{
+    hedge::hedged,
     pace::Pace,
     patience::Patience,
     protocol::{
-        self, AppendConnection, Channel, ControlConnection, ControlReply, ControlRequest, Expected,
-        Reply, Request,
+        self, AppendConnection, Channel, ControlReply, ControlRequest, Expected, Reply, Request,
     },
     standby::Standby,
     table::Peers,
@@ -48,13 +41,11 @@ use crate::{
         election::leader::{LeaderTerm, Leadership},
         log::size_of,
         machine::{Progress, SnapshotData},
+        timing::{Timeouts, Timing},
         types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
     },
     tls::Keys,
 };
-
-/// The usual [`Patience`] with entries. A follower's disk may be slow.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 type Appended = raft::AppendResult<TypeConfig>;
@@ -66,13 +57,9 @@ pub struct Context {
     pub keys: Option<Arc<Keys>>,
     /// How many large append requests may be unanswered on one connection.
     pub(crate) in_flight: usize,
-    /// How long a heartbeat may stay unanswered. openraft sends no other one meanwhile, so a connection that was
-    /// swallowed must be replaced before the follower runs for leader.
-    pub(crate) heartbeat_timeout: Duration,
-    /// How long opening a connection may take.
-    pub(crate) connect_timeout: Duration,
+    pub(crate) timing: Arc<Timing>,
     pub peers: Peers,
-    pub(crate) standby: Arc<Standby>,
+    pub(crate) standby: Standby,
     pub leadership: Arc<Leadership>,
     pub progress: Arc<Progress>,
     pub(crate) engine: Arc<dyn Engine>,
@@ -84,15 +71,11 @@ pub struct Context {
 /// Creates the clients of openraft.
 pub(crate) struct Factory {
     context: Arc<Context>,
-    links: HashMap<u64, Arc<Link>>,
 }
 
 impl Factory {
     pub fn new(context: Arc<Context>) -> Self {
-        Self {
-            context,
-            links: HashMap::new(),
-        }
+        Self { context }
     }
 }
 
@@ -100,32 +83,25 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     type Network = Network;
 
     async fn new_client(&mut self, target: u64, info: &MemberInfo) -> Network {
-        let known = self.links.get(&target).filter(|link| link.info == *info);
-        let link = known
-            .cloned()
-            .unwrap_or_else(|| Link::new(&self.context, target, info));
-        self.links.insert(target, Arc::clone(&link));
         Network {
-            link,
+            link: Link::new(&self.context, target, info),
             connection: None,
-            patience: Patience::new(APPEND_TIMEOUT),
+            patience: Patience::default(),
         }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, info: &MemberInfo) -> Network {
-        Network {
-            patience: Patience::new(self.context.heartbeat_timeout),
-            ..self.new_client(target, info).await
-        }
+        let mut network = self.new_client(target, info).await;
+        network.patience.is_for_heartbeats = true;
+        network
     }
 }
 
-/// The shared state of the clients of one member.
+/// The way to one member.
 pub(super) struct Link {
     pub(super) context: Arc<Context>,
     pub(super) id: u64,
     pub(super) info: MemberInfo,
-    control: Mutex<Option<ControlConnection>>,
 }
 
 impl Link {
@@ -134,17 +110,28 @@ impl Link {
             context: Arc::clone(context),
             id,
             info: info.clone(),
-            control: Mutex::new(None),
         })
     }
 
     /// Looks the address up at every call: openraft keeps a client when the member has moved.
-    fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         let known = self.context.peers.address(self.id);
         known.unwrap_or_else(|| self.info.peer_address.clone())
     }
 
-    pub(super) async fn connect<In: Wire, Out: Wire>(
+    fn timeouts(&self) -> Timeouts {
+        self.context.timing.timeouts()
+    }
+
+    /// Opens a channel on a new connection.
+    pub(super) async fn open<In: Wire, Out: Wire>(
+        &self,
+        channel: Channel,
+    ) -> io::Result<Connection<In, Out>> {
+        hedged(self.timeouts().reply(), || self.open_once(channel)).await
+    }
+
+    pub(super) async fn open_once<In: Wire, Out: Wire>(
         &self,
         channel: Channel,
     ) -> io::Result<Connection<In, Out>> {
@@ -155,15 +142,8 @@ impl Link {
         };
         let (address, name) = (self.address(), &self.info.name);
         let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
-        let timeout = self.context.connect_timeout;
-        let slow_from = Instant::now() + self.context.heartbeat_timeout.min(timeout);
-        let called = self
-            .context
-            .standby
-            .call(keys, &address, expected, request, timeout)
-            .await;
+        let called = protocol::call(keys, &address, expected, request, Timeouts::CALL).await;
         let peers = &self.context.peers;
-        peers.set_slow_handshake(self.id, Instant::now() >= slow_from);
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
         let rejection = match reply {
@@ -268,35 +248,32 @@ impl Link {
             acknowledged: acknowledged.into(),
         };
         let (address, keys) = (self.address(), self.context.keys.clone());
-        let (expected, timeout) = (Expected::member(&self.info), self.context.connect_timeout);
+        let expected = Expected::member(&self.info);
         tokio::spawn(async move {
-            protocol::ask(keys.as_deref(), &address, expected, request, timeout).await
+            protocol::ask(keys.as_deref(), &address, expected, request, Timeouts::CALL).await
         });
     }
 
-    /// Sends one request on the shared control connection.
-    async fn control(
-        &self,
-        request: ControlRequest,
-        timeout: Duration,
-    ) -> Result<ControlReply, RpcError> {
-        let exchange = async {
-            let mut slot = self.control.lock().await;
-            // Not in the slot while in use: after a timeout, the reply to this request is still to
-            // come.
-            if let Some(mut connection) = slot.take()
-                && let Ok(reply) = exchange(&mut connection, request).await
-            {
-                *slot = Some(connection);
-                return Ok(reply);
-            }
-            // The member may have restarted. All requests can be repeated.
-            let mut connection = self.connect(Channel::Control).await?;
-            let reply = exchange(&mut connection, request).await?;
-            *slot = Some(connection);
-            Ok(reply)
-        };
-        let reply = tokio::time::timeout(timeout, exchange).await;
+    async fn control_once(&self, request: ControlRequest) -> io::Result<ControlReply> {
+        if let Some(mut connection) = self.take_standby(Channel::Control)
+            && let Ok(reply) = exchange(&mut connection, request).await
+        {
+            self.keep_standby(Channel::Control, connection);
+            return Ok(reply);
+        }
+        // The member may have restarted.
+        let mut connection = self.open_once(Channel::Control).await?;
+        let reply = exchange(&mut connection, request).await?;
+        self.keep_standby(Channel::Control, connection);
+        Ok(reply)
+    }
+
+    /// Sends a control request. All of them can be repeated.
+    ///
+    /// It waits longer than openraft asks for, because a late vote counts while its election runs.
+    async fn control(&self, request: ControlRequest) -> Result<ControlReply, RpcError> {
+        let attempts = hedged(self.timeouts().reply(), || self.control_once(request));
+        let reply = tokio::time::timeout(Timeouts::SYNCED_CALL, attempts).await;
         match reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             Ok(ControlReply::Removed { by }) => Err(unreachable(&self.removed(by))),
             Ok(reply) => Ok(reply),
@@ -308,10 +285,9 @@ impl Link {
         &self,
         request: VoteRequest<TypeConfig>,
         pre_vote: bool,
-        option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peers = &self.context.peers;
-        // A failover repeats pre-votes faster than a distant member answers. Queuing them would delay the vote.
+        // A pre-vote for the next term could end an election whose votes are on their way.
         if pre_vote && peers.owes_vote(self.id) {
             return Err(broken(&io::Error::other(
                 "the previous request has no answer yet",
@@ -324,7 +300,7 @@ impl Link {
             transfer: request.leadership_transfer_from.is_some(),
             pre_vote,
         };
-        match self.control(request, option.soft_ttl()).await? {
+        match self.control(request).await? {
             ControlReply::Vote {
                 vote,
                 last,
@@ -359,8 +335,14 @@ impl Network {
     /// A leader without a majority pauses its heartbeats, so that the others can elect a new one. A heartbeat that has
     /// waited long for its connection could arrive in each pause. So it fails, and the next one gets the connection.
     async fn reconnect(&mut self) -> io::Result<AppendConnection> {
-        let deadline = Instant::now() + self.patience.with(std::iter::empty());
-        let connection = self.link.connect(Channel::Append).await;
+        let standby = self.link.take_standby(Channel::Append);
+        self.patience.was_idle = standby.is_some();
+        if let Some(connection) = standby {
+            return Ok(connection);
+        }
+        let deadline =
+            Instant::now() + self.patience.with(self.link.timeouts(), std::iter::empty());
+        let connection = self.link.open(Channel::Append).await;
         self.patience.is_link_slow &= connection.is_ok();
         if Instant::now() > deadline && self.link.context.leadership.has_lost_quorum() {
             self.connection = Some(connection?);
@@ -417,6 +399,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 },
                 unanswered: VecDeque::new(),
                 term: 0,
+                replacement: None,
                 patience: &mut self.patience,
                 timeout: Box::pin(tokio::time::sleep(Duration::ZERO)),
             };
@@ -431,17 +414,17 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.link.vote(request, false, option).await
+        self.link.vote(request, false).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        self.link.vote(request, true, option).await
+        self.link.vote(request, true).await
     }
 
     async fn full_snapshot(
@@ -463,7 +446,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let leader = LeaderTerm::from(request.from_leader());
         self.link.context.leadership.handed_over(leader);
@@ -472,7 +455,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             to: *request.to_node_id(),
             last: request.last_log_id().map(|id| (*id).into()),
         };
-        match self.link.control(request, option.soft_ttl()).await? {
+        match self.link.control(request).await? {
             ControlReply::Done => Ok(Ok(())),
             _ => Err(broken(&io::Error::other("it rejected the transfer"))),
         }
@@ -544,6 +527,8 @@ struct Pipeline<'s, S> {
     term: u64,
     patience: &'s mut Patience,
     timeout: Pin<Box<Sleep>>,
+    /// Opens another connection while a reply is overdue. If the link has only become slow, the reply arrives first.
+    replacement: Option<BoxFuture<'s, io::Result<AppendConnection>>>,
 }
 
 impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S> {
@@ -557,7 +542,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                 *self.home = Some(connection);
                 return None;
             }
-            let may_send = self.has_room() && !is_done;
+            let may_send = self.has_room() && !is_done && self.replacement.is_none();
+            let may_time_out = !self.unanswered.is_empty() && self.replacement.is_none();
             tokio::select! {
                 biased;
                 reply = connection.next(), if !self.unanswered.is_empty() => {
@@ -565,7 +551,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                     let (bytes, sent) = self.unanswered.pop_front()?;
                     let result = match reply {
                         Ok(reply) => {
-                            self.link.context.peers.answered(self.link.id, sent);
+                            self.answered(sent);
                             self.link.replied(self.term, bytes > 0, reply)
                         }
                         Err(error) => Err(broken(&error)),
@@ -578,7 +564,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                 }
                 request = self.requests.next(), if may_send => {
                     let sizes = self.sizes().chain(request.iter().map(bytes_of));
-                    let patience = self.patience.with(sizes);
+                    let patience = self.patience.with(self.link.timeouts(), sizes);
                     let sending = self.send(&mut connection, request);
                     match tokio::time::timeout(patience, sending).await {
                         Ok(Ok(())) => {}
@@ -586,11 +572,27 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
                         Err(_) => return Some(Err(self.timed_out())),
                     }
                 }
-                () = &mut self.timeout, if !self.unanswered.is_empty() => {
-                    return Some(Err(self.timed_out()));
+                () = &mut self.timeout, if may_time_out => {
+                    self.replacement = Some(Box::pin(self.link.open(Channel::Append)));
+                }
+                Some(opened) = OptionFuture::from(self.replacement.as_mut()) => {
+                    let error = self.timed_out();
+                    self.patience.is_link_slow &= opened.is_ok();
+                    *self.home = opened.ok();
+                    return Some(Err(error));
                 }
             }
         }
+    }
+
+    fn answered(&mut self, sent: std::time::Instant) {
+        let Link { context, id, .. } = self.link;
+        context.peers.answered(*id, sent);
+        if self.patience.is_for_heartbeats {
+            context.timing.replied(*id, sent, 1);
+        }
+        self.patience.was_idle = false;
+        self.replacement = None;
     }
 
     fn sizes(&self) -> impl Iterator<Item = usize> {
@@ -606,12 +608,13 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'_, S>
     }
 
     fn restart_timeout(&mut self) {
-        let patience = self.patience.with(self.sizes());
+        let patience = self.patience.with(self.link.timeouts(), self.sizes());
         self.timeout.as_mut().reset(Instant::now() + patience);
     }
 
     fn timed_out(&mut self) -> RpcError {
-        self.patience.is_link_slow = true;
+        self.patience.is_link_slow |= !self.patience.was_idle;
+        self.patience.was_idle = false;
         broken(&io::ErrorKind::TimedOut.into())
     }
 

@@ -38,6 +38,7 @@ use crate::{
         Consensus, RequiredLevel, StopReason,
         codec::{Append, AppendReply, AppendResult},
         election::leader::LeaderTerm,
+        timing::stretch,
         types::{
             AppliedMembers, Entry, LogId, MemberId, StoredMembership, TypeConfig, Vote, position,
         },
@@ -73,7 +74,7 @@ pub struct PeerServer {
     handshakes: Option<Arc<Handshakes>>,
     pub required: Arc<dyn RequiredLevel>,
     connections: Connections,
-    /// Keeps standby connections from using up the limit of the port.
+    /// Keeps the connections of [`Channel::Standby`] from using up the limit of the port.
     standby_slots: Arc<Semaphore>,
 }
 
@@ -598,8 +599,13 @@ impl Consensus {
                     let vote: Vote = from.into();
                     // Every member gets this request, and the named one runs for leader.
                     self.leadership.handed_over(LeaderTerm::from(&vote));
+                    if self.log.vote() == Some(vote) {
+                        self.timing.expect_election();
+                    }
                     let request = TransferLeaderRequest::new(vote, to, last.map(Into::into));
-                    match self.raft.handle_transfer_leader(request).await {
+                    // The successor waits for the sync of its log, for one election timeout.
+                    let handling = self.raft.handle_transfer_leader(request);
+                    match stretch::scope(Arc::clone(&self.timing), handling).await {
                         Ok(Ok(())) => ControlReply::Done,
                         _ => ControlReply::Failed,
                     }

@@ -1,66 +1,110 @@
-//! Idle connections between the voters of a closed cluster, ready for the next election.
+//! Idle connections between the voters, ready for the next election.
 //!
-//! A change of leader opens several channels, and their TLS handshakes take longer than the election. A standby
-//! connection has completed its handshake. The other member checks its hello like that of a new connection.
+//! A change of leader needs several channels. Opening one takes up to three round trips, which is longer than the
+//! election itself. So each voter keeps them open in advance.
 
-use std::{collections::HashMap, io, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use common::transport::{Connection, exchange};
-use futures::{FutureExt, StreamExt};
+use common::transport::{Connection, Wire};
+use futures::{FutureExt, StreamExt, future::join_all};
 use parking_lot::Mutex;
 
-use super::protocol::{self, Channel, Expected, Hello, Reply, Request};
-use crate::{raft::Consensus, tls::Keys};
+use super::{
+    network::{Context, Link},
+    protocol::{self, Channel, ControlConnection},
+};
+use crate::{process::open_files::Files, raft::Consensus};
 
-/// One connection each for votes, entries and heartbeats.
-const PER_VOTER: usize = 3;
+/// The channels for votes, entries and heartbeats.
+const CHANNELS: [Channel; 3] = [Channel::Control, Channel::Append, Channel::Append];
 
-/// How often to replace used and broken connections. It is also the connect timeout.
+/// How often to replace used and broken connections.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-type Idle = Connection<Reply, Hello>;
+/// The id and the address of a member.
+type Target = (u64, String);
 
-/// The address and the key of a member.
-type Target = (String, Expected);
+/// A place for each of the [`CHANNELS`]. An idle connection carries no messages, so their type does not matter.
+type Places = [Option<ControlConnection>; CHANNELS.len()];
 
 /// The standby connections of this member.
 #[derive(Default)]
-pub(crate) struct Standby(Mutex<HashMap<Target, Vec<Idle>>>);
+pub(crate) struct Standby(Mutex<BTreeMap<Target, Places>>);
 
-impl Standby {
-    /// Like [`protocol::call`], but tries a standby connection first.
-    pub async fn call(
-        &self,
-        keys: Option<&Keys>,
-        address: &str,
-        expected: Expected,
-        request: Request,
-        timeout: Duration,
-    ) -> io::Result<(Connection<Reply, Hello>, Reply)> {
-        let target = (address.to_owned(), expected);
-        let idle = self.0.lock().get_mut(&target).and_then(Vec::pop);
-        if let Some(mut connection) = idle {
-            let hello = exchange(&mut connection, Hello::new(request.clone()));
-            // It needs one of the three round trips of a new connection.
-            if let Ok(Ok(reply)) = tokio::time::timeout(timeout / 3, hello).await {
-                tracing::debug!(address, "standby connection used");
-                return Ok((connection, reply));
-            }
-            // The others are probably broken, too.
-            self.0.lock().remove(&target);
+impl Link {
+    /// Gives access to the standby connections to this member that are still open.
+    fn with_standby<T>(&self, access: impl FnOnce(&mut Places) -> T) -> T {
+        let target = (self.id, self.address());
+        let mut all = self.context.standby.0.lock();
+        let places = all.entry(target).or_default();
+        for place in &mut *places {
+            // An idle connection is readable only after it has closed.
+            place.take_if(|connection| connection.next().now_or_never().is_some());
         }
-        protocol::call(keys, address, expected, request, timeout).await
+        access(places)
     }
+
+    pub(super) fn take_standby<In: Wire, Out: Wire>(
+        &self,
+        channel: Channel,
+    ) -> Option<Connection<In, Out>> {
+        let connection =
+            self.with_standby(|places| places_of(channel, places).find_map(Option::take))?;
+        tracing::debug!(address = self.address(), "standby connection used");
+        Some(protocol::open(connection))
+    }
+
+    /// Keeps a connection that waits for no reply, if its channel lacks one.
+    pub(super) fn keep_standby(&self, channel: Channel, connection: ControlConnection) {
+        self.with_standby(|places| {
+            if let Some(place) = places_of(channel, places).find(|place| place.is_none()) {
+                tracing::debug!(address = self.address(), "standby connection kept");
+                *place = Some(connection);
+            }
+        });
+    }
+
+    async fn refill_standby(&self) {
+        for (index, channel) in CHANNELS.into_iter().enumerate() {
+            if self.with_standby(|places| places[index].is_none()) {
+                match self.open_once(channel).await {
+                    Ok(connection) => self.keep_standby(channel, connection),
+                    Err(_) => return,
+                }
+            }
+        }
+    }
+}
+
+fn places_of(
+    channel: Channel,
+    places: &mut Places,
+) -> impl Iterator<Item = &mut Option<ControlConnection>> {
+    let all = CHANNELS.into_iter().zip(places);
+    all.filter_map(move |(purpose, place)| (purpose == channel).then_some(place))
 }
 
 impl Consensus {
     /// Keeps standby connections to the other voters. Ends with consensus.
-    pub(crate) async fn keep_standby_connections(self) {
+    pub(crate) async fn keep_standby_connections(self, context: Arc<Context>) {
         let mut metrics = self.server_metrics.clone();
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let refilling = async {
-            while self.keys().is_some() {
-                self.refill_standby().await;
+            loop {
+                let links = self.links_to_voters(&context);
+                let targets = Vec::from_iter(links.iter().map(|link| (link.id, link.address())));
+                context
+                    .standby
+                    .0
+                    .lock()
+                    .retain(|target, _| targets.contains(target));
+                // The others probably have the same limit, and need most of it for connections in use.
+                if links.len() * CHANNELS.len() <= Files::of_process().peers / 4 {
+                    join_all(Vec::from_iter(
+                        links.iter().map(|link| link.refill_standby()),
+                    ))
+                    .await;
+                }
                 tokio::time::sleep(INTERVAL).await;
             }
         };
@@ -70,44 +114,14 @@ impl Consensus {
         }
     }
 
-    async fn refill_standby(&self) {
+    /// Returns a link to each other voter, if this member is a voter.
+    fn links_to_voters(&self, context: &Arc<Context>) -> Vec<Arc<Link>> {
         let membership = self.metrics().membership_config;
         let is_voter = membership.voter_ids().any(|id| id == self.id.node);
-        let voters: HashMap<Target, u64> = membership
+        let others = membership
             .voter_ids()
-            .filter(|id| is_voter && *id != self.id.node)
-            .filter_map(|id| {
-                Some((
-                    (self.peers.address(id)?, Expected::Key(self.key_of(id)?)),
-                    id,
-                ))
-            })
-            .collect();
-        let all = &self.standby.0;
-        all.lock().retain(|target, idle| {
-            // An idle connection is readable only after it has closed.
-            idle.retain_mut(|connection| connection.next().now_or_never().is_none());
-            voters.contains_key(target)
-        });
-        for (target, to) in voters {
-            let (address, expected) = &target;
-            let open = all.lock().get(&target).map_or(0, Vec::len);
-            for _ in open..PER_VOTER {
-                let request = Request::Open {
-                    from: self.id,
-                    to,
-                    channel: Channel::Standby,
-                };
-                let called = protocol::call(self.keys(), address, *expected, request, INTERVAL);
-                let Ok((connection, Reply::Welcome { .. })) = called.await else {
-                    break;
-                };
-                tracing::debug!(address, "standby connection opened");
-                all.lock()
-                    .entry(target.clone())
-                    .or_default()
-                    .push(connection);
-            }
-        }
+            .filter(|id| is_voter && *id != self.id.node);
+        let links = others.filter_map(|id| Some(Link::new(context, id, membership.get_node(&id)?)));
+        links.collect()
     }
 }

@@ -55,8 +55,6 @@ struct Peer {
     transfer: Option<SnapshotTransfer>,
     catch_up: CatchUp,
     unreachable: bool,
-    /// Whether the last attempt to connect took too long for an election.
-    has_slow_handshake: bool,
     /// The last log id in the vote request that it has yet to answer.
     vote_request: Weak<Option<LogId>>,
     /// The last term in which its pre-vote has crossed such a request.
@@ -157,14 +155,6 @@ impl Peers {
             peer.disk = disk;
             peer.was_full = disk == Level::Full || (disk == Level::Exhausted && peer.was_full);
         });
-    }
-
-    pub(super) fn set_slow_handshake(&self, id: u64, is_slow: bool) {
-        self.update(id, |peer| peer.has_slow_handshake = is_slow);
-    }
-
-    pub(crate) fn has_slow_handshake(&self, id: u64) -> bool {
-        self.read(id, |peer| peer.has_slow_handshake)
     }
 
     /// Marks a vote request as unanswered until the guard is dropped. `last` is the end of this member's log.

@@ -66,9 +66,6 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(2);
 /// followers become full a moment later.
 const MEMORY_GRACE: Duration = Duration::from_secs(2);
 
-/// How long a handover may take.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// When a client should retry during a handover.
 const HANDING_OVER: Duration = Duration::from_millis(20);
 
@@ -451,7 +448,7 @@ impl Consensus {
     /// Returns whether a follower lacks room for the data, so that deletes can help it. One that stays exhausted cannot
     /// store even the smallest snapshot.
     pub(super) fn lacks_room(&self, lag: &Lag) -> bool {
-        let silence = self.settings.silence();
+        let silence = self.timeouts().silence();
         lag.last_contact.is_some_and(|since| since < silence)
             && match self.peers.disk(lag.id) {
                 Level::Ok | Level::Low => self.peers.catch_up(lag.id, |it| it.has_declined()),
@@ -517,15 +514,13 @@ impl Consensus {
     fn begin_hand_over(&self, backoff: &mut Backoff, reason: &str) -> bool {
         let elapsed = backoff.last.map(|at| at.elapsed());
         if elapsed.is_some_and(|elapsed| elapsed < backoff.pause) {
-            return elapsed < Some(HAND_OVER_TIMEOUT);
+            return elapsed < Some(self.timeouts().handover());
         }
         backoff.last = Some(Instant::now());
         backoff.pause = (backoff.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE);
         tracing::warn!("{reason}: another member should lead");
         let consensus = self.clone();
-        tasks::essential("a handover", async move {
-            consensus.hand_over(None, HAND_OVER_TIMEOUT).await
-        });
+        tasks::essential("a handover", async move { consensus.hand_over().await });
         true
     }
 

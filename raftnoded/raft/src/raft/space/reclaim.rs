@@ -162,11 +162,11 @@ impl Consensus {
     async fn relieve_followers(&self, largest: &mut u64) -> bool {
         let mut stuck = self.lags();
         // A member that is silent for a moment may still lack room.
-        let is_well = |lag: &Lag| lag.behind <= Lag::MAX_BEHIND && !self.lacks_room(lag);
+        let is_well = |lag: &Lag| lag.behind <= self.timeouts().commit() && !self.lacks_room(lag);
         if self.leads() && stuck.iter().all(is_well) {
             *largest = 0;
         }
-        stuck.retain(|lag| self.lacks_room(lag) && lag.behind > Lag::MAX_BEHIND);
+        stuck.retain(|lag| self.lacks_room(lag) && lag.behind > self.timeouts().commit());
         if !stuck.is_empty() && self.engine.may_block() {
             let engine = Arc::clone(&self.engine);
             if let Ok(bytes) = run_blocking(move || engine.disk_bytes()).await {

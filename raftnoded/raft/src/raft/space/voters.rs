@@ -11,7 +11,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::Lag;
 use serde::{Deserialize, Serialize};
 
 use super::memory;
@@ -208,7 +207,8 @@ impl Consensus {
         }
         let held = state_machine::holdings(&*self.engine)?;
         let curable = lacks.into_iter().filter_map(|(id, lag, mut lack)| {
-            if lag.is_some_and(|lag| self.lacks_room(lag) && lag.behind > Lag::MAX_BEHIND) {
+            if lag.is_some_and(|lag| self.lacks_room(lag) && lag.behind > self.timeouts().commit())
+            {
                 // It applies nothing until the data has shrunk enough for a snapshot.
                 lack.bytes =
                     (held.kept_bytes + held.spare_bytes).saturating_sub(lack.snapshot_room);

@@ -43,9 +43,6 @@ pub(super) use nodes::{answer, prepare_founders};
 /// How often a leader below its highest level asks the other members.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the entry of a resumed upgrade may take to be committed.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The next step of an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "snake_case")]
@@ -252,7 +249,7 @@ impl Consensus {
         let entry = state_machine::encode(&command, None, Policy::default(), Author::default());
         match self
             .batcher
-            .propose(entry, None, Instant::now() + COMMIT_TIMEOUT)
+            .propose(entry, None, Instant::now() + self.timeouts().commit())
             .await
         {
             Ok(_) => Ok(()),

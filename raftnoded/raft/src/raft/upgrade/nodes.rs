@@ -1,6 +1,6 @@
 //! Asks nodes to confirm a feature level, and answers such requests.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
 use common::{Error, transport::describe_io_error, types::FeatureLevel};
 use futures::future::join_all;
@@ -8,7 +8,7 @@ use futures::future::join_all;
 use crate::{
     process::failure::Failure,
     raft::{
-        PeerServer,
+        PeerServer, Timeouts,
         peer::protocol::{self, Expected, LevelRequest, Reply, Request},
         run_blocking,
         types::MemberInfo,
@@ -16,9 +16,6 @@ use crate::{
     state_machine::SUPPORTED_LEVEL,
     tls::Keys,
 };
-
-/// How long a node may take to answer, with a sync of its identity file.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The feature level that a program must support to open a data directory.
 pub trait RequiredLevel: fmt::Debug + Send + Sync {
@@ -97,7 +94,12 @@ async fn ask(
         require,
     });
     let (name, expected) = (node.name.clone(), Expected::member(node));
-    let asked = protocol::ask(keys, &node.peer_address, expected, request, ANSWER_TIMEOUT);
+    let timeout = if require {
+        Timeouts::SYNCED_CALL
+    } else {
+        Timeouts::CALL
+    };
+    let asked = protocol::ask(keys, &node.peer_address, expected, request, timeout);
     let reason = match asked.await {
         Ok(Reply::Done) => return Ok(()),
         Ok(Reply::Refused { .. }) => return Err(Obstacle::Outdated { name, level }),

@@ -1,29 +1,23 @@
 //! Connects to another node, checks its key, and performs the handshake.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{io, time::Duration};
 
 use common::{
     Client, ClientConfig, Error,
     token::KeyHash,
     transport::{
         self, Connection, MAX_HANDSHAKE_BYTES, Socket, Wire, describe_io_error, exchange, framed,
-        reframe,
+        names, reframe,
     },
 };
-use tokio::{net::TcpStream, sync::Semaphore};
+use tokio::net::TcpStream;
 
 use super::{Hello, NodeInfo, Reply, Request};
-use crate::{limits::MAX_PEER_FRAME, raft::types::MemberInfo, tls::Keys};
-
-/// How long connecting may take. A machine that is down does not refuse; it never answers.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// How long a client port may take to identify itself.
-const CLIENT_PORT_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Limits concurrent name lookups. Each blocks a thread until the name server answers, and the same
-/// threads read data.
-static LOOKUPS: Semaphore = Semaphore::const_new(8);
+use crate::{
+    limits::MAX_PEER_FRAME,
+    raft::{Timeouts, types::MemberInfo},
+    tls::Keys,
+};
 
 /// The expected peer of a call in a closed cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -83,25 +77,10 @@ pub async fn call(
 
 /// Opens a TCP connection.
 pub(crate) async fn connect(address: &str) -> io::Result<TcpStream> {
-    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, resolve_and_connect(address));
+    let connecting = tokio::time::timeout(Timeouts::CONNECT, names::connect(address));
     connecting
         .await
-        .unwrap_or_else(|_| Err(timed_out(CONNECT_TIMEOUT)))
-}
-
-async fn resolve_and_connect(address: &str) -> io::Result<TcpStream> {
-    if let Ok(address) = address.parse::<SocketAddr>() {
-        return TcpStream::connect(address).await;
-    }
-    let permit = LOOKUPS.acquire().await.map_err(io::Error::other)?;
-    let name = address.to_owned();
-    // The task holds the permit until the thread is free, even if the caller gives up.
-    let lookup = tokio::spawn(async move {
-        let _permit = permit;
-        tokio::net::lookup_host(name).await.map(Vec::from_iter)
-    });
-    let found = lookup.await.map_err(io::Error::other)??;
-    TcpStream::connect(&*found).await
+        .unwrap_or_else(|_| Err(timed_out(Timeouts::CONNECT)))
 }
 
 fn timed_out(timeout: Duration) -> io::Error {
@@ -198,7 +177,7 @@ pub(crate) async fn no_peer_port(keys: Option<&Keys>, address: &str, error: io::
     let mut config = ClientConfig::new([address]);
     config.credentials = keys.map(|keys| keys.credentials().clone());
     let client = Client::new(config);
-    match client.status_of(address, CLIENT_PORT_TIMEOUT).await {
+    match client.status_of(address, Timeouts::CALL).await {
         Ok(status) => Found::ClientPort {
             name: status.name,
             peer_address: status.peer_address,

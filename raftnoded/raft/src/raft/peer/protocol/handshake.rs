@@ -41,7 +41,7 @@ pub enum Channel {
     Snapshot,
     /// Nothing. The connection breaks when the process ends.
     Watch,
-    /// Another [`Hello`], at any later time. See [`standby`](crate::raft::peer::standby).
+    /// Another [`Hello`], at any later time. Only releases before 0.5 open it.
     Standby,
     /// One snapshot for the caller, which [repairs](crate::raft::repair) its state. It must have the entry `index`.
     State { index: u64 },

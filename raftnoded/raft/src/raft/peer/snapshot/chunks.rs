@@ -3,7 +3,6 @@
 use std::{
     fs::File,
     io::{self, BufReader, Write},
-    iter,
     time::Duration,
 };
 
@@ -18,7 +17,7 @@ use crate::{
     raft::{
         machine::files::Incoming,
         peer::{
-            patience::Patience,
+            patience::on_slow_link,
             protocol::{SnapshotFrame, SnapshotReply},
         },
         run_blocking,
@@ -67,9 +66,7 @@ pub(in crate::raft) async fn send_in_time(
         SnapshotFrame::Chunk(chunk) => chunk.len(),
         _ => 0,
     };
-    let mut patience = Patience::new(SEND_TIMEOUT);
-    patience.is_link_slow = true;
-    timeout(patience.with(iter::once(bytes)), frames.send(frame)).await?
+    timeout(SEND_TIMEOUT + on_slow_link(bytes), frames.send(frame)).await?
 }
 
 /// Why a snapshot has not arrived.

@@ -64,7 +64,7 @@ impl Link {
         }
         let _hold = Hold(self);
         let size = context.progress.data_bytes(&*context.engine);
-        let connection = self.connect(Channel::Snapshot).await?;
+        let connection = self.open(Channel::Snapshot).await?;
         let slot = context.snapshot_slot.try_acquire();
         let _slot = slot.map_err(io::Error::other)?;
         let (obstacle, error) = match self.exchange(connection, vote, view, covered).await {
@@ -105,8 +105,8 @@ impl Link {
         chunks::send_in_time(&mut frames, SnapshotFrame::Begin { vote, bytes }).await?;
         let sending = async {
             if self.catch_up(|it| it.has_failed()) {
-                // The member may decline. It has answered the hello within this time.
-                sleep(self.context.connect_timeout).await;
+                // The member may decline.
+                sleep(self.context.timing.timeouts().reply()).await;
             }
             tracing::info!(
                 peer = self.id,
