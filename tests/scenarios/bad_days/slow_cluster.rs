@@ -170,3 +170,17 @@ fn congestion_costs_no_leader_no_write_and_no_client() {
         }
     });
 }
+
+#[test]
+fn a_leader_stays_if_all_disks_seem_to_hang() {
+    simulation::run(async || {
+        let cluster = Cluster::start(&FAST_ELECTIONS).await;
+        let term = cluster.status(0).await.unwrap().term;
+        Slow(4000, 0).apply(&cluster);
+        let client = cluster.client().await.with_timeout(STARTS_WITHIN);
+        for _ in 0..5 {
+            client.namespace("default").put("k", "v").await.unwrap();
+        }
+        assert_eq!(cluster.status(0).await.unwrap().term, term);
+    });
+}

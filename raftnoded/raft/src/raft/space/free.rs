@@ -445,6 +445,15 @@ impl Consensus {
         self.log.waiting() >= HANG_TIMEOUT
     }
 
+    /// Returns whether a majority has stored what the disk of this leader still syncs. If all disks are slow, each
+    /// handover would only add an election.
+    fn have_others_faster_disks(&self) -> bool {
+        let lags = self.lags().into_iter();
+        let faster = lags.filter(|lag| lag.behind < self.log.waiting() / 2);
+        let faster = Vec::from_iter(faster.map(|lag| lag.id));
+        crate::raft::witness::is_majority(&self.metrics().membership_config, &faster)
+    }
+
     /// Returns whether a follower lacks room for the data, so that deletes can help it. One that stays exhausted cannot
     /// store even the smallest snapshot.
     pub(super) fn lacks_room(&self, lag: &Lag) -> bool {
@@ -488,7 +497,7 @@ impl Consensus {
                 backoff = Backoff::default();
             }
             let (accepts, reason) = if self.leads() {
-                if hangs {
+                if hangs && self.have_others_faster_disks() {
                     self.begin_hand_over(&mut backoff, "the disk hangs");
                 }
                 self.decide(own, &mut backoff)
