@@ -286,19 +286,30 @@ where
     }
     hello.token = credentials.and_then(|credentials| credentials.token().cloned());
     hello.protocol = LATEST_PROTOCOL;
-    let opened = tokio::time::timeout(timeout, async {
+    let opened = async {
         loop {
-            let socket = transport::connect(address, credentials).await?;
-            let mut connection: Connection<HelloReply, Hello> = framed(socket, MAX_HANDSHAKE_BYTES);
-            match exchange(&mut connection, hello.clone()).await? {
+            let began = Instant::now();
+            let connected =
+                tokio::time::timeout(timeout, transport::names::connect(address)).await?;
+            let greeting = async {
+                let socket = transport::secure(connected?, address, credentials).await?;
+                let mut connection: Connection<HelloReply, Hello> =
+                    framed(socket, MAX_HANDSHAKE_BYTES);
+                let reply = exchange(&mut connection, hello.clone()).await?;
+                io::Result::Ok((connection, reply))
+            };
+            // The handshake of TCP has measured a round trip. TLS and the hello take two more.
+            let limit = timeout.saturating_add(2 * began.elapsed());
+            let greeted = tokio::time::timeout(limit, greeting).await;
+            match greeted {
                 // raftnode 0.1 accepts only its own version.
-                HelloReply::Refused { .. } if hello.protocol > PROTOCOL_VERSION => {
+                Ok(Ok((_, HelloReply::Refused { .. }))) if hello.protocol > PROTOCOL_VERSION => {
                     hello.protocol = PROTOCOL_VERSION;
                 }
-                reply => return Ok::<_, io::Error>((connection, reply)),
+                greeted => return greeted,
             }
         }
-    })
+    }
     .await;
     let late = |_| Error::Unreachable {
         reason: format!("no reply within {}", format_duration(timeout)),

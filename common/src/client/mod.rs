@@ -78,6 +78,8 @@ pub struct ClientConfig {
     /// How long a request may take, with all attempts.
     pub timeout: Duration,
     /// How long one connection attempt may take, with the handshake.
+    ///
+    /// A distant member that has accepted the connection in this time gets more for its handshakes.
     pub connect_timeout: Duration,
     /// For a member that forwards requests: make one attempt, and never ask another member to
     /// forward. The writes have the tags of [`Client::with_tag`].

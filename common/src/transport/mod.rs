@@ -39,6 +39,7 @@ pub use codec::Appender;
 pub(crate) use codec::context_until;
 pub use codec::{MessageCodec, OversizedMessage, Wire, read_postcard, write_postcard};
 pub(crate) use rotation::Reload;
+pub(crate) use socket::secure;
 pub use socket::{
     BufferedTcp, Credentials, MEMBER_NAME, Peer, Socket, connect, key_of, refuse_tls, server_config,
 };

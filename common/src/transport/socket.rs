@@ -521,6 +521,15 @@ pub async fn refuse_tls(mut socket: Socket) -> io::Result<()> {
 /// [`io::ErrorKind::NotConnected`] if it waits to join one.
 pub async fn connect(address: &str, credentials: Option<&Credentials>) -> io::Result<Socket> {
     let socket = super::names::connect(address).await?;
+    secure(socket, address, credentials).await
+}
+
+/// Does the part of [`connect`] that follows the handshake of TCP.
+pub(crate) async fn secure(
+    socket: TcpStream,
+    address: &str,
+    credentials: Option<&Credentials>,
+) -> io::Result<Socket> {
     tune(&socket)?;
     let Some(credentials) = credentials else {
         return Ok(socket.into());
