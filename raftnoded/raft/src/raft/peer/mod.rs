@@ -8,6 +8,7 @@ mod links;
 pub(super) mod network;
 mod pace;
 mod patience;
+mod pipeline;
 pub(super) mod protocol;
 pub(super) mod server;
 pub(super) mod snapshot;
