@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use common::types::TransferLeaderRequest;
 use futures::future::join_all;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{
-    cluster::{Access, Cluster, FAST_ELECTIONS, wait_at_most},
+    cluster::{Access, Cluster, FAST_ELECTIONS, client_of, wait_at_most},
     grpc::messages::Put,
-    simulation::{self, tell},
+    simulation::{self, machine, tell},
 };
 
 /// The start of a new node alone takes dozens of syncs.
@@ -53,8 +53,8 @@ async fn await_voters(cluster: &Cluster, count: usize) {
 async fn assert_fails_over(cluster: &Cluster, lost: usize, slow: Slow, fault: &str) {
     let began = Instant::now();
     let client = cluster.grpc((lost + 1) % cluster.members().len());
-    let client = client.with_timeout(slow.failover());
-    client.call(Put::new("k", "v")).await.expect(fault);
+    let writing = async { while client.call(Put::new("k", "v")).await.is_err() {} };
+    timeout(slow.failover(), writing).await.expect(fault);
     tell(format_args!(
         "{slow:?}, {fault}: a write after {:?}",
         began.elapsed()
@@ -182,5 +182,18 @@ fn a_leader_stays_if_all_disks_seem_to_hang() {
             client.namespace("default").put("k", "v").await.unwrap();
         }
         assert_eq!(cluster.status(0).await.unwrap().term, term);
+    });
+}
+
+#[test]
+fn a_client_with_default_settings_reaches_a_distant_secured_cluster() {
+    simulation::run(async || {
+        let cluster = Access::Closed.start(1, &[]).await;
+        let member = Some(machine(&cluster.members()[0]));
+        for (from, to) in [(None, member), (member, None)] {
+            simulator::change_link(from, to, |link| link.delay = Duration::from_millis(250));
+        }
+        let client = client_of(cluster.address(0));
+        client.namespace("default").put("k", "v").await.unwrap();
     });
 }

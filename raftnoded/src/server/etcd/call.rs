@@ -33,7 +33,7 @@ use crate::{
     },
 };
 
-/// The longest wait for a leader, as in etcd. The client then tries another member.
+/// The longest wait for a leader in a fast cluster, as in etcd. The client then tries another member.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The longest deadline that is used. It must fit in an instant.
@@ -141,7 +141,7 @@ impl Call {
     /// Returns how long a request that starts now may wait for the cluster.
     fn patience(&self) -> Duration {
         let left = self.deadline().saturating_duration_since(Instant::now());
-        left.min(LEADER_TIMEOUT)
+        left.min(LEADER_TIMEOUT + 3 * self.service().allowance())
     }
 
     /// Returns the context of a read that starts now.

@@ -170,8 +170,8 @@ impl Leadership {
         let mut membership = None;
         let mut since: Option<Instant> = None;
         let mut pause = FIRST_PAUSE;
+        let mut silence = timing.timeouts().silence();
         loop {
-            let silence = timing.timeouts().silence();
             let (elected, vote) = {
                 let metrics = metrics.borrow_watched();
                 let current = &metrics.membership_config;
@@ -194,6 +194,11 @@ impl Leadership {
                 since = Some(Instant::now());
             }
             let leader = LeaderTerm::from(&vote);
+            // A longer timeout must not bring back a leader that was missed.
+            let known = *self.known.borrow();
+            if known.heard.is_some() || known.since != since {
+                silence = timing.timeouts().silence();
+            }
             let mut silent = None;
             let heard = elected.filter(|id| {
                 let last = if *id == self.node_id {
