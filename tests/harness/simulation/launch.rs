@@ -15,6 +15,14 @@ use crate::harness::{SEED, cluster::Slot, seed};
 /// A run that takes this much real time hangs.
 const HANGS: Duration = Duration::from_secs(600);
 
+/// These settings keep freed memory at hand. Only one thread runs at a time, so one arena is enough.
+const ALLOCATOR: [&str; 4] = [
+    "glibc.malloc.arena_max=1",
+    "glibc.malloc.tcache_count=200",
+    "glibc.malloc.mmap_threshold=16777216",
+    "glibc.malloc.trim_threshold=268435456",
+];
+
 /// The start of the last line of a story.
 const END: &str = "the run ends with the fingerprint";
 
@@ -73,6 +81,7 @@ impl Launcher {
             .env(SEED, seed.to_string())
             // Otherwise TLS mixes the instructions RDRAND and RDSEED of x86 into its random numbers.
             .env("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000")
+            .env("GLIBC_TUNABLES", ALLOCATOR.join(":"))
             .env("TMPDIR", folder.path())
             .stdin(Stdio::null())
             .stdout(Stdio::null())

@@ -95,7 +95,7 @@ impl Machine {
         self.set_frozen(false);
         with(|state| {
             state.starting = Some(self);
-            state.network.off.remove(&self.host);
+            state.network.set_power(self.host, true);
         });
         let process = move || {
             let code = catch_unwind(AssertUnwindSafe(main)).unwrap_or(PANICKED);
@@ -117,7 +117,7 @@ impl Machine {
         with(|state| {
             state.disks.crash(self.host, crash.survival, &mut state.rng);
             if crash.is_silent {
-                state.network.off.insert(self.host);
+                state.network.set_power(self.host, false);
             }
         });
     }
@@ -134,7 +134,7 @@ impl Machine {
 
     /// Returns whether it neither answers nor refuses, because it is frozen or has no power.
     pub fn is_silent(&self) -> bool {
-        with(|state| state.network.off.contains(&self.host))
+        with(|state| state.network.is_off(self.host))
             || (self.is_frozen() && self.ending().is_none())
     }
 

@@ -56,12 +56,16 @@ pub struct Link {
 pub(crate) struct Network {
     links: BTreeMap<(Host, Host), Link>,
     /// The machines without power.
-    pub(crate) off: BTreeSet<Host>,
+    off: BTreeSet<Host>,
     /// The last socket that was bound to each address. It may be closed.
     listeners: BTreeMap<SocketAddr, (Host, SockAddr)>,
     connections: BTreeMap<usize, Connection>,
-    /// The connections that may have something to do.
+    /// The connections that have changed since the last [`send`](Self::send).
     active: BTreeSet<usize>,
+    /// When connections have something to do next. So one that waits costs nothing.
+    due: BTreeSet<(u64, usize)>,
+    /// The connections that wait for the end of a cut.
+    blocked: BTreeSet<usize>,
     events: Epoll,
     /// The number of ports that the network has chosen.
     ports: usize,
@@ -146,16 +150,32 @@ impl Network {
             listeners: BTreeMap::new(),
             connections: BTreeMap::new(),
             active: BTreeSet::new(),
+            due: BTreeSet::new(),
+            blocked: BTreeSet::new(),
             events: Epoll::new(),
             ports: 0,
         }
     }
 
     pub(crate) fn link(&mut self, from: Host, to: Host) -> &mut Link {
+        self.active.append(&mut self.blocked);
         self.links.entry((from, to)).or_default()
     }
 
+    pub(crate) fn set_power(&mut self, host: Host, is_on: bool) {
+        self.active.append(&mut self.blocked);
+        match is_on {
+            true => self.off.remove(&host),
+            false => self.off.insert(host),
+        };
+    }
+
+    pub(crate) fn is_off(&self, host: Host) -> bool {
+        self.off.contains(&host)
+    }
+
     pub(crate) fn end_cuts(&mut self) {
+        self.active.append(&mut self.blocked);
         self.links.values_mut().for_each(|link| link.is_cut = false);
     }
 
@@ -223,20 +243,11 @@ impl Network {
         Ok(())
     }
 
-    /// Calls `visit` with each active connection and its ways. Removes the connection if that returns false.
-    fn each(&mut self, mut visit: impl FnMut(usize, &mut Connection, [Option<Link>; 2]) -> bool) {
-        let mut active = std::mem::take(&mut self.active);
-        active.retain(|number| {
-            let [client, server] = &self.connections[number].ends;
-            let ways = self.ways(client.host, server.host);
-            let connection = self.connections.get_mut(number).expect("connection");
-            if visit(*number, connection, ways) {
-                return connection.pending.is_some() || connection.ends.iter().any(End::has_work);
-            }
-            self.connections.remove(number);
-            false
-        });
-        self.active = active;
+    /// Returns a connection and its ways, unless it has ended.
+    fn connection(&mut self, number: usize) -> Option<(&mut Connection, [Option<Link>; 2])> {
+        let [client, server] = &self.connections.get(&number)?.ends;
+        let ways = self.ways(client.host, server.host);
+        Some((self.connections.get_mut(&number)?, ways))
     }
 
     /// Takes what the programs have sent. Returns when the network has something to do next.
@@ -248,52 +259,71 @@ impl Network {
                 self.active.insert(key / 2);
             }
         }
-        let mut next = u64::MAX;
-        self.each(|_, connection, ways| {
-            if let Some(handshake) = &mut connection.pending {
-                let Some(trip) = round_trip(ways) else {
-                    return true;
-                };
-                let due = *handshake.due.get_or_insert(now + trip);
-                next = next.min(due);
-                if due > now {
-                    return true;
+        while let Some(number) = self.active.pop_first() {
+            let Some((connection, ways)) = self.connection(number) else {
+                continue;
+            };
+            match connection.send(now, ways) {
+                Ok(next) => self.due.extend(next.map(|at| (at, number))),
+                Err(_) => {
+                    self.connections.remove(&number);
+                    // The client must not sleep through the refusal.
+                    self.due.insert((now, number));
                 }
-                if handshake.finish(&connection.ends).is_err() {
-                    return false;
-                }
-                connection.pending = None;
             }
-            for (from, link) in ways.into_iter().enumerate() {
-                let Some(link) = link else { continue };
-                let can_receive = connection.ends[1 - from].is_writable;
-                let end = &mut connection.ends[from];
-                end.send(now, link);
-                let arrival = end.sent.front().filter(|_| can_receive).map(|it| it.0);
-                let departure = end.can_send().then_some(end.busy_until);
-                next = arrival.into_iter().chain(departure).fold(next, u64::min);
+            if round_trip(ways).is_none() {
+                self.blocked.insert(number);
             }
-            true
-        });
-        (next < u64::MAX).then_some(next)
+        }
+        self.due.first().map(|it| it.0)
     }
 
     /// Delivers the packets that are due.
     pub(crate) fn deliver(&mut self, now: u64, fingerprint: &mut Fingerprint) {
-        self.each(|number, connection, ways| {
+        while let Some(&(_, number)) = self.due.first().filter(|it| it.0 <= now) {
+            self.due.pop_first();
+            self.active.insert(number);
+            let Some((connection, ways)) = self.connection(number) else {
+                continue;
+            };
             let [client, server] = &mut connection.ends;
-            if connection.pending.is_none() {
-                let there = ways[0].is_some() && client.deliver(now, server);
-                let back = ways[1].is_some() && server.deliver(now, client);
-                if there || back {
-                    fingerprint.add(now, number);
-                }
+            let there = ways[0].is_some() && client.deliver(now, server);
+            let back = ways[1].is_some() && server.deliver(now, client);
+            if there || back {
+                fingerprint.add(now, number);
             }
-            connection
-                .ends
-                .iter()
-                .any(|end| !end.is_closed || end.has_work())
-        });
+            if client.is_done() && server.is_done() {
+                self.connections.remove(&number);
+            }
+        }
+    }
+}
+
+impl Connection {
+    /// Takes what both ends have sent. Returns when there is something to do next, or that the server refuses.
+    fn send(&mut self, now: u64, ways: [Option<Link>; 2]) -> io::Result<Option<u64>> {
+        let mut next = None;
+        if let Some(handshake) = &mut self.pending {
+            let Some(trip) = round_trip(ways) else {
+                return Ok(None);
+            };
+            next = Some(*handshake.due.get_or_insert(now + trip));
+            if next > Some(now) {
+                return Ok(next);
+            }
+            handshake.finish(&self.ends)?;
+            self.pending = None;
+        }
+        for (from, link) in ways.into_iter().enumerate() {
+            let Some(link) = link else { continue };
+            let can_receive = self.ends[1 - from].is_writable;
+            let end = &mut self.ends[from];
+            end.send(now, link);
+            let arrival = end.sent.front().filter(|_| can_receive).map(|it| it.0);
+            let departure = end.can_send().then_some(end.busy_until);
+            next = [next, arrival, departure].into_iter().flatten().min();
+        }
+        Ok(next)
     }
 }
 
@@ -310,8 +340,8 @@ impl End {
         }
     }
 
-    fn has_work(&self) -> bool {
-        (self.is_readable && !self.is_closed) || !self.sent.is_empty()
+    fn is_done(&self) -> bool {
+        self.is_closed && self.sent.is_empty()
     }
 
     fn can_send(&self) -> bool {
