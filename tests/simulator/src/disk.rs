@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs::{self, File, OpenOptions},
+    fs::{File, OpenOptions},
     io::{self, Seek},
     os::{
         fd::RawFd,
@@ -15,7 +15,7 @@ use std::{
 
 use rand::{RngExt, rngs::StdRng};
 
-use crate::{Machine, machine::host, network::Host, system::real};
+use crate::{Machine, machine::host, network::Host, renames::Directories, system::real};
 
 /// A disk writes this many bytes atomically.
 const SECTOR: u64 = 512;
@@ -26,6 +26,7 @@ pub(crate) struct Disks {
     open: BTreeMap<RawFd, Opened>,
     /// In the order of their first write.
     unsynced: Vec<Unsynced>,
+    pub(crate) directories: BTreeMap<Host, Directories>,
 }
 
 struct Opened {
@@ -46,7 +47,8 @@ struct Unsynced {
 }
 
 impl Disks {
-    pub(crate) fn open(&mut self, file: RawFd, path: &Path, appends: bool) {
+    pub(crate) fn open(&mut self, host: Host, file: RawFd, path: &Path, appends: bool) {
+        self.directories.entry(host).or_default().open(path);
         let is_reserved = path.extension().is_some_and(|it| it == "wal");
         let opened = Opened {
             appends,
@@ -101,18 +103,24 @@ impl Disks {
     }
 
     pub(crate) fn sync(&mut self, file: RawFd) {
-        let inode = real::borrow(file)
-            .metadata()
-            .as_ref()
-            .map(fs::Metadata::ino)
-            .ok();
-        self.unsynced.retain(|it| Some(it.inode) != inode);
+        let Ok(synced) = real::borrow(file).metadata() else {
+            return;
+        };
+        self.unsynced.retain(|it| it.inode != synced.ino());
+        if synced.is_dir() {
+            for directories in self.directories.values_mut() {
+                directories.sync(synced.ino());
+            }
+        }
     }
 
-    /// Loses writes of a machine that were not synced. `survival` is the chance of each sector.
+    /// Loses writes and renames of a machine that were not synced. `survival` is the chance of each sector.
     pub(crate) fn crash(&mut self, host: Host, survival: f64, rng: &mut StdRng) {
         for unsynced in self.unsynced.extract_if(.., |it| it.host == host) {
             unsynced.tear(survival, rng).expect("a real file");
+        }
+        if let Some(directories) = self.directories.remove(&host) {
+            directories.crash(survival, rng);
         }
     }
 }

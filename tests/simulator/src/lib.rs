@@ -15,6 +15,7 @@
 //! | [`network`] | Carries bytes between sockets, over links that may be slow or cut. |
 //! | [`names`] | Looks up host names. |
 //! | [`disk`] | Remembers what was not synced, and loses it in a crash. |
+//! | [`renames`] | Does the same for the names of files. |
 //! | [`machine`] | Starts and ends processes, and has their faults. |
 //! | [`isolation`] | Keeps other tests out of the process. |
 //!
@@ -22,7 +23,7 @@
 //!
 //! - A thread is interrupted only when it waits or wakes another one, so data races are not simulated.
 //! - No time passes while a thread computes.
-//! - The creation, renaming and removal of a file are durable at once.
+//! - The creation and removal of a file, and its move to another directory, are durable at once.
 //! - A killed process keeps its memory until the test ends.
 //! - Global variables are shared by all machines. Libraries such as tokio derive random numbers from them, so a run is
 //!   repeatable only as the first one in its process.
@@ -32,6 +33,7 @@ mod isolation;
 mod machine;
 mod names;
 mod network;
+mod renames;
 mod scheduler;
 mod system;
 #[cfg(test)]

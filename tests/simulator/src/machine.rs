@@ -27,8 +27,8 @@ pub struct Machine {
     sync_millis: AtomicU64,
     free_space: AtomicU64,
     lookup: Mutex<Lookup>,
-    /// The milliseconds by which the monotonic clock has jumped.
-    jumped: AtomicU64,
+    /// The milliseconds by which the monotonic clock is ahead.
+    jumped: AtomicI64,
     /// The seconds by which the wall clock is ahead.
     ahead: AtomicI64,
 }
@@ -45,7 +45,7 @@ pub enum Ending {
 /// How a process crashes.
 #[derive(Clone, Copy, Debug)]
 pub struct Crash {
-    /// The chance of each sector that was not synced to survive, from 0 to 1.
+    /// The chance of each sector and each rename that was not synced to survive, from 0 to 1.
     pub survival: f64,
     /// Whether the whole machine is off until the next start. Others then get no reset for their connections.
     pub is_silent: bool,
@@ -74,7 +74,7 @@ impl Machine {
             sync_millis: AtomicU64::new(1),
             free_space: AtomicU64::new(Self::DISK_BYTES),
             lookup: Mutex::default(),
-            jumped: AtomicU64::new(0),
+            jumped: AtomicI64::new(0),
             ahead: AtomicI64::new(0),
         }))
     }
@@ -95,6 +95,8 @@ impl Machine {
         self.set_frozen(false);
         with(|state| {
             state.starting = Some(self);
+            // The test may have changed the files since the last process.
+            state.disks.directories.remove(&self.host);
             state.network.set_power(self.host, true);
         });
         let process = move || {
@@ -190,10 +192,15 @@ impl Machine {
 
     /// Advances the monotonic clock, as if the machine had been suspended.
     pub fn jump(&self, time: Duration) {
-        self.jumped.fetch_add(time.as_millis() as u64, Relaxed);
+        self.jumped.fetch_add(time.as_millis() as i64, Relaxed);
     }
 
-    pub(crate) fn jumped(&self) -> u64 {
+    /// Takes time off the monotonic clock, as if that had stood still. The machine must have been frozen that long.
+    pub fn miss(&self, time: Duration) {
+        self.jumped.fetch_sub(time.as_millis() as i64, Relaxed);
+    }
+
+    pub(crate) fn jumped(&self) -> i64 {
         self.jumped.load(Relaxed)
     }
 }

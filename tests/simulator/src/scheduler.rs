@@ -98,7 +98,9 @@ impl Waiting {
 
     /// Returns the end of the wait, in the time of the simulation.
     fn due(&self) -> Option<u64> {
-        Some(self.until?.saturating_sub(self.thread.jumped()))
+        // The clock of a frozen machine may stand still.
+        let until = self.until.filter(|_| self.may_run())?;
+        Some(until.saturating_add_signed(-self.thread.jumped()))
     }
 }
 
@@ -169,13 +171,13 @@ impl Thread {
         self.simulation.elapsed.load(Relaxed)
     }
 
-    fn jumped(&self) -> u64 {
+    fn jumped(&self) -> i64 {
         self.machine.map_or(0, Machine::jumped)
     }
 
     /// Returns the monotonic clock, in milliseconds since the start.
     pub(crate) fn now(&self) -> u64 {
-        self.elapsed() + self.jumped()
+        self.elapsed().saturating_add_signed(self.jumped())
     }
 
     /// Lets other threads run until an event or a timeout. Returns whether the time is up.
@@ -318,8 +320,7 @@ impl State {
                 self.fingerprint.add(now, thread.number);
                 return thread;
             }
-            let threads = self.waiting.iter().filter(|it| it.may_run());
-            let timeouts = threads.filter_map(Waiting::due);
+            let timeouts = self.waiting.iter().filter_map(Waiting::due);
             let Some(next) = timeouts.chain(self.network.send(now)).min() else {
                 eprintln!("deadlock: all threads of the simulation wait without a timeout");
                 std::process::abort();

@@ -174,3 +174,56 @@ fn a_kill_closes_connections_and_a_power_cut_does_not() {
         });
     });
 }
+
+#[test]
+fn a_crash_takes_back_a_rename_that_was_not_synced() {
+    alone(|| {
+        for (syncs, survival, expected) in
+            [(false, 0.0, "old"), (false, 1.0, "new"), (true, 0.0, "new")]
+        {
+            let directory = tempfile::tempdir().unwrap();
+            let path = directory.path().join("file");
+            fs::write(&path, "old").unwrap();
+            run(1, || {
+                let (machine, path) = (Machine::new(directory.path()), path.clone());
+                machine.start(move || {
+                    let mut draft = tempfile::NamedTempFile::new_in(machine.directory()).unwrap();
+                    draft.write_all(b"new").unwrap();
+                    draft.persist(path).unwrap().sync_all().unwrap();
+                    if syncs {
+                        File::open(machine.directory()).unwrap().sync_all().unwrap();
+                    }
+                    idle()
+                });
+                sleep(SECOND);
+                let is_silent = true;
+                machine.crash(Crash {
+                    survival,
+                    is_silent,
+                });
+            });
+            assert_eq!(fs::read_to_string(path).unwrap(), expected);
+        }
+    });
+}
+
+#[test]
+fn a_clock_can_miss_a_pause() {
+    alone(|| {
+        run(1, || {
+            let machine = Machine::new("/none".as_ref());
+            machine.start(|| {
+                let began = Instant::now();
+                sleep(3 * SECOND);
+                began.elapsed().as_secs() as u8
+            });
+            sleep(SECOND);
+            machine.set_frozen(true);
+            sleep(10 * SECOND);
+            machine.miss(10 * SECOND);
+            machine.set_frozen(false);
+            sleep(10 * SECOND);
+            assert_eq!(machine.ending(), Some(Ending::Exited(3)));
+        });
+    });
+}

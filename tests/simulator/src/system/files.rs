@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::status;
-use crate::scheduler::Thread;
+use crate::{machine::host, scheduler::Thread};
 
 /// Notes a new descriptor, so that the end of its process closes it. Returns it.
 pub(super) fn owned(thread: &Thread, file: c_int) -> c_int {
@@ -37,7 +37,7 @@ replace! {
         let (file, path) = (original(), Path::new(OsStr::from_bytes(CStr::from_ptr(path).to_bytes())));
         let is_on_disk = thread.machine.is_some_and(|machine| path.starts_with(machine.directory()));
         if file >= 0 && is_on_disk && flags & libc::O_ACCMODE != libc::O_RDONLY {
-            thread.with(|state| state.disks.open(file, path, flags & libc::O_APPEND != 0));
+            thread.with(|state| state.disks.open(host(thread.machine), file, path, flags & libc::O_APPEND != 0));
         }
         owned(thread, file)
     };
