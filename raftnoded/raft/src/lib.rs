@@ -5,7 +5,7 @@
 // An item is public only so that the layers above can use it.
 #![allow(missing_docs)]
 
-#[macro_use(failpoint)]
+#[macro_use(bug, failpoint)]
 extern crate raftnoded_base;
 
 pub mod raft;

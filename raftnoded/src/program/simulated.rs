@@ -15,7 +15,10 @@ use crate::{
     process::failure::{Failure, SETTINGS},
 };
 
-pub use crate::process::simulated::{DESCRIBE, Machine};
+pub use crate::process::{
+    failpoint::{OBSERVER, Point, Switch, arm},
+    simulated::{DESCRIBE, Machine},
+};
 
 /// Writes a new certificate authority to a file, at the simulated date.
 ///

@@ -18,6 +18,8 @@ use common::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Service, access::Need, read, route::Forwarder};
+#[cfg(feature = "failpoints")]
+use crate::process::failpoint::{self, Switch};
 use crate::{
     process::{overlap::serve_rounds, tasks},
     raft::Consensus,
@@ -66,6 +68,12 @@ async fn run_rounds(
             && !consensus.is_contradicted()
             && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await
         {
+            #[cfg(feature = "failpoints")]
+            let index = if failpoint::is_on(Switch::HastyFollowerReads) {
+                0
+            } else {
+                index
+            };
             if consensus
                 .wait_for_applied(index, Instant::now() + MAX_LAG)
                 .await

@@ -5,6 +5,9 @@
 // An item is public only so that the layers above can use it.
 #![allow(missing_docs)]
 
+#[macro_use(bug)]
+extern crate raftnoded_base;
+
 pub mod hub;
 pub mod state_machine;
 

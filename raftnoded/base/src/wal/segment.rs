@@ -138,9 +138,11 @@ impl Segment {
         file.sync_all()?;
         let path = segment_path(dir, sequence);
         std::fs::rename(&draft, &path)?;
-        sync_dir(dir)?;
         let filled = file.metadata()?.len() as u32;
-        Ok(Self::new(sequence, path, &page, file, filled, hook))
+        let segment = Self::new(sequence, path, &page, file, filled, hook);
+        bug!(UnsyncedSegmentName, return Ok(segment));
+        sync_dir(dir)?;
+        Ok(segment)
     }
 
     fn new(
@@ -272,10 +274,7 @@ impl Segment {
     }
 
     fn sync_file(&self) -> io::Result<()> {
-        #[cfg(feature = "failpoints")]
-        if failpoint::is_on(Switch::SkipSync) {
-            return Ok(());
-        }
+        bug!(SkipSync, return Ok(()));
         #[cfg(feature = "failpoints")]
         self.write_out()?;
         self.file.sync_data()

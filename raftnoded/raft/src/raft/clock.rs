@@ -176,6 +176,7 @@ impl Clock {
         {
             let longest = interval(last.clock, Duration::from_millis(deadline)) + GRACE;
             clock = clock.min(last.clock.saturating_add(longest));
+            bug!(OutageCounts, clock = last.at(source));
         }
         self.0.state.lock().stamped = Some((term, Reading { clock, source }));
         millis(clock)

@@ -44,6 +44,7 @@ impl ReadIndex {
 
     /// Waits until the state contains everything that was acknowledged before this call.
     pub(super) async fn wait(&self) -> Confirmed {
+        bug!(UnconfirmedReads, return Ok(()));
         let (confirmed, wait) = oneshot::channel();
         if self.0.send(confirmed).is_err() {
             return Err(ReadError::Stopped);

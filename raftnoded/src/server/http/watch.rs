@@ -217,6 +217,7 @@ fn wants_stream(headers: &HeaderMap) -> bool {
 
 /// Returns the position after the last event that the client has received.
 fn last_id(headers: &HeaderMap) -> Result<Option<Cursor>, Problem> {
+    raftnoded_base::bug!(NoResume, return Ok(None));
     let Some(id) = headers.get(LAST_EVENT_ID).filter(|id| !id.is_empty()) else {
         return Ok(None);
     };

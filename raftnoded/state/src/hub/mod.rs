@@ -202,6 +202,7 @@ impl Hub {
     pub fn skip_to(&self, applied: u64) {
         let mut state = self.state();
         let next = std::mem::replace(&mut state.published, applied) + 1;
+        bug!(SilentGap, return);
         state.history.forget(applied);
         state.waiters.wake_all(next);
         state.guards.wake_all(next);

@@ -1,8 +1,8 @@
 //! Failpoints: places in the code where a test kills the process, injects an error or delays it.
 //!
-//! Without the feature `failpoints`, `failpoint!` expands to nothing. With it, they still do nothing
-//! until they are armed, so that tests need only one build of the daemon. Only the program
-//! `raftnoded-faulty` arms them, from the variable `RAFTNODED_FAILPOINTS`:
+//! Without the feature `failpoints`, `failpoint!` and `bug!` expand to nothing. With it, they still do nothing
+//! until they are armed, so that tests need only one build of the daemon. A simulation arms them,
+//! and so does the program `raftnoded-faulty`, from the variable `RAFTNODED_FAILPOINTS`:
 //!
 //! ```text
 //! wal.sync.before=eio@10; log.vote.after=kill; apply.before=delay(200ms); wal.unsynced
@@ -48,6 +48,17 @@ macro_rules! failpoint {
     };
 }
 
+/// Plants a deliberate bug: runs a statement if its switch is on.
+#[macro_export]
+macro_rules! bug {
+    ($switch:ident, $mistake:expr) => {
+        #[cfg(feature = "failpoints")]
+        if $crate::process::failpoint::is_on($crate::process::failpoint::Switch::$switch) {
+            $mistake;
+        }
+    };
+}
+
 #[cfg(feature = "failpoints")]
 mod enabled {
     use std::{io, sync::OnceLock, time::Duration};
@@ -58,6 +69,9 @@ mod enabled {
     use super::settings::{Action, Settings, SettingsError};
 
     static SETTINGS: OnceLock<Settings> = OnceLock::new();
+
+    /// Is called at each point, so that a simulation can aim its faults.
+    pub static OBSERVER: OnceLock<fn(Point)> = OnceLock::new();
 
     /// Arms the failpoints and switches that `text` names.
     pub fn arm(text: &str) -> Result<(), SettingsError> {
@@ -90,6 +104,9 @@ mod enabled {
     }
 
     fn delay(point: Point) -> io::Result<Option<Duration>> {
+        if let Some(observe) = OBSERVER.get() {
+            observe(point);
+        }
         let Some(hit) = SETTINGS.get().and_then(|settings| settings.hit(point)) else {
             return Ok(None);
         };

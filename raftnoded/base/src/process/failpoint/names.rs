@@ -10,7 +10,7 @@ macro_rules! named {
         }
 
         impl $kind {
-            pub(super) const ALL: &[Self] = &[$(Self::$variant,)*];
+            pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             pub fn name(self) -> &'static str {
                 match self {
@@ -76,11 +76,43 @@ named! {
     Switch {
         /// Killing the process loses what the log has not synced, like a power cut.
         Unsynced = "wal.unsynced",
+        /// A bug: a vote is sent before its sync.
+        UnsyncedVote = "broken.unsynced_vote",
+        /// A bug: a restart forgets the vote, unless its candidate is known to have won.
+        ForgottenVote = "broken.forgotten_vote",
+        /// A bug: a candidate whose log is too short gets the vote.
+        CarelessVote = "broken.careless_vote",
         /// A bug: the log reports a sync without syncing.
         SkipSync = "broken.skip_sync",
+        /// A bug: entries are acknowledged before their sync.
+        EarlyAck = "broken.early_ack",
+        /// A bug: a restart forgets that entries were truncated.
+        ForgottenTruncation = "broken.forgotten_truncation",
+        /// A bug: the rename of a new segment is not synced.
+        UnsyncedSegmentName = "broken.unsynced_segment_name",
+        /// A bug: the content of a snapshot is not synced.
+        UnsyncedSnapshot = "broken.unsynced_snapshot",
+        /// A bug: the rename of a snapshot is not synced.
+        UnsyncedSnapshotName = "broken.unsynced_snapshot_name",
+        /// A bug: a snapshot from the leader is installed only in memory.
+        UnsavedInstall = "broken.unsaved_install",
         /// A bug: linearizable reads return the local state of any member.
         LocalReads = "broken.local_reads",
+        /// A bug: a leader serves reads without asking whether it still leads.
+        UnconfirmedReads = "broken.unconfirmed_reads",
+        /// A bug: a follower serves reads before it has applied the read index.
+        HastyFollowerReads = "broken.hasty_follower_reads",
         /// A bug: a retried write is applied again.
         NoSessions = "broken.no_sessions",
+        /// A bug: a retried write with an idempotency key is applied again.
+        NoIdempotency = "broken.no_idempotency",
+        /// A bug: a keep-alive extends its lease by only half of the TTL.
+        ShortRenewal = "broken.short_renewal",
+        /// A bug: leases run out while the cluster stands still.
+        OutageCounts = "broken.outage_counts",
+        /// A bug: a watch silently skips the changes that a snapshot has brought.
+        SilentGap = "broken.silent_gap",
+        /// A bug: an event stream does not resume after its last event.
+        NoResume = "broken.no_resume",
     }
 }

@@ -184,11 +184,20 @@ impl Index {
                 self.push(log_id(found.term, found.index), position, command);
             }
             record::VOTE => {
-                let vote = codec::decode_vote(payload);
-                self.vote = Some(vote.map_err(|error| error.to_string())?);
+                let vote = codec::decode_vote(payload).map_err(|error| error.to_string())?;
+                bug!(
+                    ForgottenVote,
+                    if !vote.committed {
+                        return Ok(());
+                    }
+                );
+                self.vote = Some(vote);
             }
             record::COMMITTED => self.committed = Some(log_id(found.term, found.index)),
-            record::TRUNCATE => self.truncate_after(payload.is_empty().then_some(found.index)),
+            record::TRUNCATE => {
+                bug!(ForgottenTruncation, return Ok(()));
+                self.truncate_after(payload.is_empty().then_some(found.index));
+            }
             record::OWNER => {
                 let owner = codec::decode(payload);
                 self.owner = Some(owner.map_err(|error| error.to_string())?);

@@ -47,6 +47,8 @@ use super::{
     timing::Timing,
     types::{Entry, LogId, MemberId, MemberInfo, Membership, TypeConfig, Vote, log_id, position},
 };
+#[cfg(feature = "failpoints")]
+use crate::process::failpoint::{self, Switch};
 use crate::{
     process::failure::{DATA, Failure},
     state_machine,
@@ -509,6 +511,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.index.vote = Some(*vote);
             synced
         };
+        bug!(UnsyncedVote, return Ok(()));
         if let Some(synced) = synced {
             synced.await?;
         }
@@ -550,6 +553,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             })
             .collect();
         let done = self.timed(move |result| callback.io_completed(result));
+        #[cfg(feature = "failpoints")]
+        let done: Done = if failpoint::is_on(Switch::EarlyAck) {
+            done(Ok(()));
+            Box::new(drop)
+        } else {
+            done
+        };
         let mut state = self.state();
         let appended = self.shared.journal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;

@@ -65,6 +65,7 @@ impl Incoming {
 
     /// Syncs and closes the file.
     pub fn finish(self) -> io::Result<TempPath> {
+        bug!(UnsyncedSnapshot, return Ok(self.file.into_temp_path()));
         self.file.as_file().sync_all()?;
         Ok(self.file.into_temp_path())
     }
@@ -249,6 +250,7 @@ impl SnapshotFiles {
         failpoint!(SnapshotRenameBefore);
         file.persist(self.path()).map_err(|error| error.error)?;
         failpoint!(SnapshotRenameAfter);
+        bug!(UnsyncedSnapshotName, return Ok(()));
         File::open(&self.directory)?.sync_all()
     }
 }

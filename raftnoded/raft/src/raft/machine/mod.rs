@@ -620,6 +620,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)
             })?;
             if volatile {
+                bug!(UnsavedInstall, return Ok(files.bytes()));
                 files.adopt(file, covered)?;
                 Ok(files.bytes())
             } else {

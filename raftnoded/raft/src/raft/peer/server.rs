@@ -567,6 +567,11 @@ impl Consensus {
                 } => {
                     let last = last.map(Into::into);
                     let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote.into(), last);
+                    bug!(
+                        CarelessVote,
+                        request.last_log_id =
+                            Some(crate::raft::types::log_id(request.vote.leader_id.term, 0))
+                    );
                     if transfer {
                         request.leadership_transfer_from =
                             handing_over(&request.vote, self.log.vote());

@@ -155,6 +155,10 @@ pub(crate) fn keep_alive(store: &mut Store<'_>, id: u64) -> Result<LeaseInfo, St
     let mut lease = lease::live(&store.batch, store.author, id, store.clock)?;
     let ends = time::after(store.clock, lease.ttl);
     end_at(store, id, &mut lease, ends);
+    bug!(
+        ShortRenewal,
+        end_at(store, id, &mut lease, ends.midpoint(store.clock))
+    );
     Ok(info(id, &lease, store.clock))
 }
 

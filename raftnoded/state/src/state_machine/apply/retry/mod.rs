@@ -103,6 +103,7 @@ pub(crate) fn once(
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
+    bug!(NoIdempotency, return commands::execute(store, command));
     let all: compat::Outcomes = record::find(&store.batch, Key::Outcomes)?.unwrap_or_default();
     if store.has(Feature::CompactReplies) && all.bytes == 0 {
         return once_recent(store, id, fingerprint, command);
