@@ -255,9 +255,13 @@ test-upgrade: previous-release ## Upgrade clusters of the previous release under
 MINUTES ?= 10
 
 simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), or repeat one (SEED=17, TRACE=1)
-	@export SIMULATE_MINUTES=$(MINUTES) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%)
+	@export SIMULATE_MINUTES=$(MINUTES) $(SEED:%=RAFTNODE_SEED=%) $(TRACE:%=RAFTNODE_TRACE=%) $(BUG:%=RAFTNODE_BUG=%)
 	$(CARGO) build $(OPTIMIZED) --bins
 	$(CARGO) test --quiet $(OPTIMIZED) --test tests -- --ignored --nocapture on_request::$(if $(SEED),one_seed,new_seeds)
+
+simulate-bugs: setup ## Show that new seeds find each deliberate bug within five minutes (BUG=part_of_a_name)
+	@$(CARGO) build $(OPTIMIZED) --bins
+	$(BUG:%=SIMULATE_BUGS=%) $(CARGO) test --quiet $(OPTIMIZED) --test tests -- --ignored --nocapture on_request::each_bug
 
 FUZZ_MINUTES ?= 10
 

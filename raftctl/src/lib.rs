@@ -38,6 +38,20 @@ pub async fn problems(
         .reasons())
 }
 
+/// Returns how many failures the cluster tolerates, as `raftctl health` reports it.
+///
+/// # Errors
+/// No member responds.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub async fn tolerates(
+    client: &common::Client,
+    endpoints: &[String],
+) -> Result<usize, common::Error> {
+    let survey = cluster::ask(client, endpoints, cluster::MEMBER_TIMEOUT).await?;
+    Ok(survey.counts().tolerates)
+}
+
 /// Runs the program. This library has no stable interface.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();

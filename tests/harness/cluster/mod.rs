@@ -216,6 +216,16 @@ impl Cluster {
         }
     }
 
+    /// Returns a free address for a proxy. Its clients get the credentials of the cluster.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn proxy_address(&self) -> String {
+        let address = format!("127.0.0.1:{}", free_port());
+        if let Some(tokens) = &self.tokens {
+            tokens.register(&address, self.directory());
+        }
+        address
+    }
+
     /// Prepares another node with exactly these settings, and returns its index.
     pub(crate) fn add_open(&mut self, settings: &[&str]) -> usize {
         let index = self.members.len();

@@ -12,6 +12,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use super::{machine, tell};
 use crate::harness::{SEED, cluster::Slot, seed};
 
+/// This variable names a deliberate bug that all members have.
+pub(crate) const BUG: &str = "RAFTNODE_BUG";
+
 /// A run that takes this much real time hangs.
 const HANGS: Duration = Duration::from_secs(600);
 
@@ -74,11 +77,17 @@ pub(crate) fn run_many(test: impl AsyncFnOnce() + Send, launch: impl FnOnce(&Lau
 
 impl Launcher {
     pub(crate) fn run(&self, seed: u64) -> Outcome {
+        self.run_with(seed, None)
+    }
+
+    /// Runs a seed, perhaps with a deliberate bug.
+    pub(crate) fn run_with(&self, seed: u64, bug: Option<&str>) -> Outcome {
         // The names of temporary files follow from the seed, so runs must not share a folder.
         let folder = tempfile::tempdir().expect("temporary directory");
         let (began, story) = (Instant::now(), folder.path().join("story"));
         let mut child = simulator::isolate(&self.test)
             .env(SEED, seed.to_string())
+            .envs(bug.map(|it| (BUG, it)))
             // Otherwise TLS mixes the instructions RDRAND and RDSEED of x86 into its random numbers.
             .env("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000")
             .env("GLIBC_TUNABLES", ALLOCATOR.join(":"))

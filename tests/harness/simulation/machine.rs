@@ -53,6 +53,10 @@ pub(crate) fn compact_often() {
 /// Connects the daemon to the machines. Its events and panics go to the log of its member.
 pub(super) fn prepare() {
     simulated::DESCRIBE.get_or_init(|| describe);
+    simulated::OBSERVER.get_or_init(|| super::trap::observe);
+    if let Ok(bug) = env::var(super::BUG) {
+        simulated::arm(&format!("broken.{bug}")).expect("a deliberate bug");
+    }
     let filter = env::var(TRACE).ok().filter(|it| it != "1");
     let events = tracing_subscriber::fmt().json().flatten_event(true);
     let events = events.with_env_filter(filter.as_deref().unwrap_or(LOG_FILTER));

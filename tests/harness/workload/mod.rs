@@ -45,7 +45,8 @@ use crate::harness::{
     history::Recorder,
 };
 use appends::Appends;
-use caller::{Caller, TIMEOUT};
+pub(crate) use caller::Caller;
+use caller::TIMEOUT;
 use counters::Counters;
 use locks::Locks;
 use mirrors::{Groups, Mirrors};

@@ -4,6 +4,7 @@
 //! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
 //! member. It checks the [`promises`] after each. A few let members of different sizes run short of [`space`].
 
+mod bugs;
 mod catch_up;
 mod conditions;
 mod contenders;
@@ -107,7 +108,7 @@ async fn refusals(world: &mut World, condition: Condition, operations: usize) {
 
 /// Runs what a seed stands for.
 async fn simulate(seed: u64) {
-    match seed % 100 {
+    match seed % 300 {
         0 => week(seed, 40).await,
         1 => week_of_mistakes(seed).await,
         2 => unfinished_upgrade(seed, 30).await,
@@ -116,9 +117,9 @@ async fn simulate(seed: u64) {
     }
 }
 
-fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send) {
+fn assert_seeds_pass(run: impl AsyncFnOnce(u64) + Send, seeds: impl Iterator<Item = u64> + Send) {
     simulation::run_many(
-        async || simulate(seed()).await,
+        async move || run(seed()).await,
         |launcher| {
             let findings = search::search(launcher, seeds);
             eprintln!("{findings}");
@@ -129,8 +130,12 @@ fn assert_seeds_pass(seeds: impl Iterator<Item = u64> + Send) {
 
 #[test]
 fn the_promises_hold_for_fixed_seeds() {
-    // In the last one, a follower has room for a snapshot, but not for the entries after it.
-    assert_seeds_pass((0..9).chain([6304]));
+    assert_seeds_pass(simulate, 0..20);
+}
+
+#[test]
+fn a_full_follower_gets_no_snapshots_without_end() {
+    assert_seeds_pass(storm::run_with_full_disks, 0..3);
 }
 
 #[test]
@@ -173,12 +178,33 @@ mod on_request {
     use super::*;
     use crate::harness::variable;
 
+    fn first_seed() -> u64 {
+        variable("SIMULATE_FROM", rand::random_range(0..1_000_000_000))
+    }
+
+    #[test]
+    #[ignore = "runs for minutes: make simulate-bugs"]
+    fn each_bug_is_found() {
+        simulation::run_many(
+            async || simulate(seed()).await,
+            |launcher| {
+                let part = variable("SIMULATE_BUGS", String::new());
+                let mut missed = Vec::from_iter(bugs::all().filter(|it| it.contains(&part)));
+                assert!(!missed.is_empty(), "no bug has {part:?} in its name");
+                missed.retain(|bug| !bugs::is_found(launcher, bug, first_seed()));
+                assert!(missed.is_empty(), "the simulation has missed {missed:?}");
+            },
+        );
+    }
+
     #[test]
     #[ignore = "runs for minutes: make simulate"]
     fn new_seeds() {
         let (began, minutes) = (Instant::now(), variable("SIMULATE_MINUTES", 10.0));
-        let first = variable("SIMULATE_FROM", rand::random_range(0..1_000_000_000));
-        assert_seeds_pass((first..).take_while(|_| began.elapsed().as_secs_f64() < 60.0 * minutes));
+        assert_seeds_pass(
+            simulate,
+            (first_seed()..).take_while(|_| began.elapsed().as_secs_f64() < 60.0 * minutes),
+        );
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::{fmt, thread, time::Duration};
 
 use parking_lot::Mutex;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use crate::harness::simulation::{Launcher, Outcome};
 
@@ -22,33 +23,62 @@ pub(super) struct Findings {
     pub(super) failed: Vec<(u64, String)>,
 }
 
-/// Runs seeds on all cores. Prints the story of each one that fails.
-pub(super) fn search(launcher: &Launcher, seeds: impl Iterator<Item = u64> + Send) -> Findings {
-    let (seeds, findings) = (Mutex::new(seeds), Mutex::new(Findings::default()));
-    let goes_on = || findings.lock().failed.len() < MOST_FAILURES;
-    let next = || seeds.lock().next().filter(|_| goes_on());
+/// Returns separate cores for each worker. A run stays on its first core, even if another run is there.
+fn share_cores() -> Vec<CpuSet> {
+    let workers = thread::available_parallelism().map_or(1, usize::from);
+    let allowed = sched_getaffinity(None).expect("cores");
+    let mut shares = vec![CpuSet::new(); workers];
+    for (turn, core) in (0..CpuSet::MAX_CPU)
+        .filter(|it| allowed.is_set(*it))
+        .enumerate()
+    {
+        shares[turn % workers].set(core);
+    }
+    shares
+}
+
+/// Calls `run` with seeds on all cores, until it returns false.
+pub(super) fn on_all_cores(
+    seeds: impl Iterator<Item = u64> + Send,
+    run: impl Fn(u64) -> bool + Sync,
+) {
+    let seeds = Mutex::new(Some(seeds));
+    let next = || seeds.lock().as_mut()?.next();
+    let work = |cores: CpuSet| {
+        sched_setaffinity(None, &cores).expect("cores");
+        while next().is_some_and(&run) {}
+        *seeds.lock() = None;
+    };
     thread::scope(|scope| {
-        for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(|| {
-                while let Some(seed) = next() {
-                    let outcome = launcher.run(seed);
-                    findings.lock().add(seed, &outcome);
-                }
-            });
+        for cores in share_cores() {
+            scope.spawn(move || work(cores));
         }
     });
+}
+
+/// Runs seeds. Prints the story of each one that fails.
+pub(super) fn search(launcher: &Launcher, seeds: impl Iterator<Item = u64> + Send) -> Findings {
+    let findings = Mutex::new(Findings::default());
+    on_all_cores(seeds, |seed| {
+        let outcome = launcher.run(seed);
+        let mut findings = findings.lock();
+        findings.add(seed, &outcome);
+        findings.failed.len() < MOST_FAILURES
+    });
     findings.into_inner()
+}
+
+/// Returns why a run has failed.
+pub(super) fn reason(outcome: &Outcome) -> &str {
+    let after = |start| outcome.story.split_once(start)?.1.lines().next();
+    after(BROKEN)
+        .or_else(|| after("panicked at "))
+        .unwrap_or("it hangs or crashes")
 }
 
 impl Findings {
     fn add(&mut self, seed: u64, outcome: &Outcome) {
         self.runs += 1;
-        let after = |start| {
-            outcome
-                .story
-                .lines()
-                .filter_map(move |line| Some(line.split_once(start)?.1))
-        };
         if outcome.has_passed {
             let simulated = outcome.simulated().unwrap_or(Duration::ZERO);
             self.speeds.push(simulated.div_duration_f64(outcome.took));
@@ -57,9 +87,7 @@ impl Findings {
                 "\n{}repeat it with: make simulate SEED={seed}",
                 outcome.story
             );
-            let reason = after(BROKEN).chain(after("panicked at ")).next();
-            self.failed
-                .push((seed, reason.unwrap_or("it hangs or crashes").to_owned()));
+            self.failed.push((seed, reason(outcome).to_owned()));
         }
     }
 }

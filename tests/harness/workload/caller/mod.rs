@@ -65,7 +65,7 @@ struct Session {
 
 impl Caller {
     /// Creates a client for one member.
-    pub(super) fn pinned(id: u32, address: &str, seed: u64) -> Self {
+    pub(crate) fn pinned(id: u32, address: &str, seed: u64) -> Self {
         let transport = Transport::Pinned {
             address: address.to_owned(),
             connection: None,
@@ -222,7 +222,7 @@ impl Caller {
 
     /// Requests changes from the member of a pinned client. A roaming client watches with its
     /// [client](Self::client) instead.
-    pub(super) async fn watch(&mut self, request: WatchRequest) -> Result<WatchReply, Error> {
+    pub(crate) async fn watch(&mut self, request: WatchRequest) -> Result<WatchReply, Error> {
         let direct = self.connection().await?;
         let result = direct.data.watch(within(TIMEOUT), None, request).await;
         self.invalidate(rpc_result(result))
@@ -256,7 +256,7 @@ impl Caller {
     }
 
     /// Runs a linearizable query.
-    pub(super) async fn read<Q: ReadQuery>(&mut self, query: Q) -> Result<Q::Reply, Error> {
+    pub(crate) async fn read<Q: ReadQuery>(&mut self, query: Q) -> Result<Q::Reply, Error> {
         match &mut self.transport {
             Transport::Roaming(client) => client.read(query, Consistency::Linearizable).await,
             Transport::Http(http) => {

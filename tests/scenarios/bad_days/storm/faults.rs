@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use rand::{RngExt, seq::IndexedRandom, seq::IteratorRandom};
 use simulator::{Crash, Ending, Link, Machine};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Promise, Storm};
 use crate::harness::simulation::{change_link, machine, tell};
@@ -22,6 +22,10 @@ pub(super) enum Fault {
     PowerCut,
     Stopped,
     Frozen,
+    /// It is frozen, and its clock stands still as well.
+    Suspended,
+    /// It restarts, with another address if it has a host name.
+    Moved,
     /// It is cut off from the other members, but not from its clients.
     Isolated,
     /// Nothing arrives from the other members.
@@ -47,11 +51,13 @@ pub(super) enum Fault {
 use Fault::*;
 
 impl Fault {
-    pub(super) const ALL: [Self; 17] = [
+    pub(super) const ALL: [Self; 19] = [
         Killed,
         PowerCut,
         Stopped,
         Frozen,
+        Suspended,
+        Moved,
         Isolated,
         Deaf,
         Mute,
@@ -68,8 +74,12 @@ impl Fault {
     ];
 
     /// Returns whether it stops or restarts the process. A member has one such fault at a time.
-    fn concerns_process(self) -> bool {
-        self.ends_process() || matches!(self, Frozen | LittleMemory | DamagedFile | LostDisk)
+    pub(super) fn concerns_process(self) -> bool {
+        self.ends_process()
+            || matches!(
+                self,
+                Frozen | Suspended | Moved | LittleMemory | DamagedFile | LostDisk
+            )
     }
 
     fn ends_process(self) -> bool {
@@ -83,7 +93,7 @@ impl Fault {
 
     /// Returns whether `health` must name the member. A slow one may still keep up.
     pub(super) fn must_be_named(self) -> bool {
-        !matches!(self, Delayed | SlowLinks | SlowDisk)
+        !matches!(self, Moved | Delayed | SlowLinks | SlowDisk)
     }
 }
 
@@ -94,6 +104,7 @@ pub(super) struct Active {
     pub(super) fault: Fault,
     /// How bad it is, from 1 to 10.
     degree: u32,
+    since: Instant,
 }
 
 impl Storm {
@@ -127,6 +138,7 @@ impl Storm {
             member,
             fault,
             degree,
+            since: Instant::now(),
         });
         self.apply_faults();
         match fault {
@@ -144,7 +156,13 @@ impl Storm {
                 self.cluster.member(member).kill();
             }
             Stopped => _ = self.stop(member).await,
-            Frozen => self.cluster.member(member).pause(),
+            Frozen | Suspended => self.cluster.member(member).pause(),
+            Moved => {
+                if self.plan.has_host_names {
+                    self.cluster.member(member).change_address();
+                }
+                self.restart(member).await;
+            }
             LittleMemory => {
                 self.cluster.member(member).set(&["--max-memory", "16MiB"]);
                 self.restart(member).await;
@@ -166,10 +184,20 @@ impl Storm {
         self.tend().await;
         let ended = Vec::from_iter(self.active.extract_if(.., |it| ends(it)));
         self.apply_faults();
-        for Active { member, fault, .. } in ended {
+        for Active {
+            member,
+            fault,
+            since,
+            ..
+        } in ended
+        {
             tell(format_args!("n{} is no longer {fault:?}", member + 1));
             match fault {
                 Frozen => self.cluster.member(member).resume(),
+                Suspended => {
+                    self.machine(member).miss(since.elapsed());
+                    self.cluster.member(member).resume();
+                }
                 LittleMemory => {
                     self.cluster.member(member).unset("--max-memory");
                     self.restart(member).await;
@@ -180,11 +208,11 @@ impl Storm {
         self.tend().await;
     }
 
-    fn machine(&self, member: usize) -> &'static Machine {
+    pub(super) fn machine(&self, member: usize) -> &'static Machine {
         machine(&self.cluster.members()[member])
     }
 
-    /// Gives all links, disks and clocks the state that the plan and the active faults say.
+    /// Gives all links, disks and clocks the state that the weather and the active faults say.
     pub(super) fn apply_faults(&self) {
         let degree = |member, fault| {
             let mut active = self.active.iter();
@@ -196,9 +224,10 @@ impl Storm {
         let members = || self.cluster.members().iter().enumerate();
         for (one, member) in members() {
             let machine = machine(member);
+            machine.set_lookup(self.weather.lookup);
             machine.stall_disk(has(one, StalledDisk));
             machine.set_sync_time(
-                self.plan.sync_time + Duration::from_millis(30) * degree(one, SlowDisk),
+                self.weather.sync_time + Duration::from_millis(30) * degree(one, SlowDisk),
             );
             machine.set_free_space(match degree(one, FullDisk) {
                 0 => Machine::DISK_BYTES,
@@ -212,7 +241,8 @@ impl Storm {
                 let is_broken = has(one, BrokenLink) && other == (one + 1) % self.plan.members;
                 let link = Link {
                     is_cut: worst(Isolated) > 0 || has(one, Mute) || has(other, Deaf) || is_broken,
-                    delay: self.plan.distance + Duration::from_millis(30) * worst(Delayed),
+                    delay: self.weather.delay(one, other)
+                        + Duration::from_millis(30) * worst(Delayed),
                     rate: (8_u64 << 20).checked_div(worst(SlowLinks).pow(2).into()),
                 };
                 change_link(member, peer, |it| *it = link);
@@ -229,7 +259,7 @@ impl Storm {
         status.is_ok_and(|status| status.success())
     }
 
-    async fn restart(&mut self, member: usize) {
+    pub(super) async fn restart(&mut self, member: usize) {
         self.stop(member).await;
         self.cluster.member(member).start();
     }
@@ -273,6 +303,9 @@ impl Storm {
         member.wipe();
         member.forget_settings();
         member.set(&[&["--join", &peers], &settings[..]].concat());
+        if self.plan.has_host_names {
+            member.use_host_name();
+        }
         self.cluster.allow_rejoin(index);
         self.cluster.member(index).start();
         self.doubtful.insert(index);
@@ -281,7 +314,11 @@ impl Storm {
     /// Returns the peer addresses of the other founders.
     pub(super) fn peers_of(&self, index: usize) -> String {
         let others = (0..self.plan.members).filter(|it| *it != index);
-        Vec::from_iter(others.map(|it| self.cluster.members()[it].peer())).join(",")
+        let address = |index: usize| match &self.cluster.members()[index] {
+            member if self.plan.has_host_names => member.named_peer(),
+            member => member.peer().to_owned(),
+        };
+        Vec::from_iter(others.map(address)).join(",")
     }
 
     /// Starts the founders that should run, as a service manager and an operator would.

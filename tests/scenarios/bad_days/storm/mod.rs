@@ -1,19 +1,36 @@
 //! A storm: random faults hit a cluster, while its [`clients`] stay connected. The seed draws the [`plan`].
 //!
+//! A storm of chaos has three phases:
+//!
 //! 1. Anything may fail, and only safety counts.
 //! 2. A majority is healed, and the other [`faults`] stay. Each client must make progress, no renewed lease may end,
 //!    and `health` must name each fault.
 //! 3. All is healed. The histories must be linearizable, and all members must have the same data.
+//!
+//! Other storms replace the first two phases. Their faults strike in [`ambushes`]. Or the [`weather`] turns bad, the
+//! rules of the members must do no [`harm`], and the storm calls the [`bluff`] of `health`.
+//!
+//! The [`probes`] run all the time. Each bound on time grows with the weather.
 
+mod ambushes;
+mod blackout;
+mod bluff;
 mod clients;
 mod disasters;
 mod faults;
+mod harm;
 mod operator;
 mod plan;
+mod probes;
+mod weather;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use common::{Client, types::Role};
+use common::{
+    Client,
+    types::{MemberStatus, Role},
+};
+use futures::future::join_all;
 use rand::{
     RngExt, SeedableRng,
     rngs::StdRng,
@@ -34,13 +51,18 @@ use crate::harness::{
 };
 use clients::{Clients, Kind};
 use faults::{Active, Fault};
-use plan::{Disaster, Plan, Task};
+use plan::{Disaster, Focus, Plan, Task};
+use probes::Probes;
+use weather::Weather;
 
 /// The length of the first phase.
 const CHAOS: Duration = Duration::from_secs(12);
 
-/// The length of the second phase. A lease can end within it, and `health` has noticed each fault.
-const CALM: Duration = Duration::from_secs(14);
+/// While a majority is sound, each client makes progress within this time.
+const PROGRESS_WITHIN: Duration = Duration::from_secs(5);
+
+/// The second phase is this much longer. A lease can end within it, and `health` has noticed each fault.
+const CALM: Duration = Duration::from_secs(9);
 
 /// Healed members must have started and caught up within this time.
 const SOUND_WITHIN: Duration = Duration::from_secs(30);
@@ -60,6 +82,8 @@ enum Promise {
     LoopsEnd,
     Health,
     KeepsRunning,
+    NoHarm,
+    Tolerance,
 }
 
 impl Promise {
@@ -72,6 +96,8 @@ impl Promise {
             Self::LoopsEnd => "every loop ends",
             Self::Health => "health names each fault, and only those",
             Self::KeepsRunning => "a member with sound data keeps running",
+            Self::NoHarm => "what works is left alone",
+            Self::Tolerance => "a healthy cluster survives the next failure",
         }
     }
 }
@@ -79,7 +105,9 @@ impl Promise {
 struct Storm {
     plan: Plan,
     rng: StdRng,
+    weather: Weather,
     clients: Clients,
+    probes: Probes,
     /// The requests of the operator that are in progress.
     requests: JoinSet<()>,
     cluster: Cluster,
@@ -101,19 +129,28 @@ pub(super) async fn run(seed: u64) {
 /// Cuts the power of members that never sync.
 pub(super) async fn run_without_syncs(seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut plan = Plan::draw(&mut rng);
+    let mut plan = Plan::quiet(&mut rng);
     (plan.skips_syncs, plan.load) = (true, 0.3);
-    (plan.disaster, plan.task) = (None, None);
+    run_plan(plan, rng).await;
+}
+
+/// Fills disks while the log is compacted. A follower may have room for a snapshot, but not for the entries after it.
+pub(super) async fn run_with_full_disks(seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    let mut plan = Plan::quiet(&mut rng);
+    (plan.compacts_often, plan.snapshot_every, plan.log_retain) = (true, "1MiB", "0");
+    plan.faults = vec![Fault::FullDisk];
     run_plan(plan, rng).await;
 }
 
 /// Begins a large undo while full disks keep the clients from creating the keys that they renew.
 pub(super) async fn undo_after_an_outage() {
     let mut rng = StdRng::seed_from_u64(0);
-    let plan = Plan::draw(&mut rng);
+    let plan = Plan::quiet(&mut rng);
     let undo = async {
         let mut storm = Storm::start(plan, rng).await;
-        storm.clients = Clients::start(&storm.cluster, &[Kind::KeyRenewer], false).await;
+        storm.clients =
+            Clients::start(&storm.cluster, &storm.plan, &[Kind::KeyRenewer], false).await;
         let machines = Vec::from_iter(storm.cluster.members().iter().map(machine));
         machines.iter().for_each(|it| it.set_free_space(0));
         storm.pass(Duration::from_secs(4)).await;
@@ -145,13 +182,26 @@ async fn run_plan(plan: Plan, rng: StdRng) {
 }
 
 impl Storm {
-    async fn start(plan: Plan, rng: StdRng) -> Self {
+    async fn start(plan: Plan, mut rng: StdRng) -> Self {
         tell(&plan);
         if plan.compacts_often {
             compact_often();
         }
-        let cluster = plan.access.start(plan.members, &plan.settings()).await;
-        let storm = Self {
+        let mut cluster = plan.access.prepare(plan.members, &plan.settings());
+        if plan.has_host_names {
+            cluster.use_host_names();
+        }
+        let weather = plan::one_of(
+            &mut rng,
+            &[
+                plan.fair_weather,
+                plan.fair_weather,
+                plan.worst_weather.with_name_server(),
+            ],
+        );
+        let mut storm = Self {
+            weather,
+            probes: Probes::default(),
             plan,
             rng,
             clients: Clients::default(),
@@ -162,9 +212,29 @@ impl Storm {
             has_failed: false,
             is_over: false,
         };
+        tell(format_args!("the members start in {weather:?}"));
         storm.apply_faults();
+        storm.await_formation().await;
+        storm.cluster = storm.cluster.started().await;
         storm.create_bulk().await;
         storm
+    }
+
+    async fn await_formation(&mut self) {
+        let (began, limit) = (Instant::now(), self.stretch(SOUND_WITHIN));
+        self.cluster.start_all();
+        while !self
+            .statuses()
+            .await
+            .iter()
+            .all(|it| it.as_ref().is_some_and(|it| it.applied > 0))
+        {
+            assert!(
+                began.elapsed() < limit,
+                "{BROKEN}no cluster forms within {limit:?}"
+            );
+            sleep(TICK).await;
+        }
     }
 
     async fn phases(&mut self) {
@@ -186,25 +256,27 @@ impl Storm {
         ) {
             kinds.push(Kind::KeyRenewer);
         }
-        self.clients = Clients::start(&self.cluster, &kinds, self.rng.random()).await;
+        self.clients = Clients::start(&self.cluster, &self.plan, &kinds, self.rng.random()).await;
         if self.plan.disaster == Some(Disaster::Restore) {
             self.restore().await;
         }
+        self.probes = Probes::start(&self.founders());
         let (recorder, seed) = (Arc::new(Recorder::default()), self.rng.random());
         let mut workloads =
             Workloads::start_some(&self.cluster, &recorder, (0, seed), self.plan.load).await;
         if self.plan.has_etcd_load {
             workloads.add_etcd_clients(&self.cluster);
         }
-        if self.plan.skips_syncs {
-            self.lose_unsynced_writes().await;
-        } else {
-            self.anything_fails().await;
-            self.heal_a_majority().await;
-            if !self.is_over {
-                self.the_majority_serves().await;
+        match self.plan.focus {
+            _ if self.plan.skips_syncs => self.lose_unsynced_writes().await,
+            Focus::Chaos => self.chaos(&workloads).await,
+            Focus::Ambushes => self.lie_in_ambush().await,
+            Focus::Weather => {
+                self.do_no_harm().await;
+                self.call_the_bluff().await;
             }
         }
+        self.is_over |= self.has_failed && !self.plan.skips_syncs;
         if !self.is_over {
             self.heal_all().await;
         }
@@ -219,10 +291,24 @@ impl Storm {
         }
     }
 
+    async fn chaos(&mut self, workloads: &Workloads) {
+        self.anything_fails().await;
+        self.heal_a_majority().await;
+        if self.is_over {
+            return;
+        }
+        // The workloads cost most of the real time, and find little while nothing changes.
+        match self.rng.random_ratio(1, 4) {
+            true => self.the_majority_serves().await,
+            false => workloads.while_paused(self.the_majority_serves()).await,
+        }
+    }
+
     async fn anything_fails(&mut self) {
         tell("phase 1: anything may fail");
         let began = Instant::now();
         while began.elapsed() < CHAOS {
+            self.vary_weather();
             let fault = *self.plan.faults.choose(&mut self.rng).expect("a fault");
             match self.rng.random_range(0..10) {
                 0..3 if self.plan.changes_members => self.change_members(),
@@ -251,22 +337,57 @@ impl Storm {
         }
     }
 
+    fn set_weather(&mut self, weather: Weather) {
+        if std::mem::replace(&mut self.weather, weather) != weather {
+            tell(format_args!("the weather changes: {weather:?}"));
+            self.apply_faults();
+        }
+    }
+
+    /// Lets the worst weather come or go, now and then.
+    fn vary_weather(&mut self) {
+        let (fair, worst) = (self.plan.fair_weather, self.plan.worst_weather);
+        if fair != worst && self.rng.random_ratio(1, 3) {
+            self.set_weather(if self.weather == worst { fair } else { worst });
+        }
+    }
+
+    /// Lets a bound grow with the worst weather. The members may still expect that when it is over.
+    fn stretch(&self, time: Duration) -> Duration {
+        self.plan.worst_weather.stretch(time)
+    }
+
+    /// Returns the status of each founder that answers at once.
+    async fn statuses(&self) -> Vec<Option<MemberStatus>> {
+        let (client, founders) = (self.client(), self.founders());
+        let asked = founders
+            .iter()
+            .map(|it| client.status_of(it, Duration::from_millis(50)));
+        join_all(asked).await.into_iter().map(Result::ok).collect()
+    }
+
+    /// Returns the latest term in which a founder says that it leads, and that founder.
+    async fn leader(&self) -> Option<(u64, usize)> {
+        let statuses = self.statuses().await.into_iter().enumerate();
+        statuses
+            .filter_map(|(index, status)| {
+                Some((status.filter(|it| it.role == Role::Leader)?.term, index))
+            })
+            .max()
+    }
+
     /// Chooses a founder: in half of the cases, one that says that it leads.
     async fn victim(&mut self) -> usize {
-        let (any, client) = (self.rng.random_range(0..self.plan.members), self.client());
-        if self.rng.random() {
-            for (index, address) in self.founders().iter().enumerate() {
-                let status = client.status_of(address, Duration::from_millis(50)).await;
-                if status.is_ok_and(|it| it.role == Role::Leader) {
-                    return index;
-                }
-            }
+        let any = self.rng.random_range(0..self.plan.members);
+        match self.rng.random() {
+            true => self.leader().await.map_or(any, |it| it.1),
+            false => any,
         }
-        any
     }
 
     /// Ends the faults of a majority, and waits until it works. A minority keeps its faults, or gets one.
     async fn heal_a_majority(&mut self) {
+        self.set_weather(self.plan.worst_weather.with_name_server());
         let count = match self.plan.task {
             Some(_) => 0,
             None => self.rng.random_range(1..=self.plan.members / 2),
@@ -310,7 +431,7 @@ impl Storm {
                 let applied = self.cluster.status(member).await.map(|it| it.applied);
                 if goal.is_some() && applied >= goal {
                     break;
-                } else if began.elapsed() > SOUND_WITHIN {
+                } else if began.elapsed() > self.stretch(SOUND_WITHIN) {
                     let (name, health) = (member + 1, self.problems().await);
                     let what = format!(
                         "a write returns {written:?}, n{name} has applied {applied:?}, and health says {health:?}"
@@ -350,7 +471,7 @@ impl Storm {
                     return self.violated(Promise::LoopsEnd, Some(member), what);
                 }
             }
-            if began.elapsed() >= CALM {
+            if began.elapsed() >= CALM + self.stretch(PROGRESS_WITHIN) {
                 break;
             }
         }
@@ -366,14 +487,15 @@ impl Storm {
 
     async fn heal_all(&mut self) {
         self.pass(Duration::ZERO).await;
-        tell("phase 3: all is healed");
+        tell("all is healed");
         self.clients.relax();
+        self.set_weather(self.plan.fair_weather);
         self.end(|_| true).await;
         self.settle_members().await;
         self.await_sound().await;
         let began = Instant::now();
         while let problems @ [_, ..] = &self.problems().await[..] {
-            if began.elapsed() > SOUND_WITHIN {
+            if began.elapsed() > self.stretch(SOUND_WITHIN) {
                 let what = format!("nothing is wrong, but health says {problems:?}");
                 return self.violated(Promise::Health, None, what);
             }
@@ -383,6 +505,7 @@ impl Storm {
 
     async fn check_safety(&mut self, mut workloads: Workloads, recorder: &Recorder) {
         let mut wrong = self.clients.finish(&self.cluster).await;
+        wrong.extend(self.probes.finish(self.stretch(SOUND_WITHIN)).await);
         wrong.extend(workloads.stop(&self.cluster).await);
         wrong.extend(workloads.read_back(&self.cluster).await);
         let checked = simulator::outside(|| workloads.check());
@@ -409,6 +532,9 @@ impl Storm {
             for complaint in self.clients.complaints() {
                 self.violated(complaint.promise, complaint.member, complaint.what);
             }
+            for what in self.probes.complaints() {
+                self.violated(Promise::Safety, None, what);
+            }
             if Instant::now() >= end {
                 return;
             }
@@ -432,7 +558,9 @@ impl Storm {
 
     /// Returns a client that knows the founders.
     fn client(&self) -> Client {
-        Client::new(client_config(self.founders()))
+        let mut config = client_config(self.founders());
+        config.timeout = self.stretch(config.timeout);
+        Client::new(config)
     }
 
     fn founders(&self) -> Vec<String> {

@@ -78,6 +78,9 @@ impl Storm {
             .cluster
             .add(&[&["--join", &peers], &self.plan.settings()[..]].concat());
         tell(format_args!("n{} joins", index + 1));
+        if self.plan.has_host_names {
+            self.cluster.member(index).use_host_name();
+        }
         self.apply_faults();
         self.cluster.member(index).start();
         index
@@ -105,7 +108,7 @@ impl Storm {
                 // One that has not joined yet must not do so later.
                 (founders..self.cluster.members().len())
                     .for_each(|it| _ = self.cluster.member(it).kill());
-            } else if began.elapsed() > ENDS_WITHIN {
+            } else if began.elapsed() > self.stretch(ENDS_WITHIN) {
                 let members = Vec::from_iter(members.iter().map(|it| (&it.name, it.id, it.voter)));
                 let what = format!(
                     "the members are still {members:?}; health says {:?}",

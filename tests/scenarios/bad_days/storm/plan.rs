@@ -2,11 +2,11 @@
 //!
 //! Each plan has only a few kinds of faults and of clients, because a run that mixes everything hides rare states.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
-use super::{clients::Kind, faults::Fault};
+use super::{clients::Kind, faults::Fault, weather::Weather};
 use crate::harness::cluster::{Access, FAST_ELECTIONS};
 
 /// An accident of the whole cluster, before the faults begin. It loses acknowledged writes.
@@ -28,20 +28,34 @@ pub(super) enum Task {
     JoinUnderLoad,
 }
 
+/// What a storm is about. Many short runs find more than a few that try everything.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Focus {
+    /// Faults strike at random, and some stay while a majority must serve.
+    Chaos,
+    /// Faults strike at the moments that matter.
+    Ambushes,
+    /// The weather turns bad for a sound cluster, and then a member fails.
+    Weather,
+}
+
 pub(super) struct Plan {
+    pub(super) focus: Focus,
     pub(super) members: usize,
     pub(super) access: Access,
-    /// The time between members, and that of a sync, without any fault.
-    pub(super) distance: Duration,
-    pub(super) sync_time: Duration,
+    pub(super) has_host_names: bool,
+    pub(super) fair_weather: Weather,
+    pub(super) worst_weather: Weather,
     pub(super) compacts_often: bool,
-    snapshot_every: &'static str,
-    log_retain: &'static str,
+    pub(super) snapshot_every: &'static str,
+    pub(super) log_retain: &'static str,
     pub(super) faults: Vec<Fault>,
     pub(super) changes_members: bool,
     pub(super) disaster: Option<Disaster>,
     pub(super) task: Option<Task>,
     pub(super) clients: Vec<Kind>,
+    /// Whether HTTP and etcd clients know only a load balancer.
+    pub(super) has_balancer: bool,
     /// The share of the clients with checked histories that take part.
     pub(super) load: f64,
     pub(super) has_etcd_load: bool,
@@ -49,7 +63,7 @@ pub(super) struct Plan {
     pub(super) skips_syncs: bool,
 }
 
-fn one_of<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
+pub(super) fn one_of<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
     *choices.choose(rng).expect("choices")
 }
 
@@ -60,6 +74,47 @@ fn some_of<T: Copy>(rng: &mut StdRng, choices: &[T], most: usize) -> Vec<T> {
 
 impl Plan {
     pub(super) fn draw(rng: &mut StdRng) -> Self {
+        let mut plan = Self::quiet(rng);
+        match rng.random_range(0..4) {
+            0 => plan.add_chaos(rng),
+            1 => {
+                plan.focus = Focus::Weather;
+                plan.worsen_weather(rng);
+            }
+            _ => plan.add_ambushes(rng),
+        }
+        plan
+    }
+
+    /// Draws a cluster in fair weather, without faults and clients.
+    pub(super) fn quiet(rng: &mut StdRng) -> Self {
+        let fair_weather = Weather::fair(rng);
+        Self {
+            focus: Focus::Chaos,
+            members: one_of(rng, &[3, 3, 3, 3, 5]),
+            access: one_of(
+                rng,
+                &[Access::Open, Access::Open, Access::Open, Access::Closed],
+            ),
+            has_host_names: rng.random_ratio(1, 3),
+            fair_weather,
+            worst_weather: fair_weather,
+            compacts_often: rng.random(),
+            snapshot_every: one_of(rng, &["1MiB", "1MiB", "64MiB"]),
+            log_retain: one_of(rng, &["0", "1MiB", "64MiB"]),
+            faults: Vec::new(),
+            changes_members: false,
+            disaster: None,
+            task: None,
+            clients: Vec::new(),
+            has_balancer: false,
+            load: 0.0,
+            has_etcd_load: false,
+            skips_syncs: false,
+        }
+    }
+
+    fn add_chaos(&mut self, rng: &mut StdRng) {
         let keys = rng.random_range(10..50) * 1000;
         let tasks = [
             Task::LargeUndo(keys),
@@ -67,23 +122,34 @@ impl Plan {
             Task::JoinUnderLoad,
         ];
         let disasters = [Disaster::Restore, Disaster::Rollback];
-        Self {
-            members: one_of(rng, &[3, 3, 3, 3, 5]),
-            access: one_of(rng, &[Access::Open, Access::Open, Access::Closed]),
-            distance: Duration::from_millis(one_of(rng, &[0, 0, 2, 10])),
-            sync_time: Duration::from_millis(one_of(rng, &[1, 1, 5, 25])),
-            compacts_often: rng.random(),
-            snapshot_every: one_of(rng, &["1MiB", "1MiB", "64MiB"]),
-            log_retain: one_of(rng, &["0", "1MiB", "64MiB"]),
-            faults: some_of(rng, &Fault::ALL, 4),
-            changes_members: rng.random_ratio(1, 5),
-            disaster: rng.random_ratio(1, 5).then(|| one_of(rng, &disasters)),
-            task: rng.random_ratio(1, 4).then(|| one_of(rng, &tasks)),
-            clients: some_of(rng, &Kind::ALL, 4),
-            load: one_of(rng, &[0.0, 0.05, 0.1, 0.3]),
-            has_etcd_load: rng.random_ratio(1, 8),
-            skips_syncs: false,
+        self.faults = some_of(rng, &Fault::ALL, 4);
+        self.changes_members = rng.random_ratio(1, 5);
+        self.disaster = rng.random_ratio(1, 5).then(|| one_of(rng, &disasters));
+        self.task = rng.random_ratio(1, 4).then(|| one_of(rng, &tasks));
+        self.clients = some_of(rng, &Kind::ALL, 4);
+        self.has_balancer = rng.random_ratio(1, 3);
+        self.load = one_of(rng, &[0.0, 0.05, 0.1, 0.3]);
+        self.has_etcd_load = rng.random_ratio(1, 8);
+        // Large tasks need fast members, and so does the work that fills a small memory.
+        let is_light = self.disaster.is_none() && self.task.is_none();
+        if is_light && !self.faults.contains(&Fault::LittleMemory) && rng.random() {
+            self.worsen_weather(rng);
         }
+    }
+
+    fn add_ambushes(&mut self, rng: &mut StdRng) {
+        self.focus = Focus::Ambushes;
+        // Each snapshot then is the only copy of its entries.
+        self.log_retain = "0";
+        self.clients = some_of(rng, &Kind::ALL, 1);
+        self.load = one_of(rng, &[0.0, 0.0, 0.05, 0.1]);
+        if rng.random_ratio(1, 8) {
+            self.worsen_weather(rng);
+        }
+    }
+
+    fn worsen_weather(&mut self, rng: &mut StdRng) {
+        self.worst_weather = self.fair_weather.worsen(self.has_host_names, rng);
     }
 
     pub(super) fn settings(&self) -> Vec<&'static str> {
@@ -113,12 +179,13 @@ impl fmt::Display for Plan {
         };
         write!(
             f,
-            "{access} cluster of {}, {:?} apart, whose syncs take {:?}; it compacts like {store}, with {}; \
+            "{:?} for {access} cluster of {}; host names: {}; a load balancer: {}; it compacts like {store}, with {}; \
              the clients: {:?}, and {:.0} % of the checked ones; \
              the faults: {:?}; the task: {:?}",
+            self.focus,
             self.members,
-            self.distance,
-            self.sync_time,
+            self.has_host_names,
+            self.has_balancer,
             self.settings().join(" "),
             self.clients,
             100.0 * self.load,

@@ -4,18 +4,16 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{
-    Kind, Leave, PACE, Seat, TIMEOUT,
-    lease::{Lease, TTL},
-};
+use super::{Kind, Leave, PACE, Seat, lease::Lease};
 use crate::harness::grpc::{
     Failed, Grpc,
     messages::{Grant, KeepAlive, Lock, Revoke, Unlock, Watch},
 };
 
 /// Streams and locks have no deadline.
-fn connect(address: &str) -> Grpc {
-    Grpc::new(address).with_timeout(Duration::from_secs(3600))
+fn connect(seat: &Seat, address: &str) -> Grpc {
+    let new = || Grpc::new(address).with_timeout(Duration::from_secs(3600));
+    seat.grpc.borrow_mut().get_or_insert_with(new).clone()
 }
 
 pub(super) async fn watch(seat: &Seat) {
@@ -25,7 +23,7 @@ pub(super) async fn watch(seat: &Seat) {
             start,
             ..Watch::key(seat.name.clone())
         };
-        let mut stream = connect(address).watch(watch).await?;
+        let mut stream = connect(seat, address).watch(watch).await?;
         loop {
             let notice = stream.next().await?;
             if notice.canceled {
@@ -47,16 +45,18 @@ pub(super) async fn watch(seat: &Seat) {
 pub(super) async fn hold_lease(seat: &Seat) {
     let lease = Lease::default();
     seat.roam_with_pings(async |address| {
-        let (client, ttl) = (connect(address), TTL.as_secs().cast_signed());
+        let (client, ttl) = (connect(seat, address), seat.ttl().as_secs().cast_signed());
         let grant = async {
             // The place of a lease that the client has given up would block its next one.
             let id = (1 << 60) + seat.first as i64 + 100 * seat.kind as i64;
-            let _ = timeout(TIMEOUT, client.call(Revoke { id })).await?;
-            Ok(timeout(TIMEOUT, client.call(Grant { id, ttl })).await??.id)
+            let _ = timeout(seat.timeout(), client.call(Revoke { id })).await?;
+            Ok(timeout(seat.timeout(), client.call(Grant { id, ttl }))
+                .await??
+                .id)
         };
         lease.hold(seat, grant, async |id| {
             tokio::select! {
-                gone = keep_alive(&client, &lease, id) => gone,
+                gone = keep_alive(seat, &client, &lease, id) => gone,
                 gone = take_lock(seat, &client, id), if seat.kind == Kind::EtcdLockWaiter => gone,
             }
         }).await
@@ -65,12 +65,12 @@ pub(super) async fn hold_lease(seat: &Seat) {
 }
 
 /// Returns when the lease is gone.
-async fn keep_alive(client: &Grpc, lease: &Lease, id: i64) -> Result<(), Leave> {
+async fn keep_alive(seat: &Seat, client: &Grpc, lease: &Lease, id: i64) -> Result<(), Leave> {
     let mut stream = client.open(KeepAlive { id }).await?;
     while stream.next().await?.ttl > 0 {
         // The library counts from the reply.
         lease.renewed(id, Instant::now());
-        sleep(TTL / 3).await;
+        sleep(seat.ttl() / 3).await;
         stream.send(KeepAlive { id });
     }
     Ok(())
@@ -86,6 +86,6 @@ async fn take_lock(seat: &Seat, client: &Grpc, lease: i64) -> Result<(), Leave> 
         };
         seat.make_progress();
         sleep(PACE).await;
-        timeout(TIMEOUT, client.call(Unlock { key })).await??;
+        timeout(seat.timeout(), client.call(Unlock { key })).await??;
     }
 }

@@ -6,11 +6,7 @@ use hyper::{Method, StatusCode};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{
-    Leave, PACE, Seat, TIMEOUT,
-    lease::{Lease, TTL},
-    native::SHORT_TTL,
-};
+use super::{Leave, PACE, Seat, lease::Lease, native::SHORT_TTL};
 use crate::harness::{cluster::Http, grpc::NAMESPACE};
 
 /// Sends a request. Returns its reply, or `None` for a lease that is gone.
@@ -66,19 +62,25 @@ pub(super) async fn hold_lease(seat: &Seat) {
         number += 1;
         let name = format!("{}-{number}", seat.name);
         let http = &mut Http::new(address);
-        let grant = async { timeout(TIMEOUT, lock(&mut Http::new(address), &name, TTL)).await? };
+        let grant = async {
+            timeout(
+                seat.timeout(),
+                lock(&mut Http::new(address), &name, seat.ttl()),
+            )
+            .await?
+        };
         lease
             .hold(seat, grant, async |id| {
                 loop {
                     let (sent, path) = (Instant::now(), format!("/v1/leases/{id}"));
-                    if timeout(TIMEOUT, send(http, Method::POST, &path))
+                    if timeout(seat.timeout(), send(http, Method::POST, &path))
                         .await??
                         .is_none()
                     {
                         return Ok(());
                     }
                     lease.renewed(id, sent);
-                    sleep(TTL / 3).await;
+                    sleep(seat.ttl() / 3).await;
                 }
             })
             .await
@@ -90,10 +92,13 @@ pub(super) async fn take_lock(seat: &Seat) {
     seat.roam_with_pings(async |address| {
         let http = &mut Http::new(address);
         loop {
-            let path = format!("/v1/leases/{}", lock(http, &seat.name, SHORT_TTL).await?);
+            let path = format!(
+                "/v1/leases/{}",
+                lock(http, &seat.name, seat.weather.stretch(SHORT_TTL)).await?
+            );
             seat.make_progress();
             sleep(PACE).await;
-            timeout(TIMEOUT, send(http, Method::DELETE, &path)).await??;
+            timeout(seat.timeout(), send(http, Method::DELETE, &path)).await??;
         }
     })
     .await;

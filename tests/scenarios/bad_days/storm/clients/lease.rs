@@ -32,15 +32,15 @@ impl Lease {
         }
         let current = || self.0.get().expect("a lease");
         let expired = async {
-            while current().1.elapsed() < TTL {
-                sleep_until(current().1 + TTL).await;
+            while current().1.elapsed() < seat.ttl() {
+                sleep_until(current().1 + seat.ttl()).await;
             }
         };
         tokio::select! {
             gone = keep(current().0) => gone?,
             () = expired => {}
         }
-        seat.lose(current().1, TTL);
+        seat.lose(current().1, seat.ttl());
         self.0.set(None);
         Ok(())
     }

@@ -3,6 +3,7 @@
 //! Each one leaves its member only when the real library would. A partner gives it work: it changes the watched key,
 //! pushes jobs, or takes the lock for a moment.
 
+mod balancer;
 mod etcd;
 mod http;
 mod lease;
@@ -23,18 +24,16 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::Promise;
+use super::{PROGRESS_WITHIN, Promise, plan::Plan, weather::Weather};
 use crate::harness::{
     cluster::{Cluster, Failure, client_config},
     grpc,
     simulation::machine,
 };
+use balancer::Balancer;
 
 /// The namespace of the keys that clients renew.
 pub(super) const RENEWED: &str = "renewed";
-
-/// While a majority is sound, each client makes progress within this time.
-const PROGRESS_WITHIN: Duration = Duration::from_secs(5);
 
 /// The timeout of a connection attempt, and of a request that does not wait for others.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,6 +81,19 @@ impl Kind {
         EtcdLockWaiter,
     ];
 
+    /// Returns whether it stays with the address that it was given. The others learn those of the members.
+    fn can_be_balanced(self) -> bool {
+        matches!(
+            self,
+            HttpWatcher
+                | HttpLeaseHolder
+                | HttpLockWaiter
+                | EtcdWatcher
+                | EtcdLeaseHolder
+                | EtcdLockWaiter
+        )
+    }
+
     /// Returns whether it waits for work. The others only must keep what they own.
     fn waits(self) -> bool {
         !matches!(
@@ -114,6 +126,12 @@ struct Seat {
     /// The client addresses and machines of all members.
     members: Vec<(String, &'static Machine)>,
     first: usize,
+    /// The only address that it knows, if it is behind a load balancer.
+    balancer: Option<String>,
+    /// A gRPC client with one address retries on the same connection, until that ends.
+    grpc: RefCell<Option<grpc::Grpc>>,
+    /// Its timeouts and TTLs suit this weather.
+    weather: Weather,
     member: Cell<Option<usize>>,
     /// The member at which it has waited in vain for most of the time that it may take.
     kept_by: Cell<Option<usize>>,
@@ -159,7 +177,9 @@ impl Seat {
     /// Returns a native client that tries the members in the order of this one.
     fn native(&self) -> Client {
         let (before, after) = self.members.split_at(self.first);
-        Client::new(client_config(after.iter().chain(before).map(|it| &it.0)))
+        let mut config = client_config(after.iter().chain(before).map(|it| &it.0));
+        config.timeout = self.weather.stretch(config.timeout);
+        Client::new(config)
     }
 
     /// Runs a session with one member after the other.
@@ -176,14 +196,22 @@ impl Seat {
     /// The same for a client whose transport sends pings, and gives up if the member's process does not answer them.
     async fn roam_with_pings(&self, mut session: impl AsyncFnMut(&str) -> Result<(), Leave>) {
         self.roam(async |member| {
-            self.move_to(Some(member));
-            let (address, machine) = &self.members[member];
+            let address = self.balancer.as_ref().unwrap_or_else(|| {
+                self.move_to(Some(member));
+                self.grpc.take();
+                &self.members[member].0
+            });
             let pings = async {
                 let mut missed = 0;
                 while missed < 3 {
                     sleep(TIMEOUT / 2).await;
-                    missed = if machine.is_silent() { missed + 1 } else { 0 };
+                    let is_silent = self
+                        .member
+                        .get()
+                        .is_some_and(|it| self.members[it].1.is_silent());
+                    missed = if is_silent { missed + 1 } else { 0 };
                 }
+                self.grpc.take();
             };
             tokio::select! {
                 ended = session(address) => ended,
@@ -193,12 +221,28 @@ impl Seat {
         .await;
     }
 
+    /// Returns the timeout of a request that needs a majority.
+    fn timeout(&self) -> Duration {
+        self.weather.stretch(TIMEOUT)
+    }
+
+    /// Returns the TTL of its lease.
+    fn ttl(&self) -> Duration {
+        self.weather.stretch(lease::TTL)
+    }
+
+    /// Returns the time within which it must make progress.
+    fn patience(&self) -> Duration {
+        let detour = self.balancer.as_ref().map(|_| balancer::NOTICES_WITHIN);
+        self.weather.stretch(PROGRESS_WITHIN) + detour.unwrap_or_default()
+    }
+
     /// Notes that the client uses this member from now on.
     fn move_to(&self, member: Option<usize>) {
         let has_waited = self
             .progress
             .get()
-            .is_none_or(|it| it.elapsed() > PROGRESS_WITHIN / 2);
+            .is_none_or(|it| it.elapsed() > self.patience() / 2);
         let left = self.member.replace(member).filter(|_| has_waited);
         self.kept_by.set(self.kept_by.get().or(left));
     }
@@ -240,8 +284,8 @@ impl Seat {
             .is_some_and(|demand| match demand.has_sick_member {
                 // It may have to find another member first.
                 true => {
-                    ttl > PROGRESS_WITHIN
-                        && renewed + ttl > demand.since + PROGRESS_WITHIN + TIMEOUT
+                    ttl > self.patience()
+                        && renewed + ttl > demand.since + self.patience() + self.timeout()
                 }
                 false => renewed >= demand.since,
             });
@@ -309,13 +353,21 @@ pub(super) struct Clients {
 
 impl Clients {
     /// Starts a client of each kind at each member. A Redis client `listens_to_all` Sentinels, or only to its own.
-    pub(super) async fn start(cluster: &Cluster, kinds: &[Kind], listens_to_all: bool) -> Self {
+    pub(super) async fn start(
+        cluster: &Cluster,
+        plan: &Plan,
+        kinds: &[Kind],
+        listens_to_all: bool,
+    ) -> Self {
         cluster.create_etcd_namespace(grpc::NAMESPACE).await;
         let members = cluster
             .members()
             .iter()
             .map(|it| (it.client().to_owned(), machine(it)));
         let mut clients = Self::default();
+        let balancer = plan
+            .has_balancer
+            .then(|| Balancer::start(cluster, &mut clients.tasks));
         for kind in Kind::ALL.into_iter().filter(|it| kinds.contains(it)) {
             for first in 0..members.len() {
                 let seat = Rc::new(Seat {
@@ -323,6 +375,10 @@ impl Clients {
                     name: format!("{kind:?}{}", first + 1),
                     members: members.clone().collect(),
                     first,
+                    balancer: (plan.has_balancer && kind.can_be_balanced())
+                        .then(|| cluster.proxy_address()),
+                    grpc: RefCell::default(),
+                    weather: plan.worst_weather,
                     member: Cell::default(),
                     kept_by: Cell::default(),
                     progress: Cell::new(Some(Instant::now())),
@@ -334,6 +390,11 @@ impl Clients {
                     received: RefCell::default(),
                     complaints: RefCell::default(),
                 });
+                if let Some((balancer, address)) = balancer.clone().zip(seat.balancer.clone()) {
+                    clients
+                        .tasks
+                        .spawn_local(balancer.serve(Rc::clone(&seat), address));
+                }
                 clients.seats.push(Rc::clone(&seat));
                 clients
                     .tasks
@@ -383,12 +444,12 @@ impl Clients {
             let starves = seat
                 .progress
                 .get()
-                .is_some_and(|it| it.elapsed() > PROGRESS_WITHIN);
+                .is_some_and(|it| it.elapsed() > seat.patience());
             if starves && seat.kind.waits() && seat.demand.get().is_some() {
                 seat.progress.set(None);
                 seat.complain(
                     Promise::Progress,
-                    format!("gets nothing for {PROGRESS_WITHIN:?}"),
+                    format!("gets nothing for {:?}", seat.patience()),
                 );
             }
         }

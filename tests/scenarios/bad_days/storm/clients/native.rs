@@ -6,7 +6,7 @@ use common::{Error, client::WatchItem, types::Lifetime};
 use futures::StreamExt;
 use tokio::time::{Instant, sleep};
 
-use super::{BACKOFF, PACE, RENEWED, Seat, lease::TTL};
+use super::{BACKOFF, PACE, RENEWED, Seat};
 use crate::harness::grpc::NAMESPACE;
 
 /// The TTL of a lock that changes hands. A contender that has left blocks the others for this long.
@@ -52,11 +52,15 @@ pub(super) async fn watch(seat: &Seat) {
 pub(super) async fn hold_lease(seat: &Seat) {
     let space = seat.native().namespace("default");
     for number in 0_u64.. {
-        match space.lock(format!("{}/{number}", seat.name)).ttl(TTL).await {
+        match space
+            .lock(format!("{}/{number}", seat.name))
+            .ttl(seat.ttl())
+            .await
+        {
             Ok(lock) => {
                 lock.lost().await;
                 // The library does not say when it last renewed the lease. It was no earlier than this.
-                seat.lose(Instant::now() - TTL, TTL);
+                seat.lose(Instant::now() - seat.ttl(), seat.ttl());
             }
             Err(error) => seat.back_off(error).await,
         }
@@ -67,7 +71,11 @@ pub(super) async fn hold_lease(seat: &Seat) {
 pub(super) async fn take_lock(seat: &Seat, has_it: impl Fn()) {
     let space = seat.native().namespace("default");
     loop {
-        match space.lock(seat.name.clone()).ttl(SHORT_TTL).await {
+        match space
+            .lock(seat.name.clone())
+            .ttl(seat.weather.stretch(SHORT_TTL))
+            .await
+        {
             Ok(lock) => {
                 has_it();
                 sleep(PACE).await;
@@ -95,21 +103,22 @@ pub(super) async fn block_etcd_lock(seat: &Seat) {
 
 pub(super) async fn renew_key(seat: &Seat) {
     let (space, key) = (seat.native().namespace(RENEWED), || seat.name.clone());
+    let ttl = seat.weather.stretch(KEY_TTL);
     loop {
         let mut renewed = Instant::now();
-        if let Err(error) = space.put(key(), "").ttl(KEY_TTL).await {
+        if let Err(error) = space.put(key(), "").ttl(ttl).await {
             seat.back_off(error).await;
             continue;
         }
         loop {
-            sleep(KEY_TTL / 5).await;
+            sleep(ttl / 5).await;
             let sent = Instant::now();
-            match space.touch(key(), Lifetime::Ttl(KEY_TTL)).await {
+            match space.touch(key(), Lifetime::Ttl(ttl)).await {
                 Ok(touched) if touched.found => {
                     renewed = sent;
                     seat.renewed.set(Some(sent));
                 }
-                Ok(_) | Err(Error::Rejected(_)) => break seat.lose(renewed, KEY_TTL),
+                Ok(_) | Err(Error::Rejected(_)) => break seat.lose(renewed, ttl),
                 Err(error) => seat.back_off(error).await,
             }
         }

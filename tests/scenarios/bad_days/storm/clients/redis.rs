@@ -155,7 +155,7 @@ pub(super) async fn produce(seat: &Seat) {
                 Kind::RedisConsumer => format!("XADD {name} * job {number}"),
                 _ => format!("PUBLISH {name} {number}"),
             };
-            connection.run::<()>(&words).await?;
+            timeout(seat.timeout(), connection.block::<()>(&words)).await??;
             seat.sent.borrow_mut().insert(number);
             sleep(PACE).await;
         }
