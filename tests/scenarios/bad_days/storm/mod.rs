@@ -43,7 +43,7 @@ use tokio::{
 
 use super::search::BROKEN;
 use crate::harness::{
-    cluster::{Cluster, client_config},
+    cluster::{Cluster, client_config, client_of},
     history::Recorder,
     run::{panicked, state},
     simulation::{compact_often, machine, tell},
@@ -359,11 +359,15 @@ impl Storm {
 
     /// Returns the status of each founder that answers at once.
     async fn statuses(&self) -> Vec<Option<MemberStatus>> {
-        let (client, founders) = (self.client(), self.founders());
-        let asked = founders
-            .iter()
-            .map(|it| client.status_of(it, Duration::from_millis(50)));
-        join_all(asked).await.into_iter().map(Result::ok).collect()
+        // Until a closed cluster has a leader, each member has its own token.
+        let ask = async |address: String| {
+            let client = client_of(&address);
+            client
+                .status_of(&address, Duration::from_millis(50))
+                .await
+                .ok()
+        };
+        join_all(self.founders().into_iter().map(ask)).await
     }
 
     /// Returns the latest term in which a founder says that it leads, and that founder.
