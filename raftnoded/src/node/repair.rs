@@ -182,8 +182,9 @@ impl Node {
             memory: (self.identity.store == Store::Memory).then(space),
         };
         let others = membership.peers.len().saturating_sub(1);
-        // The last answer of each member. One that has given up no longer answers.
+        // The last answer of each member, and its last refusal.
         let mut obstacles = BTreeMap::<String, Obstacle>::new();
+        let mut refusals = BTreeMap::new();
         let (began, mut hopeful_at) = (Instant::now(), Instant::now());
         self.report(damage, "asking the other members");
         loop {
@@ -214,6 +215,16 @@ impl Node {
                     Ok(fetched) => return Ok(fetched),
                     Err(obstacle) => obstacles.insert(node.name.clone(), obstacle),
                 };
+            }
+            for (name, obstacle) in &mut obstacles {
+                if obstacle.is_lasting {
+                    refusals.insert(name.clone(), obstacle.clone());
+                } else if nodes.iter().all(|(_, node)| node.name != *name)
+                    && let Some(refusal) = refusals.remove(name)
+                {
+                    // It has given up, and its exit has only interrupted the last request.
+                    *obstacle = refusal;
+                }
             }
             let reasons = describe(&obstacles, others);
             if !is_contradicted && obstacles.values().filter(|it| it.is_lasting).count() < others {

@@ -51,6 +51,7 @@ pub struct Fetched {
 }
 
 /// Why the state of a member was not fetched.
+#[derive(Clone)]
 pub struct Obstacle {
     pub reason: String,
     /// Whether only an operator can remove it.
