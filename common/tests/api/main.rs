@@ -32,6 +32,11 @@ mod release_36517fa9 {
     include!("../../../tests/compatibility/fixtures/36517fa9/api.rs");
 }
 
+#[allow(warnings, clippy::all, reason = "generated, and never run")]
+mod release_5c5e45cb {
+    include!("../../../tests/compatibility/fixtures/5c5e45cb/api.rs");
+}
+
 /// The fixture with the crates whose types and traits are part of the API.
 const DEPENDENCIES: &str = "dependencies.txt";
 

@@ -17,7 +17,7 @@ use fuzzing::released::{self, RELEASES};
 use super::{
     collections,
     content::{self, PARTS},
-    history, level2,
+    history, level2, level3,
     setup::{Setup, client, connect, install_keys, token},
 };
 use crate::{
@@ -50,6 +50,9 @@ async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>) {
     }
     if released::level(release) >= 2 {
         level2::check_writes(&cluster.members()[0]).await;
+    }
+    if released::level(release) >= 3 {
+        level3::check(&client(&cluster.members()[0])).await;
     }
     let retries = released::read(release, &setup.fixture("retries.json"));
     let retries: [[(Tag, IncrementReply); 2]; 2] = serde_json::from_str(&retries).expect("JSON");
@@ -129,6 +132,9 @@ async fn killed_directories_open(store: &str) {
             check_content(&cluster, release, setup).await;
             if released::level(release) >= 2 {
                 level2::undo_large_change(&cluster.members()[0]).await;
+            }
+            if released::level(release) >= 3 {
+                level3::undo_bit(&client(&cluster.members()[0])).await;
             }
             if closed {
                 check_tokens(cluster.address(0)).await;

@@ -8,6 +8,7 @@ mod data;
 mod etcd;
 mod history;
 mod level2;
+mod level3;
 mod messages;
 mod metrics;
 mod openapi;

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     collections,
     content::{self, PARTS},
-    etcd, history, level2, metrics, openapi, redis,
+    etcd, history, level2, level3, metrics, openapi, redis,
     setup::{Setup, connect, install_keys, token},
 };
 use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
@@ -50,6 +50,7 @@ fn pack(archive: &mut tar::Builder<GzEncoder<Vec<u8>>>, root: &Path, path: &Path
 async fn record_cluster(setup: Setup<'_>) {
     let has_level_1 = released::level(&release()) >= 1;
     let has_level_2 = released::level(&release()) >= 2;
+    let has_level_3 = released::level(&release()) >= 3;
     let (_lock, mut cluster) = setup.prepare().await;
     if setup.closed {
         // A new directory must be empty. So each member first runs alone, where no other one learns its random key.
@@ -89,6 +90,9 @@ async fn record_cluster(setup: Setup<'_>) {
         }
         if has_level_2 {
             level2::fill(&cluster.members()[0], setup, part).await;
+        }
+        if has_level_3 {
+            level3::fill(&client, part).await;
         }
         for member in cluster.members() {
             connect(member).await;

@@ -3,7 +3,7 @@
 //! Each enum is a choice. A run follows a list of choices and then takes the first variant of each enum. When it
 //! meets an enum for the first time, it plans one more run for each other variant.
 //!
-//! Options are `Some`, and lists have one element. Numbers differ, and need the width of their type.
+//! Options are `Some`, and lists and maps have one element. Numbers differ, and need the width of their type.
 
 use std::{
     any::type_name,
@@ -12,7 +12,7 @@ use std::{
 
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer,
-    SeqAccess, VariantAccess, Visitor,
+    MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde_json::{Error, Result, Value};
 
@@ -143,6 +143,10 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
         self.deserialize_tuple(1, visitor)
     }
 
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
+        visitor.visit_map(Fields(self, 1))
+    }
+
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value> {
         visitor.visit_seq(Fields(self, length))
     }
@@ -182,11 +186,11 @@ impl<'de> Deserializer<'de> for &mut Generator<'de> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 f32 char str bytes map identifier ignored_any
+        i8 i16 i32 f32 char str bytes identifier ignored_any
     }
 }
 
-/// A sequence with the number of its remaining elements.
+/// A sequence or a map with the number of its remaining elements.
 struct Fields<'a, 'de>(&'a mut Generator<'de>, usize);
 
 impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
@@ -198,6 +202,18 @@ impl<'de> SeqAccess<'de> for Fields<'_, 'de> {
         }
         self.1 -= 1;
         self.0.field(seed).map(Some)
+    }
+}
+
+impl<'de> MapAccess<'de> for Fields<'_, 'de> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
+        self.next_element_seed(seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
+        self.0.field(seed)
     }
 }
 
