@@ -15,7 +15,7 @@ use super::{
     tui::{answer, quit},
 };
 use crate::{
-    compatibility::levels::{LATEST, found_at_level},
+    compatibility::levels::found_at_level,
     harness::{
         cluster::{Cluster, Kind, Screen},
         curl::Http,
@@ -33,7 +33,7 @@ async fn fill_cache(cluster: &Cluster, name: &str) {
 
 #[tokio::test]
 async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_level() {
-    let older = found_at_level(LATEST - 1, false, &[]).await;
+    let older = found_at_level(2, false, &[]).await;
     for cluster in [older, Cluster::single(&[]).await] {
         let (raftctl, http) = (cluster.raftctl(0), Http::new(&cluster));
         fill_cache(&cluster, "one").await;

@@ -124,6 +124,12 @@ features! {
         /// One step stores the result of `SORT`.
         SortedLists,
     }
+    protocol 12, level 4 {
+        /// A bitmap that fits into a value is one to all commands, and each change of it is a put.
+        BitmapValues,
+        /// An undo of one key reverts its value if the key keeps its lease.
+        LeasedUndo,
+    }
 }
 
 const _: () = assert!(Feature::Base.protocol() == PROTOCOL_VERSION);

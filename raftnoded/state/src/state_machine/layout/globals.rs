@@ -15,7 +15,7 @@ use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::process::failure::{DATA, Failure};
 
 /// The highest level of this program.
-pub const SUPPORTED_LEVEL: FeatureLevel = 3;
+pub const SUPPORTED_LEVEL: FeatureLevel = 4;
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {
