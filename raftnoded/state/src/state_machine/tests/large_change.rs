@@ -420,7 +420,7 @@ fn an_undo_to_a_moment_neither_takes_nor_returns_a_lock() {
 
 #[test]
 fn no_undo_frees_or_returns_a_key_with_a_lease() {
-    let mut store = at_level(3);
+    let mut store = at_level(4);
     let [first, second] = [(); 2].map(|()| {
         store.submit(GrantLease { ttl: ms(50) }).unwrap();
         Lifetime::Lease(store.index)

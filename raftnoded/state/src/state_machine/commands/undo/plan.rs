@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{Feature, Revert},
-    types::{MAX_UNDO_AUTHORS, MAX_UNDO_KEYS, UndoEffect, UndoPreview},
+    types::{MAX_UNDO_AUTHORS, MAX_UNDO_KEYS, UndoEffect, UndoPreview, WatchTarget},
 };
 
 use super::{
@@ -95,6 +95,7 @@ pub(super) fn plan(
         state,
         log,
         scope,
+        names_key: matches!(revert.target, WatchTarget::Key(_)),
         pieces: Pieces::new(piece_keys),
         moved: BTreeMap::new(),
         tally: Tally::default(),
@@ -113,6 +114,8 @@ struct Planner<'a> {
     state: &'a Context<'a>,
     log: &'a Log<'a>,
     scope: Scope,
+    /// Whether the undo is for one key, and not for a prefix.
+    names_key: bool,
     pieces: Pieces,
     /// The keys whose value is in a later change: the revision that it replaced, and the life to restore. See
     /// [`values`](crate::state_machine::reads::past::values).
@@ -259,8 +262,12 @@ impl Planner<'_> {
     ) -> Result<Option<UndoEffect>, EngineError> {
         let is_to_moment = self.is_to_moment();
         let skips_all_leases = self.state.has(Feature::Owners);
+        let keeps_holder = self.names_key
+            && self.state.has(Feature::LeasedUndo)
+            && matches!((before, current), (Before::Entry(old, _), Some(new)) if old.life == new.head.life);
         // Two clients could hold a lock if its keys went back. Any key with a lease can be one, as Patroni's is.
         let is_lock = |life| match life {
+            _ if keeps_holder => false,
             Life::Lease(_) | Life::EtcdLease { .. } if skips_all_leases => true,
             Life::Lease(id) => is_to_moment && is_contender(key, id),
             // The libraries of etcd end the key with the id of its lease, too.
