@@ -76,6 +76,9 @@ pub(crate) struct Args {
     /// Make the keys with the prefix equal to the source; this deletes the others
     #[arg(long)]
     replace: bool,
+    /// Store the numbers, booleans and nulls of JSON, YAML and TOML as strings
+    #[arg(long)]
+    strings: bool,
     /// Output of `etcdctl lease timetolive -w json` for the leases of an etcd export
     #[arg(long, value_name = "FILE", conflicts_with = "replace")]
     leases: Option<PathBuf>,
@@ -157,6 +160,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         is_replaced: args.replace,
         // Released command lines store no further keys.
         records_names: args.replace || args.prefix.is_some(),
+        wants_strings: args.strings,
         leases: leases.unwrap_or_default().into(),
     };
     let mut reader = source.start(args, target, output);

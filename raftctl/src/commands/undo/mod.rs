@@ -50,8 +50,9 @@ gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-cha
 If a duration reaches back further than the namespace, the namespace counts as empty then, so the \
 undo deletes the keys. That needs the preview: with --yes, the exit code is 4.
 
-A key is skipped if its previous value would have expired or was purged. So are collections and \
-Bloom filters, and with --to the keys of locks.
+A key is skipped if its previous value would have expired or was purged. So are collections, \
+Bloom filters, and keys with a lease, which may be locks. But a KEY that you name is reverted if it \
+keeps its lease.
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
 changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, \

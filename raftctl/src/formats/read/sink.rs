@@ -28,6 +28,8 @@ pub(crate) struct Target {
     pub(crate) is_replaced: bool,
     /// Whether a table may get a [key for its names](crate::formats::shape).
     pub(crate) records_names: bool,
+    /// Whether the values of a nested document get no types.
+    pub(crate) wants_strings: bool,
     pub(crate) leases: Arc<Leases>,
 }
 
@@ -158,6 +160,9 @@ impl<'a> Sink<'a> {
                 );
             }
             return Ok(());
+        }
+        if item.is_leaf && self.target.wants_strings {
+            item.value_type = None;
         }
         if let prefix @ [_, ..] = &self.target.prefix[..] {
             *self.repeats_prefix.get_or_insert(true) &= item.key.starts_with(prefix);
