@@ -187,7 +187,7 @@ impl Prefix {
         }
     }
 
-    /// Returns whether a key has a plain value. A bitmap has one, although its events lack it.
+    /// Returns whether a key has a plain value. At feature level 3, a bitmap has one that its events lack.
     async fn has_value(&self, prefix: Bytes) -> Result<bool, Error> {
         let list = List {
             namespace: self.namespace.clone(),

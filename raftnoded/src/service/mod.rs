@@ -18,6 +18,7 @@ mod access;
 mod admission;
 mod api;
 mod backup;
+mod bitmap_events;
 pub mod budget;
 mod cache_reads;
 mod census;

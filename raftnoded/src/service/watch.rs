@@ -126,7 +126,8 @@ impl Service {
             let slice = until.min(Instant::now() + CHECK_INTERVAL);
             let polling = replica.hub.poll(&selection, from, BOUNDS, slice);
             let found = match self.wait(stay, polling).await {
-                Ok(found) => found,
+                Ok(Ok(found)) => self.join_bitmaps(replica, &request, from, found).await?,
+                Ok(compacted) => compacted,
                 Err(Dismissal::Unfit(Unfit::Stopping)) => return Err(Error::ShuttingDown),
                 Err(_) => Ok(Found {
                     events: Vec::new(),

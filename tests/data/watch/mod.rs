@@ -1,5 +1,6 @@
 //! Watches deliver every change once and in order, whatever happens to the members.
 
+mod bitmaps;
 mod http;
 
 use std::{

@@ -198,7 +198,7 @@ pub const SHRINK_BYTES: u64 = 4 << 20;
 /// A value up to this size stays one when its bits change. A longer one is split into blocks.
 pub const SMALL_BITMAP: u64 = 4 << 10;
 
-/// A bitmap up to this size was a value below feature level 3. So listings and histories still have its contents.
+/// A bitmap up to this size is short: clients see it as a value. A higher limit on values raises this size.
 pub const SHORT_BITMAP: u64 = 1 << 20;
 
 /// The most bytes of a bitmap that one read returns.

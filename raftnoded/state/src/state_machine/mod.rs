@@ -146,6 +146,7 @@ pub use reads::filter::read_blocks;
 pub use reads::kv::{count, get, get_live, get_many, has_key, list_typed, page_after};
 pub use reads::past::{
     Past,
+    bitmaps::join_bitmaps,
     changes::{events, list_changes},
     diff::diff,
     sieve::{Sieve, sift},

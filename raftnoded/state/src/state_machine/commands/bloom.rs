@@ -131,6 +131,7 @@ fn save(
         size,
         largest: size,
         class: Class::Data,
+        value_size: None,
         overwritten: &[],
     };
     let reply = write::put(store, &put, content, None)?;

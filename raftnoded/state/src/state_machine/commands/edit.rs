@@ -91,6 +91,7 @@ fn rewrite(
             return bitmap::overwrite(store, edit, *offset, bytes);
         }
     }
+    let found = lookup::join(store, found)?;
     let old = found.as_ref().map(|found| found.value(namespace, key));
     let (new, result) = compute(store, old.transpose()?)?;
     if let Some((value, content)) = new {
@@ -115,7 +116,7 @@ fn union(store: &Store<'_>, edit: &Edit, keys: &[Bytes]) -> Result<Parsed, Store
     let mut union = Ok(HyperLogLog::new());
     let mut seen = BTreeSet::new();
     for key in keys.iter().filter(|key| seen.insert(*key)) {
-        let Some(found) = lookup::shown(store, &edit.namespace, key)? else {
+        let Some(found) = lookup::with_value(store, &edit.namespace, key)? else {
             continue;
         };
         let value = found.value(&edit.namespace, key)?;

@@ -20,7 +20,7 @@ pub(crate) fn add(store: &mut Store<'_>, add: &AddFloat) -> Result<Bytes, StoreE
             hash.set(field, sum.clone()).map(|_| sum)
         });
     }
-    let found = lookup::shown(store, namespace, key)?;
+    let found = lookup::with_value(store, namespace, key)?;
     let old = found.as_ref().map(|it| it.value(namespace, key));
     let sum = sum(old.transpose()?, &add.by)?;
     let content = Content::Value(found.and_then(|it| it.head.value_type));

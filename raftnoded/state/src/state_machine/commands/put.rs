@@ -72,6 +72,7 @@ pub(crate) fn moved(
             size,
             largest,
             class: Class::Data,
+            value_size: from.collection().and_then(|it| it.value_size()),
             overwritten: &[],
         });
     write::put(store, &put, content, Some(from.head.life))
@@ -126,7 +127,7 @@ pub(crate) fn increment(
     increment: &Increment,
 ) -> Result<IncrementReply, StoreError> {
     let (namespace, key) = (&increment.namespace, &increment.key);
-    let found = lookup::shown(store, namespace, key)?;
+    let found = lookup::with_value(store, namespace, key)?;
     let old = found.as_ref().map(|found| found.value(namespace, key));
     let value = add(namespace, key, old.transpose()?, increment.by)?;
     let sum = Put {

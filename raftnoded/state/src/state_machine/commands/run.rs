@@ -18,7 +18,7 @@ use super::{
 };
 use crate::engine::Reader;
 use crate::limits::{MAX_KEPT_READS, RUN_WORK};
-use crate::state_machine::context::{elements::State, lookup, meter::Meter};
+use crate::state_machine::context::{bits, elements::State, lookup, meter::Meter};
 use crate::state_machine::layout::{globals::clock, record::Life};
 use crate::state_machine::reads::filter;
 use crate::state_machine::refusal::StoreError;
@@ -198,7 +198,8 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
         }
         Step::GetType(get) => {
             let found = lookup::shown(store, &get.namespace, &get.key)?;
-            StepResult::Type(found.and_then(|it| it.head.value_type))
+            let value_type = found.map_or(Ok(None), |it| bits::value_type(&store.batch, &it))?;
+            StepResult::Type(value_type)
         }
         Step::Publish(message) => {
             store.cost.add(message.content.len() as u64);
@@ -269,7 +270,8 @@ fn read(state: State<'_>, step: &Step, now: u64) -> Result<StepResult, StoreErro
         return Ok(StepResult::Date(found.and_then(|it| it.date())));
     }
     if let Step::GetType(_) = step {
-        return Ok(StepResult::Type(found.and_then(|it| it.head.value_type)));
+        let value_type = found.map_or(Ok(None), |it| bits::value_type(state.reader, &it))?;
+        return Ok(StepResult::Type(value_type));
     }
     let entry = found.map(|found| filter::answer(state.reader, &found, get, now));
     Ok(StepResult::Entry(entry.transpose()?))

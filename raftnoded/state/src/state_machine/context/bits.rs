@@ -4,8 +4,8 @@ use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitLookup, BitSpan, Fault},
-    types::{Element, Entry},
+    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitLookup, BitSpan, Fault, Feature},
+    types::{Element, Entry, ValueType},
 };
 
 use super::{
@@ -13,8 +13,8 @@ use super::{
     meter::{Meter, check_limit, check_reply},
 };
 use crate::engine::{EngineError, Reader};
-use crate::limits::{MAX_BITMAP_READ, SEARCH_WORK, SHORT_BITMAP};
-use crate::state_machine::layout::{collection, entry::Found, record::scan};
+use crate::limits::{MAX_BITMAP_READ, SEARCH_WORK};
+use crate::state_machine::layout::{collection, entry::Found, globals::level, record::scan};
 use crate::state_machine::refusal::StoreError;
 
 /// Returns the start of the block that has a position.
@@ -218,7 +218,7 @@ pub fn look_up_bits(value: Option<&[u8]>, lookup: &BitLookup) -> Result<Answer, 
 
 /// Returns the value of a bitmap of at most `limit` bytes.
 #[inline]
-pub(crate) fn value_of(
+fn value_of(
     reader: &dyn Reader,
     found: &Found,
     limit: u64,
@@ -229,11 +229,48 @@ pub(crate) fn value_of(
         .transpose()
 }
 
-/// Returns a [short bitmap](SHORT_BITMAP) as if it had a value, and any other entry as it is.
+/// Returns up to `limit` bytes from the start of a [short bitmap](crate::limits::SHORT_BITMAP), if the entry is one.
+#[inline]
+pub(crate) fn start_of(
+    reader: &dyn Reader,
+    found: &Found,
+    limit: u64,
+) -> Result<Option<Vec<u8>>, EngineError> {
+    let Some(&bitmap) = found.short_bitmap() else {
+        return Ok(None);
+    };
+    let meter = Meter::default();
+    let bits = Bits::blocks(reader, &meter, bitmap);
+    bits.read(0..bits.len().min(limit)).map(Some)
+}
+
+/// Returns a short bitmap as if it had a value, and any other entry as it is.
 pub(crate) fn joined(reader: &dyn Reader, found: Found) -> Result<Found, EngineError> {
-    Ok(value_of(reader, &found, SHORT_BITMAP)?
+    Ok(start_of(reader, &found, MAX_BITMAP_READ)?
         .map(|value| found.with_value(&value))
         .unwrap_or(found))
+}
+
+/// Returns whether an entry is a bitmap that all commands take as a value.
+#[inline]
+pub(crate) fn is_value(reader: &dyn Reader, found: &Found) -> Result<bool, EngineError> {
+    Ok(found.short_bitmap().is_some() && Feature::BitmapValues.at_level(level(reader)?))
+}
+
+/// Returns the type of the value of an entry. A bitmap is a string.
+pub(crate) fn value_type(
+    reader: &dyn Reader,
+    found: &Found,
+) -> Result<Option<ValueType>, EngineError> {
+    if !is_value(reader, found)? {
+        return Ok(found.head.value_type);
+    }
+    // The first byte after any spaces decides.
+    let mut start = start_of(reader, found, BITMAP_BLOCK_BYTES)?.unwrap_or_default();
+    if start.trim_ascii_start().is_empty() {
+        start = start_of(reader, found, MAX_BITMAP_READ)?.unwrap_or_default();
+    }
+    Ok(ValueType::of_string(&start))
 }
 
 /// Returns a bitmap with its value, unless that is too long for a read.

@@ -1,6 +1,6 @@
 //! Finds the entries of a command, and counts the work.
 
-use super::current::Context;
+use super::{bits, current::Context};
 use crate::engine::{Batch, EngineError, Reader};
 use crate::limits::PREFETCH_FROM;
 use crate::state_machine::layout::{entry::Found, keys::Key, namespace, record};
@@ -86,5 +86,27 @@ pub fn shown(cx: &Context<'_>, namespace: &str, key: &[u8]) -> Result<Option<Fou
     match namespace::find(&cx.batch, namespace)? {
         Some(space) => find_live(cx, Key::Entry(space.id, key)),
         None => Ok(None),
+    }
+}
+
+/// Like [`shown`], for a command that needs the whole value.
+pub(crate) fn with_value(
+    cx: &Context<'_>,
+    namespace: &str,
+    key: &[u8],
+) -> Result<Option<Found>, EngineError> {
+    join(cx, shown(cx, namespace, key)?)
+}
+
+/// Gives a bitmap its value, if it [is one](bits::is_value).
+#[inline]
+pub(crate) fn join(cx: &Context<'_>, found: Option<Found>) -> Result<Option<Found>, EngineError> {
+    match found {
+        Some(bitmap) if bits::is_value(&cx.batch, &bitmap)? => {
+            let joined = bits::joined(&cx.batch, bitmap)?;
+            cx.charge(joined.size())?;
+            Ok(Some(joined))
+        }
+        other => Ok(other),
     }
 }

@@ -9,6 +9,8 @@
 //!   on all members.
 //! - The event of a HyperLogLog has its size, but no value: the first million elements change 12 KiB
 //!   59,000 times, which would fill the history.
+//! - The event of a short bitmap has [patches](record::patch) instead of values, so its size does not grow with the
+//!   bitmap. A watcher [joins](crate::state_machine::join_bitmaps) them.
 //! - A rejected command has no events, and neither has a change of a TTL.
 //! - An expired entry has one [`EventKind::Expire`], when it is removed or replaced.
 //! - The entries of a deleted namespace have no events. [`EventKind::NamespaceDeleted`] covers them.
@@ -71,7 +73,20 @@ impl Event {
 
     /// Whether the previous value is no longer known.
     pub fn lacks_previous(&self) -> bool {
-        self.old.as_deref().is_some_and(record::is_brief)
+        self.previous().is_some_and(|old| record::is_brief(old))
+    }
+
+    /// Returns the replaced record, if watchers get it.
+    fn previous(&self) -> Option<&Slice> {
+        self.old.as_ref().filter(|_| self.kind != EventKind::Change)
+    }
+
+    /// Returns the size of the bitmaps that must be [joined](crate::state_machine::join_bitmaps) for its value, and
+    /// for the former one.
+    pub fn unjoined_size(&self) -> usize {
+        let records = self.new.iter().chain(&self.old);
+        let sizes = records.filter_map(|it| record::patched_size(it));
+        sizes.sum::<u64>() as usize
     }
 
     /// Drops the values if a purge covers the key.
@@ -132,7 +147,7 @@ impl Event {
             event.version = head.version;
             event.create_revision = head.create_revision;
         }
-        if let Some(old) = self.old.as_ref().filter(|_| previous) {
+        if let Some(old) = self.previous().filter(|_| previous) {
             let (head, found) = record::decode_entry(Key::decode(&self.place)?, old)?;
             event.previous = Some(PreviousValue {
                 value: value(old, &head, found.len()),
@@ -263,6 +278,11 @@ impl Events {
     /// Drops the events of each log entry that has more than `bytes` of them.
     pub fn limit(&mut self, bytes: usize) {
         self.max_bytes = self.max_bytes.min(bytes);
+    }
+
+    /// Returns whether the events of the current log entry can grow by this size.
+    pub fn has_room(&self, bytes: u64) -> bool {
+        bytes <= self.max_bytes.saturating_sub(self.bytes) as u64
     }
 
     /// Adds an event with the record of the entry after and before the change.

@@ -19,13 +19,14 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use common::{
     protocol::StreamCounters,
-    types::{CollectionKind, Element, Score},
+    types::{CollectionKind, Element, Score, StreamId},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{keys::Key, record};
 use crate::engine::{EngineError, RawKey, Slice};
+use crate::limits::SHORT_BITMAP;
 
 /// The records that are found by name.
 pub(crate) const NAMED: u8 = 0;
@@ -52,7 +53,8 @@ pub struct Record {
     pub low: u128,
     /// The [`edge`] of the last ordered record, unless this is a list.
     pub high: u128,
-    /// For a bitmap, `added` is the size of its value. The last block ends there.
+    /// For a bitmap, `added` is the size of its value. The last block ends there. `last` has the limit on values at its
+    /// last change, or 0.
     pub counters: StreamCounters,
     /// The number of consumer groups.
     #[serde(
@@ -89,6 +91,22 @@ impl Record {
         is_collection
             .then(|| record::decode(key, value))
             .transpose()
+    }
+
+    /// Returns the size up to which this bitmap is [short](SHORT_BITMAP).
+    pub(crate) fn short_limit(&self) -> u64 {
+        self.counters.last.ms().max(SHORT_BITMAP)
+    }
+
+    /// Notes the limit on values in a bitmap. Members may have different settings, but must agree on what is short.
+    pub(crate) fn set_value_limit(&mut self, bytes: u64) {
+        self.counters.last = StreamId::new(bytes, 0);
+    }
+
+    /// Returns the size of the value, if this is a [short bitmap](SHORT_BITMAP).
+    pub(crate) fn value_size(&self) -> Option<u64> {
+        let size = self.counters.added;
+        (self.kind == CollectionKind::Bitmap && size <= self.short_limit()).then_some(size)
     }
 
     pub(crate) fn has_names(&self) -> bool {

@@ -18,7 +18,6 @@ use super::{
     time::Epoch,
 };
 use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::SHORT_BITMAP;
 
 /// A stored entry. It may have expired.
 pub struct Found {
@@ -75,13 +74,9 @@ pub(crate) fn kept_size(stored: &[u8]) -> u64 {
     let decode = |stored| Record::decode(key, record::decode_entry(key, stored).ok()?.1).ok()?;
     let record = Some(stored)
         .filter(|it| record::is_sketch(it))
-        .and_then(decode);
-    stored.len() as u64 + record.filter(is_short_bitmap).map_or(0, |it| it.bytes)
-}
-
-/// See [`SHORT_BITMAP`].
-pub(crate) fn is_short_bitmap(record: &Record) -> bool {
-    record.kind == CollectionKind::Bitmap && record.counters.added <= SHORT_BITMAP
+        .and_then(decode)
+        .filter(|it| it.value_size().is_some());
+    stored.len() as u64 + record.map_or(0, |it| it.bytes)
 }
 
 impl Found {
@@ -176,9 +171,14 @@ impl Found {
             .filter(|it| it.kind == CollectionKind::Bitmap)
     }
 
+    /// Returns the record of a [short bitmap](crate::limits::SHORT_BITMAP), if it is one.
+    pub(crate) fn short_bitmap(&self) -> Option<&Record> {
+        self.collection().filter(|it| it.value_size().is_some())
+    }
+
     /// Returns whether a history would keep its contents.
     pub(crate) fn is_restorable(&self) -> bool {
-        self.parts.is_none() || self.collection().is_some_and(is_short_bitmap)
+        self.parts.is_none() || self.short_bitmap().is_some()
     }
 
     /// Returns the same entry with a value instead of its parts.
@@ -206,6 +206,16 @@ impl Found {
     /// Returns the size of the value, or of all blocks or elements.
     pub fn size(&self) -> u64 {
         self.head.size(self.stored_value())
+    }
+
+    /// Returns the [`entry`](Self::entry) for a listing without values. A short bitmap looks like a value there.
+    pub(crate) fn listed(&self, key: Bytes, now: u64) -> Entry {
+        let mut entry = self.entry(key, true, now);
+        if let Some(size) = self.collection().and_then(Record::value_size) {
+            entry.size = size;
+            entry.value = Bytes::new();
+        }
+        entry
     }
 
     /// Returns the entry as users see it, with its TTL from `now` on. The value shares the memory of

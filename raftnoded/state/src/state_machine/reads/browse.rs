@@ -7,6 +7,7 @@ use common::protocol::{Browse, BrowseItem, BrowsePage, Window};
 
 use super::kv::live;
 use crate::engine::Reader;
+use crate::state_machine::context::bits;
 use crate::state_machine::layout::{entry::Found, globals::revision, keys::NamespaceId, namespace};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
@@ -81,8 +82,16 @@ impl Tree<'_> {
         }))
     }
 
-    fn item(&self, key: Bytes, found: &Found) -> BrowseItem {
-        BrowseItem::key(found.entry(key, false, self.now), found.head.value_type)
+    fn item(&self, key: Bytes, found: &Found) -> Result<BrowseItem, StoreError> {
+        let Some(head) = bits::start_of(self.reader, found, Browse::HEAD_BYTES as u64)? else {
+            let entry = found.entry(key, false, self.now);
+            return Ok(BrowseItem::key(entry, found.head.value_type));
+        };
+        Ok(BrowseItem::Key {
+            entry: found.listed(key, self.now),
+            head: head.into(),
+            value_type: bits::value_type(self.reader, found)?,
+        })
     }
 
     fn folder_of(&self, key: &Bytes) -> Option<Bytes> {
@@ -118,7 +127,7 @@ impl Tree<'_> {
                 keys += 1;
             }
             let Some(prefix) = folder.filter(|_| keys > 1) else {
-                items.push(self.item(key, &found));
+                items.push(self.item(key, &found)?);
                 continue;
             };
             if keys > most {
@@ -140,7 +149,7 @@ impl Tree<'_> {
         for key in keys.iter().filter(|key| self.range.contains(key)) {
             for found in live(self.reader, self.id, key.into(), false)? {
                 let (key, found) = found?;
-                side.items.push(self.item(key, &found));
+                side.items.push(self.item(key, &found)?);
             }
         }
         Ok(side)

@@ -201,7 +201,10 @@ pub fn page(
     let size = |entry: &Entry| entry.key.len() + content_size(entry);
     for found in keys {
         let value_type = found.as_ref().ok().and_then(|(_, it)| it.head.value_type);
-        let entry = found.map(|(key, found)| found.entry(key, list.keys_only, now));
+        let entry = found.map(|(key, found)| match list.keys_only {
+            true => found.listed(key, now),
+            false => found.entry(key, false, now),
+        });
         bytes += entry.as_ref().map_or(0, size);
         if let Some(last) = reply.entries.last()
             && (reply.entries.len() >= page_limit(list.limit, MAX_PAGE) || bytes > max_bytes)

@@ -8,7 +8,6 @@ use common::{
 
 use super::state::Store;
 use crate::engine::{EngineError, RawKey, Slice};
-use crate::limits::SHORT_BITMAP;
 use crate::state_machine::context::{Context, bits, lookup};
 use crate::state_machine::derived::{class::Class, expiry, history, parts, quota};
 use crate::state_machine::layout::entry::{self, Found};
@@ -37,6 +36,8 @@ pub enum Content<'a> {
         largest: u64,
         /// Decides how far it may exceed the quotas.
         class: Class,
+        /// The size of the value, if it is a short bitmap.
+        value_size: Option<u64>,
         /// The former bytes of a bitmap that has changed, as [spans](history::patch).
         overwritten: &'a [u8],
     },
@@ -117,17 +118,16 @@ pub(crate) fn put(
     update_indexes(store, &mut space, key, found.as_ref(), Some((&head, size)))?;
     let mut patch = None;
     if let Some(found) = found.as_ref().filter(|it| it.parts_id().is_some()) {
-        if let Content::Parts { overwritten, .. } = content
+        if let Content::Parts {
+            overwritten,
+            value_size,
+            ..
+        } = content
             && found.parts_id() == parts_id
         {
-            let stays = largest <= SHORT_BITMAP;
-            patch = store
-                .recorder
-                .patch_for(&store.cx, space.id, found, overwritten, stays)?;
+            patch = patch_for(store, space.id, found, overwritten, value_size.is_some())?;
         } else {
-            patch = store
-                .recorder
-                .patch_for(&store.cx, space.id, found, &[], false)?;
+            patch = patch_for(store, space.id, found, &[], false)?;
             parts::abandon(store, found)?;
         }
     }
@@ -151,9 +151,23 @@ pub(crate) fn put(
     let (kind, new, old) = match content {
         Content::Value(_) | Content::Restored(_) => (EventKind::Put, stored, replaced),
         Content::HyperLogLog => {
-            let old = replaced.map(|old| record::brief(place, &old)).transpose()?;
+            // The earlier states of a bitmap need its last patch.
+            let old = match replaced {
+                Some(old) if record::patched_size(&old).is_none() => {
+                    Some(record::brief(place, &old)?)
+                }
+                other => other,
+            };
             (EventKind::Change, record::brief(place, &stored)?, old)
         }
+        Content::Parts {
+            value_size: Some(size),
+            ..
+        } if store.has(Feature::BitmapValues) => (
+            EventKind::Put,
+            record::patch(&head, size, false, &[]),
+            replaced,
+        ),
         Content::Parts { .. } => (EventKind::Change, stored, replaced),
     };
     announce(store, owner, kind, encoded, [Some(new), old])?;
@@ -163,6 +177,36 @@ pub(crate) fn put(
         namespace_created,
         previous,
     })
+}
+
+/// Returns the [patch](history::patch) that stands for a replaced entry in the history and in its event, if that is a
+/// short bitmap. `stays` says that it remains one, with the same blocks.
+#[inline]
+fn patch_for(
+    store: &mut Store<'_>,
+    id: NamespaceId,
+    found: &Found,
+    overwritten: &[u8],
+    stays: bool,
+) -> Result<Option<Slice>, EngineError> {
+    let Some(&bitmap) = found.short_bitmap() else {
+        return Ok(None);
+    };
+    let is_recorded = store.recorder.is_recording(&store.cx, id)?;
+    if !is_recorded && !store.has(Feature::BitmapValues) {
+        return Ok(None);
+    }
+    if stays {
+        let size = bitmap.counters.added;
+        return Ok(Some(record::patch(&found.head, size, false, overwritten)));
+    }
+    // The room for events differs between members, so a patch that only they need adds no cost.
+    if is_recorded {
+        store.cost.add(bitmap.bytes);
+    } else if !store.events.has_room(bitmap.bytes) {
+        return record::brief(Key::Entry(id, &[]), &found.stored).map(Some);
+    }
+    history::patch::whole(&store.batch, &found.head, bitmap, overwritten).map(Some)
 }
 
 /// Returns the life that a lifetime gives a key, which had the life `before`.
@@ -299,9 +343,7 @@ fn unlink(
     found: &Found,
     spared_parts: Option<u64>,
 ) -> Result<(), EngineError> {
-    let patch = store
-        .recorder
-        .patch_for(&store.cx, space.id, found, &[], false)?;
+    let patch = patch_for(store, space.id, found, &[], false)?;
     if found.parts_id() != spared_parts {
         parts::abandon(store, found)?;
     }
@@ -371,8 +413,10 @@ fn announce(
     let (cx, notifications) = (&store.cx, &mut store.notifications);
     store.recorder.record(cx, id, kind, &place, old.as_ref())?;
     notifications.notify_of(kind, name, &place, new.as_ref());
-    // Watchers get no earlier state of a sketch or a collection.
-    let old = old.filter(|_| kind != EventKind::Change);
+    // Watchers get no earlier state of a sketch or a collection. But the earlier puts of a bitmap need its patch.
+    let is_needed =
+        |old: &Slice| record::patched_size(old).is_some() && cx.has(Feature::BitmapValues);
+    let old = old.filter(|old| kind != EventKind::Change || is_needed(old));
     store.events.emit(cx, kind, name, place, [new, old]);
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Bitmaps against plain vectors of bits. Redis's own tests cover the meaning of each command.
 
 use common::protocol::{
-    Answer, BitChange, BitField, BitLookup, BitOperator, BitSpan, Lookup, Mutation, OnCollection,
-    Overflow,
+    Answer, BitChange, BitField, BitLookup, BitOperator, BitSpan, Browse, BrowseItem, Lookup,
+    Mutation, OnCollection, Overflow, Window,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -84,7 +84,7 @@ fn change(rng: &mut StdRng, model: &mut [Vec<bool>; 3], at: usize) -> Work {
 fn both_forms_have_the_same_bits_on_every_engine() {
     for mut store in Store::on_every_engine() {
         let (rng, mut model) = (&mut StdRng::seed_from_u64(66), Default::default());
-        store.apply(&[raise(3)]);
+        store.apply(&[raise(4)]);
         for _ in 0..300 {
             let at = rng.random_range(0..3);
             store.apply(&[change(rng, &mut model, at), reclaim(9)]);
@@ -125,7 +125,7 @@ fn both_forms_have_the_same_bits_on_every_engine() {
 #[test]
 fn a_bit_costs_the_history_little_at_any_length() {
     let mut store = Store::new(TestEngine::memory());
-    store.apply(&[raise(3), alone(set("a", u32::MAX as usize, 1, true))]);
+    store.apply(&[raise(4), alone(set("a", u32::MAX as usize, 1, true))]);
     store.apply(&Vec::from_iter(
         (0..200).map(|user| alone(set("a", user * 1_000_003, 1, true))),
     ));
@@ -147,7 +147,7 @@ fn a_history_has_every_state_of_a_short_bitmap() {
         Store::new(TestEngine::memory()),
         &mut StdRng::seed_from_u64(7),
     );
-    store.apply(&[raise(3)]);
+    store.apply(&[raise(4)]);
     let gets = KEYS.map(|key| Get::new(DEFAULT_NAMESPACE, key));
     let values = |store: &Store| {
         gets.each_ref()
@@ -193,4 +193,49 @@ fn a_history_has_every_state_of_a_short_bitmap() {
             "{revision}"
         );
     }
+}
+
+#[test]
+fn a_short_bitmap_of_an_earlier_level_is_listed_and_parsed_as_a_value() {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[
+        raise(3),
+        alone(set("a", 47_999, 1, true)),
+        alone(set("a", 1, 1, true)),
+        raise(4),
+    ]);
+    let list = List {
+        namespace: DEFAULT_NAMESPACE.into(),
+        keys_only: true,
+        ..List::default()
+    };
+    let page = list_typed(&**store.engine(), &list, 1000, 0).unwrap().page;
+    let listed = &page.entries[0];
+    assert_eq!((listed.size, listed.collection()), (6000, None));
+
+    let request = Browse {
+        namespace: DEFAULT_NAMESPACE.into(),
+        prefix: "".into(),
+        folds: false,
+        window: Window::First,
+    };
+    let page = browse(&**store.engine(), &request, 0).unwrap();
+    let [BrowseItem::Key { entry, head, .. }] = &page.items[..] else {
+        panic!("{page:?}");
+    };
+    assert_eq!((entry, &head[..2]), (listed, &b"@\0"[..]));
+
+    let sum = store.submit(Increment {
+        namespace: DEFAULT_NAMESPACE.into(),
+        key: "a".into(),
+        by: 1,
+        lifetime: Lifetime::Keep,
+    });
+    assert!(
+        matches!(
+            sum,
+            Err(common::Error::Rejected(Rejection::NotAnInteger { .. }))
+        ),
+        "{sum:?}"
+    );
 }

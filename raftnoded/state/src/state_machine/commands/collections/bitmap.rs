@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitOperator, MAX_BITS},
+    protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitOperator, Feature, MAX_BITS},
     types::{CollectionKind, Edit, Element, Lifetime, Put, ValueType},
 };
 
@@ -15,7 +15,7 @@ use super::{
     metered, number,
     writer::{Target, Writer},
 };
-use crate::limits::{SHORT_BITMAP, SMALL_BITMAP};
+use crate::limits::SMALL_BITMAP;
 use crate::state_machine::commands::put::check_size;
 use crate::state_machine::context::bits::{Bits, block_of};
 use crate::state_machine::context::elements::State;
@@ -44,7 +44,7 @@ fn change<T>(
     );
     bytes.resize(bytes.len().max(end), 0);
     let own = &mut bytes[(range.start - first) as usize..end];
-    if !bitmap.is_new() && range.start < SHORT_BITMAP {
+    if !bitmap.is_new() && range.start < blocks.record.short_limit() {
         patch::add_span(&mut bitmap.overwritten, range.start, own);
     }
     let result = change(own);
@@ -148,7 +148,7 @@ pub(super) fn set(
         .iter()
         .filter_map(|it| it.change.map(|_| it.bytes().end));
     let length = ends.fold(old.len() as u64, u64::max);
-    if !is_small(store, length) {
+    if !is_small(store, target.namespace, length)? {
         let mut bitmap = Writer::replacing(store, target)?;
         write(&mut bitmap, 0, old)?;
         let answer = set_in_blocks(&mut bitmap, fields)?;
@@ -170,8 +170,21 @@ pub(super) fn set(
     Ok(Answer::Fields(results))
 }
 
-fn is_small(store: &Store<'_>, length: u64) -> bool {
-    length <= SMALL_BITMAP.min(store.policy.max_value_bytes)
+/// Returns whether a value of this length stays in one piece.
+fn is_small(store: &mut Store<'_>, namespace: &str, length: u64) -> Result<bool, StoreError> {
+    if length > store.policy.max_value_bytes {
+        return Ok(false);
+    }
+    if length <= SMALL_BITMAP {
+        return Ok(true);
+    }
+    // An etcd namespace has no collections.
+    if store.has(Feature::BitmapValues)
+        && let Some(space) = store.namespace(namespace)?
+    {
+        return Ok(store.is_etcd(namespace, space.id)?);
+    }
+    Ok(false)
 }
 
 fn put_value(
@@ -208,7 +221,7 @@ pub(super) fn combine(
         };
         add_source(state, &mut blocks, operator, source)?;
     }
-    if length > 0 && is_small(store, length) {
+    if length > 0 && is_small(store, target.namespace, length)? {
         let mut value = vec![0; length as usize];
         for (start, bytes) in blocks {
             value[start as usize..][..bytes.len()].copy_from_slice(&bytes);

@@ -86,7 +86,7 @@ pub(crate) fn change<T>(
     key: &Bytes,
     change: impl FnOnce(&mut dyn Hash) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
-    let found = lookup::shown(store, namespace, key)?;
+    let found = lookup::with_value(store, namespace, key)?;
     if found.as_ref().is_some_and(entry::is_large_hash) {
         return metered(store, |store, meter| {
             target(meter, namespace, key).change(store, |hash| change(hash))

@@ -44,7 +44,10 @@ use common::{
 
 use crate::engine::Reader;
 use crate::state_machine::context::meter::{Meter, check_answer};
-use crate::state_machine::context::{bits::Bits, elements::State};
+use crate::state_machine::context::{
+    bits::{self, Bits},
+    elements::State,
+};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};
@@ -61,9 +64,14 @@ pub(crate) fn look_up(
     let found = state.find(namespace, key)?;
     if let Some(found) = &found
         && kind == CollectionKind::Hash
-        && found.value(namespace, key).is_ok()
     {
-        return Ok(StepResult::Entry(Some(found.entry(key.clone(), false, 0))));
+        if found.value(namespace, key).is_ok() {
+            return Ok(StepResult::Entry(Some(found.entry(key.clone(), false, 0))));
+        }
+        if bits::is_value(state.reader, found)? {
+            state.meter.add(found.size());
+            return Ok(StepResult::Entry(bits::entry(state.reader, found, key, 0)?));
+        }
     }
     let first = (namespace.as_str(), key);
     let elements = || state.elements(found.as_ref(), kind);

@@ -115,7 +115,8 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
         Mutation::Add(elements, rule) if elements.len() <= SERIES_ELEMENTS => {
             set::add(writer, elements, *rule)?
         }
-        Mutation::SetBits(fields) if fields.len() <= SERIES_ELEMENTS => {
+        // Each change of a value has its own version and event.
+        Mutation::SetBits(fields) if fields.len() <= SERIES_ELEMENTS && !writer.is_value() => {
             bitmap::set_in_blocks(writer, fields)?
         }
         Mutation::AddScore(name, by, rule) => set::add_score(writer, name, *by, *rule)?,

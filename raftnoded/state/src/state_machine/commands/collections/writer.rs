@@ -4,7 +4,7 @@ use std::{num::NonZeroU64, ops::Range};
 
 use bytes::Bytes;
 use common::{
-    protocol::{End, Mutation, OnCollection, StreamCounters},
+    protocol::{End, Feature, Mutation, OnCollection, StreamCounters},
     types::{CollectionKind, Element, Lifetime, Put},
 };
 
@@ -145,6 +145,11 @@ impl<'a, 'b> Writer<'a, 'b> {
 
     pub(super) fn kind(&self) -> CollectionKind {
         self.record.kind
+    }
+
+    /// Returns whether it is a bitmap that clients see as a value.
+    pub(super) fn is_value(&self) -> bool {
+        self.record.value_size().is_some() && self.store.has(Feature::BitmapValues)
     }
 
     /// Returns the date of the log entry.
@@ -369,6 +374,10 @@ impl<'a, 'b> Writer<'a, 'b> {
         }
         self.find_edges()?;
         self.take_id();
+        if self.kind() == CollectionKind::Bitmap && self.store.has(Feature::BitmapValues) {
+            self.record
+                .set_value_limit(self.store.policy.max_value_bytes);
+        }
         let put = Put {
             lifetime,
             ..Put::new(namespace, key.clone(), self.record.encode())
@@ -381,6 +390,7 @@ impl<'a, 'b> Writer<'a, 'b> {
                 false => self.largest,
             },
             class: self.class,
+            value_size: self.record.value_size(),
             overwritten: &self.overwritten,
         };
         write::put(self.store, &put, content, None).map(drop)

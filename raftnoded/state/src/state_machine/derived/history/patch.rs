@@ -2,9 +2,9 @@
 //!
 //! A change of some bits records only the bytes that it overwrites. A reader starts from the current bitmap, and takes
 //! those changes back. Any other change ends the chain, so it records all blocks. Each [patch](record::patch) needs
-//! only later ones, and trimming never removes those first.
+//! only later ones, and trimming never removes those first. Events have the same patches.
 
-use common::transport::Appender;
+use common::{transport::Appender, types::ValueType};
 
 use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::context::{bits::Bits, meter::Meter};
@@ -22,7 +22,7 @@ pub(crate) fn add_span(spans: &mut Vec<u8>, start: u64, bytes: &[u8]) {
 }
 
 /// Returns a patch with all blocks of a bitmap, as they were before some spans were `overwritten`.
-pub(super) fn whole(
+pub(crate) fn whole(
     reader: &dyn Reader,
     head: &EntryHead,
     bitmap: Record,
@@ -52,4 +52,21 @@ pub(crate) fn apply(key: Key<'_>, mut spans: &[u8], value: &mut [u8]) -> Result<
         rest[..length].copy_from_slice(&bytes[..length]);
     }
     Ok(())
+}
+
+/// Returns the entry that a patch stands for. It is [brief](record::brief) if its value is unknown.
+pub(crate) fn entry(
+    key: Key<'_>,
+    patch: &[u8],
+    value: Option<&[u8]>,
+) -> Result<Slice, EngineError> {
+    let Some(value) = value else {
+        return record::brief(key, patch);
+    };
+    let head = EntryHead {
+        sketch: None,
+        value_type: ValueType::of_string(value),
+        ..record::decode_entry(key, patch)?.0
+    };
+    Ok(record::encode_entry(&head, value))
 }

@@ -10,7 +10,6 @@ use common::{protocol::Feature, types::EventKind};
 use super::{
     HistoryRecord, large, limits,
     log::{self, Head},
-    patch,
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
 use crate::limits::{
@@ -19,7 +18,7 @@ use crate::limits::{
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
-use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::entry;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};
 
@@ -176,35 +175,11 @@ impl Recorder {
         }
     }
 
-    /// Returns the [`patch`] to record in place of a short bitmap. `stays` says that it remains one, with the same blocks.
-    #[inline]
-    pub fn patch_for(
-        &mut self,
-        cx: &Context<'_>,
-        id: NamespaceId,
-        found: &Found,
-        overwritten: &[u8],
-        stays: bool,
-    ) -> Result<Option<Slice>, EngineError> {
-        let Some(&bitmap) = found.collection().filter(|it| entry::is_short_bitmap(it)) else {
-            return Ok(None);
-        };
+    /// Returns whether the next change in a namespace is recorded.
+    pub fn is_recording(&mut self, cx: &Context<'_>, id: NamespaceId) -> Result<bool, EngineError> {
         // Without room, the change leaves a gap, unless a large change runs.
-        if self.open(&cx.batch, id)?.is_none()
-            || (!self.has_room(0) && cx.locks.holders().is_empty())
-        {
-            return Ok(None);
-        }
-        if stays {
-            return Ok(Some(record::patch(
-                &found.head,
-                bitmap.counters.added,
-                false,
-                overwritten,
-            )));
-        }
-        cx.cost.add(bitmap.bytes);
-        patch::whole(&cx.batch, &found.head, bitmap, overwritten).map(Some)
+        Ok(self.open(&cx.batch, id)?.is_some()
+            && (self.has_room(0) || !cx.locks.holders().is_empty()))
     }
 
     /// Notes a change of an entry, with the record that it replaced.

@@ -368,10 +368,19 @@ pub(crate) fn referred(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
 }
 
 /// Returns a past bitmap: the spans in which it differs from the next entry of its key, or from zeros if it `is_whole`.
-/// Only histories have such entries, and they decode like [`brief`] ones.
+/// Only histories and events have such entries, and they decode like [`brief`] ones.
 pub(crate) fn patch(head: &EntryHead, size: u64, is_whole: bool, spans: &[u8]) -> Slice {
     let numbers = (head.create_revision, head.revision, head.version);
     with_tail(FORM_PATCH, &(numbers, head.life, size, is_whole), spans)
+}
+
+/// Returns the size of the bitmap, if an entry is a [`patch()`].
+#[inline]
+pub(crate) fn patched_size(stored: &[u8]) -> Option<u64> {
+    if stored.first() != Some(&FORM_PATCH) {
+        return None;
+    }
+    decode_entry(Key::Entry(0, &[]), stored).ok()?.0.sketch
 }
 
 /// Returns whether a [`patch()`] is whole, and its spans. Returns `None` for other entries.

@@ -3,7 +3,7 @@
 //! The log has no new values. That of a change is the entry that the next change of the key replaced, or the
 //! current entry.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
 use common::{
@@ -11,8 +11,13 @@ use common::{
     types::{Cursor, EventKind, HistoryPage, PastChange, Rejection},
 };
 
-use super::{sieve::Sieve, values::Values};
-use crate::engine::{EngineError, Reader};
+use super::{
+    bitmaps::{self, Rewinder},
+    sieve::Sieve,
+    values::Values,
+};
+use crate::engine::{EngineError, Reader, Slice};
+use crate::limits::MAX_BITMAP_READ;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::events::Event;
 use crate::state_machine::derived::history::{
@@ -20,6 +25,7 @@ use crate::state_machine::derived::history::{
     log::{CONTINUE, Change, Head, Log, Old, Place, STOP},
 };
 use crate::state_machine::layout::{
+    entry::Found,
     keys::{self, Key},
     record, user,
 };
@@ -100,11 +106,22 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
     Ok(())
 }
 
-/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one.
+/// Returns the current record of a key, as the event of its put has it.
+fn last_written(reader: &dyn Reader, place: Key<'_>) -> Result<Slice, EngineError> {
+    let found = Found::read(reader, place, record::require(reader, place)?)?;
+    Ok(match found.collection().and_then(|it| it.value_size()) {
+        Some(size) => record::patch(&found.head, size, false, &[]),
+        None => found.stored,
+    })
+}
+
+/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one. Bitmaps have their values
+/// only if it `joins` them.
 fn events_of(
     log: &Log<'_>,
     picked: &[Picked],
     max_bytes: usize,
+    joins: bool,
 ) -> Result<Vec<Event>, EngineError> {
     let (reader, id, namespace) = (log.reader, log.space.id, Arc::<str>::from(log.name));
     let values = |side: fn(&Picked) -> Option<Old>| {
@@ -125,13 +142,13 @@ fn events_of(
         let has_values = head.kind != EventKind::Change;
         let old = old
             .filter(|_| has_values)
-            .map(|old| olds.read(key, old))
+            .map(|old| olds.unjoined(key, old))
             .transpose()?;
         let new = match (new, has_values) {
-            (Some(new), true) => Some(news.read(key, *new)?),
+            (Some(new), true) => Some(news.unjoined(key, *new)?),
             (Some(new), false) => Some(news.brief(key, *new)?),
             (None, _) if !head.leaves_key() => None,
-            (None, true) => Some(record::require(reader, place)?),
+            (None, true) => Some(last_written(reader, place)?),
             (None, false) => Some(record::brief(place, &record::require(reader, place)?)?),
         };
         let event = Event {
@@ -144,9 +161,23 @@ fn events_of(
             old,
         };
         bytes += event.size();
+        if joins {
+            bytes += event.unjoined_size();
+        }
         events.push(event);
         if bytes >= max_bytes {
             break;
+        }
+    }
+    if joins && events.iter().any(|it| it.unjoined_size() > 0) {
+        let mut all = Vec::from_iter(events.iter_mut().zip(picked));
+        all.sort_by_key(|(_, picked)| Reverse(picked.place));
+        let mut rewinder = Rewinder::default();
+        for (event, Picked { key, new, .. }) in all {
+            rewinder.join(event, || match new {
+                Some(new) => news.bitmap(key, *new),
+                None => bitmaps::current(reader, Key::Entry(id, key), MAX_BITMAP_READ),
+            })?;
         }
     }
     Ok(events)
@@ -240,7 +271,7 @@ pub fn events(
         if is_complete { CONTINUE } else { STOP }
     })?;
     find_written(&log, &mut page.picked)?;
-    let events = events_of(&log, &page.picked, max_bytes)?;
+    let events = events_of(&log, &page.picked, max_bytes, true)?;
     let next = match events.len().checked_sub(1) {
         Some(last) if events.len() < cursors.len() => cursors[last],
         _ => from.max(Cursor::at(log.newest + 1)),
@@ -293,7 +324,12 @@ pub fn list_changes(
     find_written(&log, picked)?;
     picked.reverse();
     let factor = if list.with_values { 1 } else { UNSENT_FACTOR };
-    let events = events_of(&log, picked, max_bytes.saturating_mul(factor))?;
+    let events = events_of(
+        &log,
+        picked,
+        max_bytes.saturating_mul(factor),
+        list.with_values,
+    )?;
     let users = user::user_names(view, picked.iter().map(|it| it.head.user))?;
     let mut page = HistoryPage::default();
     for (event, picked) in events.iter().zip(&*picked) {

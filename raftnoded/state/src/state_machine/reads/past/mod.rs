@@ -5,11 +5,13 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`changes`] | Lists changes, for users and for watches. |
+//! | [`bitmaps`] | Gives the events of bitmaps their values. |
 //! | [`sieve`] | Finds the changes of many watches with one scan. |
 //! | [`diff`] | Compares two states. |
 //! | [`moment`] | Finds the revision of a time. |
 //! | [`values`] | Reads replaced entries, also those whose value an undo has taken back. |
 
+pub(crate) mod bitmaps;
 pub(crate) mod changes;
 pub(crate) mod diff;
 pub(crate) mod moment;

@@ -8,10 +8,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use common::types::ValueType;
-
 use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::SHORT_BITMAP;
+use crate::limits::MAX_BITMAP_READ;
 use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::{entry::Found, record};
@@ -94,18 +92,8 @@ impl<'a> Values<'a> {
     pub(crate) fn read(&mut self, key: &[u8], old: Old) -> Result<Slice, EngineError> {
         let place = Key::Entry(self.id, key);
         let stored = Slice::from(self.replaced.read(self.reader, old)?);
-        if let Some((is_whole, _)) = record::as_patch(place, &stored)? {
-            let (mut head, _) = record::decode_entry(place, &stored)?;
-            let chain = if is_whole {
-                vec![old]
-            } else {
-                self.chain(key, old)?
-            };
-            let Some(value) = self.join(place, &head, &chain)? else {
-                return record::brief(place, &stored);
-            };
-            (head.sketch, head.value_type) = (None, ValueType::of_string(&value));
-            return Ok(record::encode_entry(&head, &value));
+        if record::patched_size(&stored).is_some() {
+            return patch::entry(place, &stored, self.bitmap(key, old)?.as_deref());
         }
         let (mut holder, mut passed) = (Slice::clone(&stored), 0);
         while let Some(revision) = record::referred(place, &holder)?.filter(|it| *it > passed) {
@@ -125,6 +113,28 @@ impl<'a> Values<'a> {
         }
         (head.sketch, head.value_type) = (None, held.value_type);
         Ok(record::encode_entry(&head, value))
+    }
+
+    /// Like [`read`](Self::read), but returns a patch as it is.
+    pub(crate) fn unjoined(&mut self, key: &[u8], old: Old) -> Result<Slice, EngineError> {
+        let stored = self.replaced.read(self.reader, old)?;
+        match record::patched_size(stored) {
+            Some(_) => Ok(stored.into()),
+            None => self.read(key, old),
+        }
+    }
+
+    /// Returns the value of a wanted entry, if it is a patch whose value is kept.
+    pub(crate) fn bitmap(&mut self, key: &[u8], old: Old) -> Result<Option<Vec<u8>>, EngineError> {
+        let place = Key::Entry(self.id, key);
+        let stored = self.replaced.read(self.reader, old)?;
+        let (head, _) = record::decode_entry(place, stored)?;
+        let chain = match record::as_patch(place, stored)? {
+            Some((true, _)) => vec![old],
+            Some((false, _)) => self.chain(key, old)?,
+            None => return Ok(None),
+        };
+        self.join(place, &head, &chain)
     }
 
     /// Returns the record of an entry without its value.
@@ -177,12 +187,12 @@ impl<'a> Values<'a> {
         if value.is_none()
             && let Some(current) = Found::get(self.reader, place)?
         {
-            value = bits::value_of(self.reader, &current, SHORT_BITMAP)?;
+            value = bits::start_of(self.reader, &current, MAX_BITMAP_READ)?;
         }
         let Some(mut value) = value else {
             return Ok(None);
         };
-        value.resize(head.size(&[]).min(SHORT_BITMAP) as usize, 0);
+        value.resize(head.size(&[]).min(MAX_BITMAP_READ) as usize, 0);
         for old in chain[..links].iter().rev() {
             let found = record::as_patch(place, self.later.read(self.reader, *old)?)?;
             patch::apply(place, found.unwrap_or_default().1, &mut value)?;
