@@ -184,6 +184,7 @@ test-all: test setup-all previous-release ## Run make test, and add slow tests, 
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
 	$(TEST) $(WITH_ROCKSDB) --test tests -- --ignored $(SKIP_ON_REQUEST)
 	$(UPGRADE) compatibility::rolling::short
+	$(previous-scripts)
 
 test-one: setup ## Run the tests whose names contain NAME, in the tier that they need
 	@name=$${NAME:?usage: make test-one NAME=part_of_a_name}
@@ -218,13 +219,13 @@ test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten 
 	$(CARGO) build $(WITH_ROCKSDB) --bins
 	$(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored patroni::
 
-PREVIOUS := 36517fa9
+PREVIOUS := 5c5e45cb
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
 # The release gets our profiles and our build directory, so it uses the dependencies that are already built.
 # A compiler wrapper builds the release's crates without optimization. Cargo hashes the wrapper's path into their file
 # names, and the programs go into another target directory. So Cargo never confuses the two builds.
-previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=36517fa9)
+previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=5c5e45cb)
 	@[ ! -d $(PREVIOUS_BIN) ] || exit 0
 	git cat-file -e $(PREVIOUS) || { echo "this needs the history: git fetch --unshallow" >&2; exit 1; }
 	$(prebuilt-rocksdb)
@@ -247,9 +248,21 @@ previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOU
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored
 
-test-upgrade: previous-release ## Upgrade clusters of the previous release under load, and go back (PREVIOUS=36517fa9)
+# Runs the scripts of the previous release against the new programs. Releases before 0.4 have none.
+define previous-scripts
+	files=$$(git ls-tree $(PREVIOUS) tests/scripts)
+	if [ -n "$$files" ]; then
+	  scripts=$$(mktemp -d)
+	  trap 'rm -rf "$$scripts"' EXIT
+	  git archive $(PREVIOUS):tests/scripts | tar -x -C "$$scripts"
+	  RAFTNODE_SCRIPTS=$$scripts $(CARGO) test $(WITH_ROCKSDB) --test tests -- --ignored scripts::on_request::
+	fi
+endef
+
+test-upgrade: previous-release ## Run the scripts of the previous release, upgrade its clusters under load, and go back (PREVIOUS=5c5e45cb)
 	@$(prebuilt-rocksdb)
 	$(CARGO) build $(WITH_ROCKSDB) --bins
+	$(previous-scripts)
 	$(UPGRADE) --nocapture compatibility::rolling::
 
 MINUTES ?= 10

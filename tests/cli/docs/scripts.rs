@@ -34,18 +34,20 @@ pub(super) const FOLDER: &str = "tests/scripts";
 /// Defines a test for each script. A row has the name, the access, the number of members, and their settings.
 macro_rules! scripts {
     ($($name:ident: $access:ident, $count:literal, $settings:expr;)*) => {
-        const NAMES: &[&str] = &[$(stringify!($name)),*];
+        const SCRIPTS: &[(&str, Access, usize, &[&str])] =
+            &[$((stringify!($name), Access::$access, $count, &$settings)),*];
 
         $(
             #[tokio::test]
             async fn $name() {
-                run(stringify!($name), Access::$access, $count, &$settings).await;
+                run(Path::new(FOLDER), stringify!($name)).await;
             }
         )*
     };
 }
 
 scripts! {
+    bitmaps: Open, 1, [];
     collections: Open, 1, [];
     data: Open, 1, [];
     exits: Open, 1, [];
@@ -61,8 +63,20 @@ scripts! {
     users: Closed, 1, [];
 }
 
-async fn run(name: &str, access: Access, count: usize, settings: &[&str]) {
-    let steps = steps(&Page::read(Path::new(FOLDER).join(format!("{name}.md"))));
+/// Returns the names of the scripts in a folder.
+fn names(folder: &Path) -> Vec<String> {
+    let entries = fs::read_dir(root().join(folder)).expect("directory");
+    let files = entries.map(|entry| entry.expect("directory entry").file_name());
+    files
+        .filter_map(|file| Some(file.to_str()?.strip_suffix(".md")?.to_owned()))
+        .collect()
+}
+
+async fn run(folder: &Path, name: &str) {
+    let Some(&(_, access, count, settings)) = SCRIPTS.iter().find(|row| row.0 == name) else {
+        panic!("add {name} to `scripts!`");
+    };
+    let steps = steps(&Page::read(folder.join(format!("{name}.md"))));
     assert!(!steps.is_empty(), "{name}.md has no commands");
     let cluster = access.start(count, settings).await;
     // The followers must know the feature level.
@@ -71,7 +85,7 @@ async fn run(name: &str, access: Access, count: usize, settings: &[&str]) {
     let members = cluster.members();
     let mut setup = format!(
         "source '{}'\nMEMBERS='{}' PEER={} DATA='{}'",
-        root().join(FOLDER).join("functions.sh").display(),
+        root().join(folder).join("functions.sh").display(),
         Vec::from_iter(members.iter().map(Member::client)).join(" "),
         members[0].peer(),
         members[0].data().display(),
@@ -97,13 +111,28 @@ async fn run(name: &str, access: Access, count: usize, settings: &[&str]) {
     }
 }
 
+mod on_request {
+    use std::{env, path::PathBuf};
+
+    /// Each script gets the cluster of today's script with the same name.
+    #[tokio::test]
+    #[ignore = "needs the previous release: make test-upgrade"]
+    async fn the_scripts_of_the_previous_release_pass() {
+        let folder = env::var_os("RAFTNODE_SCRIPTS").map(PathBuf::from);
+        let folder = folder.expect("RAFTNODE_SCRIPTS is a folder of scripts");
+        let names = super::names(&folder);
+        assert!(!names.is_empty(), "no scripts in {}", folder.display());
+        for name in names {
+            super::run(&folder, &name).await;
+        }
+    }
+}
+
 #[test]
 fn every_script_has_a_test() {
-    for entry in fs::read_dir(root().join(FOLDER)).expect("directory") {
-        let file = entry.expect("directory entry").file_name();
-        if let Some(name) = file.to_string_lossy().strip_suffix(".md") {
-            assert!(NAMES.contains(&name), "add {name} to `scripts!`");
-        }
+    for name in names(Path::new(FOLDER)) {
+        let has_test = SCRIPTS.iter().any(|row| row.0 == name);
+        assert!(has_test, "add {name} to `scripts!`");
     }
 }
 
