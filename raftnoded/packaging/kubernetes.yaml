@@ -87,7 +87,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: raftnoded
-          image: registry.example/raftnode:0.4.0
+          image: registry.example/raftnode:0.5.0
           env:
             - name: POD
               valueFrom:
