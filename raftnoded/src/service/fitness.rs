@@ -135,7 +135,7 @@ impl Respite {
     }
 }
 
-/// What one verdict leaves for the next.
+/// The state that is kept between verdicts.
 #[derive(Default)]
 struct Record {
     /// When the state last had everything that was committed. Consensus forgets that when the member changes its role.

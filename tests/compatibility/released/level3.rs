@@ -1,4 +1,4 @@
-//! What the recorded clusters have from feature level 3 on: bitmaps, and a cache with a policy and an order of use.
+//! The recorded data of feature level 3 and later: bitmaps, and a cache with a policy and an order of use.
 
 use common::{
     Client,

@@ -1,4 +1,4 @@
-//! What all members share: a kind of disk, a network and a name server.
+//! The conditions that all members share: a kind of disk, a network and a name server.
 //!
 //! A condition holds for the members that the cluster has at the call, whether they run or not.
 

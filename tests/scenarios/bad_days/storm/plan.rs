@@ -28,7 +28,7 @@ pub(super) enum Task {
     JoinUnderLoad,
 }
 
-/// What a storm is about. Many short runs find more than a few that try everything.
+/// The focus of a storm. Many short runs find more than a few that try everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Focus {
     /// Faults strike at random, and some stay while a majority must serve.

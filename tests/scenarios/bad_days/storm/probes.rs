@@ -168,7 +168,7 @@ async fn follow(known: Rc<Known>, index: usize, address: String) {
     }
 }
 
-/// Renews leases, often at the last moment. None may end before its TTL.
+/// Renews leases, often at the last moment. No lease may expire early.
 async fn renew(known: Rc<Known>, client: Client) {
     let now = || Instant::now() - known.outages.get();
     loop {

@@ -63,7 +63,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
 pub(super) struct Pipeline<'s, S> {
     /// `None` after an error.
     connection: Option<AppendConnection>,
-    /// Where the connection goes when all requests are answered.
+    /// Stores the connection for the next stream.
     home: &'s mut Option<AppendConnection>,
     link: &'s Link,
     requests: Requests<S>,

@@ -45,7 +45,7 @@ impl Samples {
     }
 }
 
-/// What one member has measured, and where it stands in the elections.
+/// The measurements and the election state of one member.
 #[derive(Default)]
 pub(super) struct Estimate {
     round_trips: BTreeMap<u64, Samples>,

@@ -1,6 +1,6 @@
 //! Lets the timers of openraft follow the model of time.
 //!
-//! openraft takes its timeouts once, at the start. But it computes each deadline anew, by adding a timeout to an instant
+//! openraft takes its timeouts once, at the start. But it recomputes each deadline by adding a timeout to an instant
 //! whose type the application chooses. Our [`Instant`] multiplies such a timeout by the ratio of the current election
 //! timeout to the configured one. So elections, leases and the pauses of a leader without a majority all grow together.
 //!
