@@ -145,6 +145,25 @@ impl Handle {
         number.ok().flatten().unwrap_or(0)
     }
 
+    /// Returns how many flushes and compactions have failed or were refused.
+    pub fn background_errors(&self) -> u64 {
+        self.number(rdb::properties::BACKGROUND_ERRORS)
+    }
+
+    pub fn level_0_tables(&self) -> u64 {
+        self.number(&rdb::properties::num_files_at_level(0))
+    }
+
+    /// Returns the sequence number of the oldest view. A compaction keeps the values that it shows.
+    pub fn oldest_view(&self) -> Result<Option<u64>, EngineError> {
+        let oldest = self
+            .db
+            .property_int_value("rocksdb.oldest-snapshot-sequence");
+        let oldest = oldest.map_err(|error| fault("list its views", error))?;
+        // It is 0 without views.
+        Ok(oldest.filter(|sequence| *sequence > 0))
+    }
+
     /// Returns the bytes of level 0 and of the level that it is merged into, rounded up.
     pub fn level_0_merge_bytes(&self) -> u64 {
         let base = self.number(rdb::properties::BASE_LEVEL);
@@ -163,7 +182,7 @@ impl Handle {
 
     /// Returns the error of a flush or compaction because of which RocksDB takes no writes.
     pub fn background_error(&self) -> Option<rdb::Error> {
-        if self.number(rdb::properties::BACKGROUND_ERRORS) == 0 {
+        if self.background_errors() == 0 {
             return None;
         }
         // Only a write tells why a compaction has failed. This one must not wait for a flush.

@@ -23,8 +23,10 @@ const UNTHROTTLED: [&str; 2] = ["1000000"; 2];
 pub struct Attempts {
     /// The number of errors in the background. Each refused compaction is one.
     errors: u64,
-    /// The sequence number after the last attempt. Another one can only succeed after further writes.
+    /// The sequence number after the last attempt, and that of the oldest view at the time. Another attempt can only
+    /// succeed after further writes, or when that view has ended.
     sequence: u64,
+    oldest_view: Option<u64>,
     is_unthrottled: bool,
 }
 
@@ -38,7 +40,7 @@ impl Handle {
             None => {}
         }
         let attempts = &mut *self.attempts.lock();
-        let errors = self.number(rdb::properties::BACKGROUND_ERRORS);
+        let errors = self.background_errors();
         let has_failed = std::mem::replace(&mut attempts.errors, errors) < errors;
         if has_failed && !attempts.is_unthrottled {
             // Deletes must reach the tables, although level 0 does not shrink.
@@ -49,10 +51,15 @@ impl Handle {
             self.throttle(THROTTLED);
         }
         let sequence = self.db.latest_sequence_number();
-        if has_failed && sequence > attempts.sequence {
+        let oldest_view = self.oldest_view().unwrap_or_default();
+        let has_view_ended = attempts.oldest_view.is_some() && attempts.oldest_view != oldest_view;
+        if has_failed && (sequence > attempts.sequence || has_view_ended) {
             tracing::info!("repeating a compaction that has found no space");
             match self.compact_nothing() {
-                Ok(()) => attempts.sequence = sequence + 1,
+                Ok(()) => {
+                    attempts.sequence = sequence + 1;
+                    attempts.oldest_view = oldest_view;
+                }
                 Err(error) => tracing::debug!(%error, "compactions not resumed"),
             }
         }
@@ -60,9 +67,7 @@ impl Handle {
     }
 
     fn is_level_0_small(&self) -> bool {
-        let tables = self.db.property_int_value("rocksdb.num-files-at-level0");
-        let tables = tables.ok().flatten().unwrap_or(0);
-        tables <= LEVEL_0_TABLES as u64
+        self.level_0_tables() <= LEVEL_0_TABLES as u64
     }
 
     fn throttle(&self, [slowdown, stop]: [&str; 2]) {

@@ -17,7 +17,8 @@ use crate::engine::{EngineError, Rewrite, Rewritten};
 pub enum Goal {
     /// No file has an old value. All tables are rewritten.
     Erase,
-    /// Old values take no space. Only the tables that newer ones overlap are rewritten.
+    /// Old values take no space. Only the tables that newer ones overlap are rewritten. It ends early if the disk has
+    /// no room to merge level 0.
     Shrink,
 }
 
@@ -50,13 +51,8 @@ impl Compactor {
     }
 
     fn has_older_views(&self) -> Result<bool, EngineError> {
-        let oldest = self
-            .handle
-            .db
-            .property_int_value("rocksdb.oldest-snapshot-sequence");
-        let oldest = oldest.map_err(|error| fault("list its views", error))?;
-        // It is 0 without views.
-        Ok(oldest.is_some_and(|it| (1..self.sequence).contains(&it)))
+        let oldest = self.handle.oldest_view()?;
+        Ok(oldest.is_some_and(|sequence| sequence < self.sequence))
     }
 
     fn plan(&self) -> Result<Plan, EngineError> {
@@ -111,11 +107,21 @@ impl Rewrite for Compactor {
         let start = plan.ends[..plan.done]
             .last()
             .map(|end| [end, &[0][..]].concat());
+        let errors = self.handle.background_errors();
+        let unmerged = self.handle.level_0_tables();
         self.handle
             .db
             .compact_range_opt(start, plan.ends.get(plan.done), &options);
         self.handle.check_background()?;
         plan.done += 1;
+        let is_level_0_stuck = self.handle.background_errors() > errors
+            && unmerged > 0
+            && self.handle.level_0_tables() >= unmerged;
+        if is_level_0_stuck && self.goal == Goal::Shrink {
+            // Each range begins with level 0, and RocksDB sleeps for a second after each failure. The member would
+            // take minutes to report that it still lacks space.
+            plan.done = ranges;
+        }
         Ok(Rewritten::Percent(plan.done * 100 / ranges))
     }
 }

@@ -401,6 +401,77 @@ fn a_rewrite_waits_for_older_views_and_covers_all_tables() {
     assert_eq!((copies(), get(&engine, "m").as_deref()), (0, Some("new")));
 }
 
+/// Runs an action whose first new table finds no space.
+#[cfg(target_os = "linux")]
+fn without_space<T>(handle: &Handle, action: impl FnOnce() -> T) -> T {
+    let number = |name: String| name.strip_suffix(".sst")?.parse::<u64>().ok();
+    let last = names(handle.path()).into_iter().filter_map(number).max();
+    let next = (last.unwrap() + 1..).take(20);
+    let links = Vec::from_iter(next.map(|number| handle.path().join(format!("{number:06}.sst"))));
+    for link in &links {
+        std::os::unix::fs::symlink("/dev/full", link).unwrap();
+    }
+    let result = action();
+    for link in links.iter().filter(|link| link.is_symlink()) {
+        // RocksDB deletes them, too.
+        let _ = fs::remove_file(link);
+    }
+    result
+}
+
+/// Returns an engine with three tables in its last level, and one in level 0 that overlaps them all.
+#[cfg(target_os = "linux")]
+fn with_unmerged_table(path: &Path) -> RocksDb {
+    let engine = RocksDb::open(path).unwrap();
+    for key in ["a", "m", "z"] {
+        put(&engine, key, "old").unwrap();
+        engine.handle().db.compact_range(Some(key), Some(key));
+    }
+    for key in ["a", "m", "z"] {
+        put(&engine, key, "new").unwrap();
+    }
+    engine.persist().unwrap();
+    engine
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_compaction_without_room_for_level_0_skips_the_other_ranges() {
+    use crate::engine::Rewritten;
+
+    let directory = tempfile::tempdir().unwrap();
+    let engine = with_unmerged_table(directory.path());
+    let mut compaction = engine.compact().unwrap();
+    assert_eq!(compaction.step().unwrap(), Rewritten::Percent(0));
+    let progress = without_space(&engine.handle(), || compaction.step().unwrap());
+    assert_eq!(progress, Rewritten::Percent(100));
+    assert_eq!(get(&engine, "m").as_deref(), Some("new"));
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_compaction_without_room_is_resumed_again_when_a_view_ends() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = with_unmerged_table(directory.path());
+    let handle = engine.handle();
+    // Each attempt writes one tombstone.
+    let attempts_after_a_failure = || {
+        without_space(&handle, || handle.db.compact_range(Some("a"), Some("z")));
+        // RocksDB cleans up after it has reported the failure.
+        while handle.number(rdb::properties::NUM_RUNNING_COMPACTIONS) > 0 {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        let before = handle.db.latest_sequence_number();
+        assert!(engine.resume());
+        handle.db.latest_sequence_number() - before
+    };
+    let view = engine.snapshot();
+    assert_eq!(attempts_after_a_failure(), 1);
+    assert_eq!(attempts_after_a_failure(), 0);
+    drop(view);
+    assert_eq!(attempts_after_a_failure(), 1);
+}
+
 #[test]
 fn a_probe_gives_up_at_many_tombstones() {
     let dir = tempfile::tempdir().unwrap();
