@@ -80,6 +80,15 @@ pub fn is_unresolved(address: &str) -> bool {
         .is_some_and(|host| host.has_lookup_failed && host.reached.is_some())
 }
 
+/// Looks the host of an address up in the background, for a later connection.
+pub fn refresh(address: &str) {
+    if let Some(((name, _), hosts)) = split(address).zip(Hosts::current()) {
+        hosts.update(name, |host| {
+            host.running.get_or_insert_with(|| hosts.start_lookup(name));
+        });
+    }
+}
+
 /// Opens a TCP connection to `HOST:PORT`.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let Some(((name, port), hosts)) = split(address).zip(Hosts::current()) else {

@@ -54,6 +54,25 @@ fn members_serve_and_elect_without_a_name_server() {
 }
 
 #[test]
+fn a_new_leader_reaches_a_learner_without_a_name_server() {
+    simulation::run(async || {
+        let mut cluster = start().await;
+        let leader = cluster.leader().await;
+        let peer = cluster.members()[leader].named_peer();
+        let learner = cluster.add(&["--join", &peer, "--learner"]);
+        cluster.member(learner).use_host_name();
+        cluster.member(learner).start();
+        cluster.settled().await;
+        sleep(Duration::from_secs(3)).await;
+        cluster.set_lookup(Lookup::Failing);
+        cluster.member(leader).kill();
+        let client = cluster.grpc(learner);
+        client.call(Put::new("k", "v")).await.unwrap();
+        cluster.settled().await;
+    });
+}
+
+#[test]
 fn members_follow_a_name_to_its_new_address() {
     simulation::run(async || {
         let mut cluster = start().await;

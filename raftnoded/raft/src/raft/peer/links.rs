@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use common::transport::names;
 use futures::future::join_all;
 
 use super::protocol::{self, Expected, Reply, Request};
@@ -76,6 +77,10 @@ impl Consensus {
         let membership = self.metrics().membership_config;
         let voters = Vec::from_iter(membership.voter_ids());
         self.date.set_voters(&voters, self.id.node);
+        // Only the leader connects to learners, and the next one may have no name server.
+        for (_, learner) in membership.nodes().filter(|(id, _)| !voters.contains(id)) {
+            names::refresh(&learner.peer_address);
+        }
         let others = membership
             .nodes()
             .filter(|(id, _)| voters.contains(id) && **id != self.id.node);
