@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout_at};
 
 use super::Service;
+use crate::raft::Timeouts;
 
 /// How long a member may take to list its subscribers.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -173,7 +174,8 @@ impl Service {
     ) -> Result<BTreeMap<NodeId, Instant>, Error> {
         let (members, mut requests) = (self.other_members()?, BTreeMap::new());
         let own = self.own.upgrade().ok_or(Error::ShuttingDown)?;
-        let timeout = STATUS_TIMEOUT + self.allowance();
+        // A pause inflates the allowance for a while, and clients wait for this verdict.
+        let timeout = Timeouts::CALL.min(STATUS_TIMEOUT + self.allowance());
         self.census.others.send_modify(|others| {
             others.retain(|id, _| members.iter().any(|it| it.id == *id));
             for member in members {

@@ -38,6 +38,10 @@ impl Samples {
         self.values[0]
     }
 
+    fn least(&self) -> Duration {
+        self.values.into_iter().min().unwrap_or_default()
+    }
+
     fn median(&self) -> Duration {
         let mut sorted = self.values;
         sorted.sort_unstable();
@@ -77,6 +81,8 @@ impl Estimate {
             self.timeouts.near = all[last / 2];
             self.timeouts.far = all[last];
         }
+        let steady = self.round_trips.values().map(Samples::least).max();
+        self.timeouts.steady = steady.unwrap_or_default();
     }
 
     pub(super) fn has_replies(&self) -> bool {
@@ -132,6 +138,19 @@ mod tests {
         assert_eq!(congestion.map(&mut after), [(2, 500), (2, 700), (350, 700)]);
         let last = [(3, 350); 30].map(after)[29];
         assert_eq!(last, (350, 350), "a member that is gone does not count");
+    }
+
+    #[test]
+    fn only_a_lasting_distance_lets_a_failover_take_longer() {
+        let mut estimate = Estimate::new(Duration::from_millis(300));
+        let mut now = Instant::now();
+        let failovers = [0, 500, 500, 500, 0].map(|millis| {
+            let sent = now;
+            now += Duration::from_millis(millis);
+            estimate.replied(2, sent, 1, now);
+            estimate.timeouts().failover().as_millis()
+        });
+        assert_eq!(failovers, [2200, 2200, 2200, 6200, 2200]);
     }
 
     #[test]

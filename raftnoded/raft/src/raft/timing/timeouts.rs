@@ -22,6 +22,8 @@ pub struct Timeouts {
     pub(super) near: Duration,
     /// The round trip to the farthest member. After a failure, a majority may need it.
     pub(super) far: Duration,
+    /// The part of `far` that all recent samples agree on.
+    pub(super) steady: Duration,
     /// The time of a sync. The others probably have the same kind of disk.
     pub(super) sync: Duration,
     /// The elections since a leader last committed an entry.
@@ -80,8 +82,15 @@ impl Timeouts {
     }
 
     /// Returns the longest time for which a sound member hears of no commit while the leader changes.
+    ///
+    /// A reply that a partition has held back looks like a long round trip, and a member that is cut off gets no better
+    /// sample. It must still send its clients away soon, so only the steady round trip counts.
     pub fn failover(self) -> Duration {
-        self.silence() + 3 * self.allowance() + Duration::from_secs(1)
+        let steady = Self {
+            far: self.steady,
+            ..self
+        };
+        steady.silence() + 3 * steady.allowance() + Duration::from_secs(1)
     }
 
     /// Returns how long a sound member may take to store an entry, and a majority to commit it.
@@ -121,6 +130,7 @@ mod tests {
             setting: SETTING,
             near: round_trip,
             far: round_trip,
+            steady: round_trip,
             sync,
             ..Timeouts::default()
         }
