@@ -75,9 +75,10 @@ fn some_of<T: Copy>(rng: &mut StdRng, choices: &[T], most: usize) -> Vec<T> {
 impl Plan {
     pub(super) fn draw(rng: &mut StdRng) -> Self {
         let mut plan = Self::quiet(rng);
-        match rng.random_range(0..4) {
-            0 => plan.add_chaos(rng),
-            1 => {
+        // Chaos costs four times as much as the others, so it still gets nearly half of the time.
+        match rng.random_range(0..12) {
+            0..2 => plan.add_chaos(rng),
+            2..5 => {
                 plan.focus = Focus::Weather;
                 plan.worsen_weather(rng);
             }
