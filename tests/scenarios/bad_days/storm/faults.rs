@@ -15,6 +15,15 @@ const REFUSES_DATA: u8 = 3;
 /// A member that stops in order gets this long.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Each fault has a degree from 1 to this.
+const MAX_DEGREE: u32 = 10;
+
+/// Each degree of [`Fault::Delayed`] adds this in each direction.
+const DELAY: Duration = Duration::from_millis(30);
+
+/// The most that [`Fault::Delayed`] adds to a round trip.
+pub(super) const LONGEST_DETOUR: Duration = DELAY.saturating_mul(2 * MAX_DEGREE);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Killed,
@@ -129,7 +138,7 @@ impl Storm {
         {
             return;
         }
-        let degree = self.rng.random_range(1..=10);
+        let degree = self.rng.random_range(1..=MAX_DEGREE);
         tell(format_args!(
             "n{} begins to be {fault:?}, to a degree of {degree}",
             member + 1
@@ -241,8 +250,7 @@ impl Storm {
                 let is_broken = has(one, BrokenLink) && other == (one + 1) % self.plan.members;
                 let link = Link {
                     is_cut: worst(Isolated) > 0 || has(one, Mute) || has(other, Deaf) || is_broken,
-                    delay: self.weather.delay(one, other)
-                        + Duration::from_millis(30) * worst(Delayed),
+                    delay: self.weather.delay(one, other) + DELAY * worst(Delayed),
                     rate: (8_u64 << 20).checked_div(worst(SlowLinks).pow(2).into()),
                 };
                 change_link(member, peer, |it| *it = link);

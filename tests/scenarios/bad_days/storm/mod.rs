@@ -354,7 +354,7 @@ impl Storm {
 
     /// Lets a bound grow with the worst weather. The members may still expect that when it is over.
     fn stretch(&self, time: Duration) -> Duration {
-        self.plan.worst_weather.stretch(time)
+        self.plan.slowest().stretch(time)
     }
 
     /// Returns the status of each founder that answers at once.

@@ -6,7 +6,11 @@ use std::fmt;
 
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
-use super::{clients::Kind, faults::Fault, weather::Weather};
+use super::{
+    clients::Kind,
+    faults::{Fault, LONGEST_DETOUR},
+    weather::Weather,
+};
 use crate::harness::cluster::{Access, FAST_ELECTIONS};
 
 /// An accident of the whole cluster, before the faults begin. It loses acknowledged writes.
@@ -151,6 +155,15 @@ impl Plan {
 
     fn worsen_weather(&mut self, rng: &mut StdRng) {
         self.worst_weather = self.fair_weather.worsen(self.has_host_names, rng);
+    }
+
+    /// Returns the conditions that the bounds on time allow for. A distant leader stays, and so it delays all clients.
+    pub(super) fn slowest(&self) -> Weather {
+        let mut weather = self.worst_weather;
+        if self.faults.contains(&Fault::Delayed) {
+            weather.round_trip += LONGEST_DETOUR;
+        }
+        weather
     }
 
     pub(super) fn settings(&self) -> Vec<&'static str> {

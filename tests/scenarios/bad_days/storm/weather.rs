@@ -17,7 +17,7 @@ const SLOW_LOOKUP: Duration = Duration::from_secs(5);
 pub(super) struct Weather {
     pub(super) sync_time: Duration,
     /// The longest one between two members.
-    round_trip: Duration,
+    pub(super) round_trip: Duration,
     /// Whether some members are nearer to each other.
     pub(super) is_uneven: bool,
     pub(super) lookup: Lookup,

@@ -378,7 +378,7 @@ impl Clients {
                     balancer: (plan.has_balancer && kind.can_be_balanced())
                         .then(|| cluster.proxy_address()),
                     grpc: RefCell::default(),
-                    weather: plan.worst_weather,
+                    weather: plan.slowest(),
                     member: Cell::default(),
                     kept_by: Cell::default(),
                     progress: Cell::new(Some(Instant::now())),
