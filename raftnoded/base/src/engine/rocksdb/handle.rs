@@ -9,6 +9,8 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::thread;
+use std::time::Duration;
 
 use ::rocksdb as rdb;
 use parking_lot::Mutex;
@@ -23,6 +25,9 @@ const MAX_TOMBSTONES: u64 = 100;
 
 /// The number of records that a quick view may read from RocksDB.
 const QUICK_READS: u32 = 8;
+
+/// The pause between two checks whether RocksDB takes writes again.
+const STOPPED_PAUSE: Duration = Duration::from_millis(1);
 
 pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
@@ -122,9 +127,35 @@ impl Handle {
     }
 
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
-        self.db
-            .write_without_wal(batch)
+        self.await_room()
+            .and_then(|()| self.db.write_without_wal(batch))
             .map_err(|error| self.damage.note("write", error))
+    }
+
+    /// Waits while RocksDB stops writes, until a flush or a compaction has ended.
+    ///
+    /// A write must not wait inside RocksDB. If the flush finds no space, the write would wait for the recovery, and the
+    /// recovery would queue behind the write.
+    fn await_room(&self) -> Result<(), rdb::Error> {
+        loop {
+            match self.write_nothing() {
+                Err(error) if error.kind() == rdb::ErrorKind::Incomplete => {}
+                result => return result,
+            }
+            // A mere slowdown ends by itself.
+            if self.number(rdb::properties::IS_WRITE_STOPPED) == 0 {
+                return Ok(());
+            }
+            thread::sleep(STOPPED_PAUSE);
+        }
+    }
+
+    /// Starts the flush of a full memtable, as each write does. Fails with `Incomplete` instead of waiting.
+    fn write_nothing(&self) -> Result<(), rdb::Error> {
+        let mut options = rdb::WriteOptions::new();
+        options.disable_wal(true);
+        options.set_no_slowdown(true);
+        self.db.write_opt(rdb::WriteBatch::default(), &options)
     }
 
     /// Writes the memtables to disk.
@@ -185,12 +216,8 @@ impl Handle {
         if self.background_errors() == 0 {
             return None;
         }
-        // Only a write tells why a compaction has failed. This one must not wait for a flush.
-        let mut options = rdb::WriteOptions::new();
-        options.disable_wal(true);
-        options.set_no_slowdown(true);
-        let written = self.db.write_opt(rdb::WriteBatch::default(), &options);
-        written
+        // Only a write tells why a compaction has failed.
+        self.write_nothing()
             .err()
             .filter(|it| it.kind() != rdb::ErrorKind::Incomplete)
     }

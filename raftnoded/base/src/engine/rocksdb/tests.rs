@@ -473,6 +473,31 @@ fn a_compaction_without_room_is_resumed_again_when_a_view_ends() {
 }
 
 #[test]
+fn a_write_that_waits_does_not_hold_up_its_remedy() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(directory.path()).unwrap();
+    let handle = engine.handle();
+    // Like the recovery from a full disk, a change of options queues behind the current write.
+    let stop_writes_at = |tables| {
+        let option = ("level0_stop_writes_trigger", tables);
+        handle.db.set_options(&[option]).unwrap();
+    };
+    put(&engine, "a", "old").unwrap();
+    engine.persist().unwrap();
+    stop_writes_at("1");
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| put(&engine, "a", "new").unwrap());
+        while !engine.writer.is_locked() && !writer.is_finished() {
+            std::thread::yield_now();
+        }
+        stop_writes_at("1");
+        assert_eq!(get(&engine, "a").as_deref(), Some("old"));
+        stop_writes_at("36");
+    });
+    assert_eq!(get(&engine, "a").as_deref(), Some("new"));
+}
+
+#[test]
 fn a_probe_gives_up_at_many_tombstones() {
     let dir = tempfile::tempdir().unwrap();
     let engine = RocksDb::open(dir.path()).unwrap();
