@@ -72,8 +72,6 @@ fn broken(error: RpcError) -> Error {
 impl Client {
     /// Returns the whole status of a member, over a separate connection. `timeout` includes connecting.
     ///
-    /// A distant member gets at least as long for its reply as its handshakes have taken.
-    ///
     /// # Errors
     /// [`Error::Unreachable`] if it does not respond in time.
     pub async fn report_of(
@@ -81,12 +79,9 @@ impl Client {
         route: impl Into<Route>,
         timeout: Duration,
     ) -> Result<Report, Error> {
-        let route = route.into();
+        let (route, deadline) = (route.into(), Instant::now() + timeout);
         let connect = |timeout| link::control(&route, self.credentials(), timeout);
-        let began = Instant::now();
-        let control = connect(timeout).await?;
-        let deadline = began + timeout.max(2 * began.elapsed());
-        match control.report(deadline).await {
+        match connect(timeout).await?.report(deadline).await {
             // The token was revoked after the handshake. A second handshake looks for its replacement.
             Err(Error::Unauthenticated { .. }) => {
                 let left = deadline.saturating_duration_since(Instant::now());

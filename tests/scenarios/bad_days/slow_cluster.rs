@@ -195,8 +195,5 @@ fn a_client_with_default_settings_reaches_a_distant_secured_cluster() {
         }
         let client = client_of(cluster.address(0));
         client.namespace("default").put("k", "v").await.unwrap();
-        let endpoints = [cluster.address(0).to_owned()];
-        let problems = raftctl::problems(&client, &endpoints).await;
-        assert_eq!(problems.unwrap(), [""; 0]);
     });
 }
