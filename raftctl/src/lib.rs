@@ -33,7 +33,7 @@ pub async fn problems(
     client: &common::Client,
     endpoints: &[String],
 ) -> Result<Vec<String>, common::Error> {
-    Ok(cluster::ask(client, endpoints, cluster::MEMBER_TIMEOUT)
+    Ok(cluster::ask(client, endpoints, std::time::Duration::MAX)
         .await?
         .reasons())
 }
@@ -48,7 +48,7 @@ pub async fn tolerates(
     client: &common::Client,
     endpoints: &[String],
 ) -> Result<usize, common::Error> {
-    let survey = cluster::ask(client, endpoints, cluster::MEMBER_TIMEOUT).await?;
+    let survey = cluster::ask(client, endpoints, std::time::Duration::MAX).await?;
     Ok(survey.counts().tolerates)
 }
 

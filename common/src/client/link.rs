@@ -269,6 +269,12 @@ where
     }
 }
 
+fn no_reply(timeout: Duration) -> Error {
+    Error::Unreachable {
+        reason: format!("no reply within {}", format_duration(timeout)),
+    }
+}
+
 async fn connect_once<Req, Resp>(
     address: &str,
     credentials: Option<&Credentials>,
@@ -311,10 +317,8 @@ where
         }
     }
     .await;
-    let late = |_| Error::Unreachable {
-        reason: format!("no reply within {}", format_duration(timeout)),
-    };
-    let (connection, reply) = opened.map_err(late)?.map_err(|error| match error.kind() {
+    let opened = opened.map_err(|_| no_reply(timeout))?;
+    let (connection, reply) = opened.map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => Error::Unauthenticated {
             message: error.to_string(),
         },
@@ -366,8 +370,14 @@ pub(super) async fn control(
         client: ControlClient::new(client_config(), connection).spawn(),
         relayed,
     };
+    // This timeout is the deadline of a whole request, so a distant member gets no extra time.
+    let open = |address, hello, timeout| async move {
+        tokio::time::timeout(timeout, connect(address, credentials, hello, timeout))
+            .await
+            .unwrap_or_else(|_| Err(no_reply(timeout)))
+    };
     let hello = Hello::new(Service::Control, true);
-    let mut direct = Box::pin(connect(&route.address, credentials, hello.clone(), timeout));
+    let mut direct = Box::pin(open(&route.address, hello.clone(), timeout));
     let Some((relay, id)) = &route.relay else {
         return Ok(connected(direct.await?, false));
     };
@@ -382,7 +392,7 @@ pub(super) async fn control(
     };
     let timeout = timeout.saturating_sub(HEAD_START);
     let needs_relay = credentials.is_some_and(|it| it.elsewhere(&route.address).is_some());
-    match (connect(relay, credentials, hello, timeout).await, failure) {
+    match (open(relay, hello, timeout).await, failure) {
         (Ok(opened), _) => Ok(connected(opened, true)),
         // Only the relay has tried to reach the member.
         (Err(error), _) if needs_relay => Err(error),

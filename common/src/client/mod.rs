@@ -79,7 +79,8 @@ pub struct ClientConfig {
     pub timeout: Duration,
     /// How long one connection attempt may take, with the handshake.
     ///
-    /// A distant member that has accepted the connection in this time gets more for its handshakes.
+    /// A distant member that has accepted the connection in this time gets more for its handshakes, but a request
+    /// never exceeds `timeout`.
     pub connect_timeout: Duration,
     /// For a member that forwards requests: make one attempt, and never ask another member to
     /// forward. The writes have the tags of [`Client::with_tag`].

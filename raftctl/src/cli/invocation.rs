@@ -146,8 +146,7 @@ impl Invocation {
     pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
         let mut addresses = self.endpoints.clone();
         addresses.extend_from_slice(also);
-        let timeout = self.timeout.min(MEMBER_TIMEOUT);
-        let survey = cluster::ask(&self.client(), &addresses, timeout).await?;
+        let survey = cluster::ask(&self.client(), &addresses, self.timeout).await?;
         self.remember(survey.addresses());
         Ok(survey)
     }

@@ -10,13 +10,16 @@ use common::{
     types::{Lag, Member, MemberDetails, MemberStatus, Role, TransferDirection},
 };
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::Instant};
 
 use super::{CatchUp, Health, Kind, MemberReport, Survey, label};
 
 /// The longest time for a connection attempt or the status of one member. A member that is down must
 /// not use up the time of a request.
 pub(crate) const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The same for a distant member. TCP, TLS, the hello and the status take a round trip each.
+pub(crate) const DISTANT_TIMEOUT: Duration = MEMBER_TIMEOUT.saturating_mul(3);
 
 /// How long a member that responded through another one has to accept a connection. Behind a firewall, each survey waits
 /// this long.
@@ -36,12 +39,30 @@ const QUORUM_LOST: Duration = Duration::from_secs(3);
 /// An address and its reply.
 pub(crate) type Reply = (String, Result<MemberStatus, Error>);
 
-/// Asks the endpoints and every member that they name, with the credentials of a client. Each has
-/// `timeout` to respond, and more if the others say that the cluster is slow.
+/// Asks the endpoints and every member that they name, with the credentials of a client.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no member responds.
+/// [`Error::Unreachable`] if no member responds. That takes no longer than `limit`.
 pub(crate) async fn ask(
+    client: &Client,
+    endpoints: &[String],
+    limit: Duration,
+) -> Result<Survey, Error> {
+    let began = Instant::now();
+    let survey = ask_once(client, endpoints, limit.min(MEMBER_TIMEOUT)).await;
+    let has_timed_out = began.elapsed() >= MEMBER_TIMEOUT;
+    let left = limit.saturating_sub(began.elapsed());
+    match survey {
+        // The whole cluster may be far away.
+        Err(Error::Unreachable { .. }) if has_timed_out && left > MEMBER_TIMEOUT => {
+            ask_once(client, endpoints, left.min(DISTANT_TIMEOUT)).await
+        }
+        survey => survey,
+    }
+}
+
+/// Each member has `timeout` to respond, and more if the others say that the cluster is slow.
+async fn ask_once(
     client: &Client,
     endpoints: &[String],
     timeout: Duration,

@@ -33,7 +33,9 @@ use crate::output::{
     Exit, Failure,
     text::{counted, counted_as, size},
 };
-pub(crate) use ask::{MEMBER_TIMEOUT, Reply, allowance, ask, assemble, peer_address};
+pub(crate) use ask::{
+    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, assemble, peer_address,
+};
 use effect::Counts;
 pub(crate) use findings::{Finding, Weight};
 pub(crate) use upgrade::NextStep;

@@ -30,7 +30,10 @@ use super::{
     widgets::value::{Form, OneLine},
 };
 use crate::{
-    cluster::MEMBER_TIMEOUT, connection::browse, output::Failure, system::editor::not_text,
+    cluster::{DISTANT_TIMEOUT, MEMBER_TIMEOUT},
+    connection::browse,
+    output::Failure,
+    system::editor::not_text,
 };
 
 /// How long the leader may take to reply to a read before any member is asked.
@@ -429,7 +432,7 @@ async fn poll(
         timeout = if result.is_ok() {
             MEMBER_TIMEOUT
         } else {
-            3 * MEMBER_TIMEOUT
+            DISTANT_TIMEOUT
         };
         let (address, took) = (route.address().to_owned(), began.elapsed());
         let reply: Reply = Box::new(move |it| {

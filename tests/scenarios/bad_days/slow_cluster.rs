@@ -195,5 +195,14 @@ fn a_client_with_default_settings_reaches_a_distant_secured_cluster() {
         }
         let client = client_of(cluster.address(0));
         client.namespace("default").put("k", "v").await.unwrap();
+        let endpoints = [cluster.address(0).to_owned()];
+        let problems = raftctl::problems(&client, &endpoints).await;
+        assert_eq!(problems.unwrap(), [""; 0]);
+
+        // The distance does not extend a timeout that the program has chosen. The clock is simulated.
+        let began = tokio::time::Instant::now();
+        let status = client.status_of(cluster.address(0), Duration::from_secs(1));
+        assert!(status.await.is_err());
+        assert!(began.elapsed() < Duration::from_millis(1100));
     });
 }
