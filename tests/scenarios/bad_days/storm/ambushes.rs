@@ -4,7 +4,7 @@
 
 use std::{ptr, time::Duration};
 
-use common::types::TransferLeaderRequest;
+use common::{Client, types::TransferLeaderRequest};
 use daemon::program::simulated::Point;
 use futures::future::join_all;
 use rand::RngExt;
@@ -28,17 +28,22 @@ enum Moment {
     Write,
     /// A write is committed, and its client does not know that yet.
     Reply,
-    /// The log gets a new segment, and a snapshot replaces the old ones.
+    /// The log has just got a new segment.
+    Rotation,
+    /// A snapshot replaces the old segments of the log.
     Compaction,
     /// A member gets the snapshot of the leader.
     CatchUp,
 }
 
 impl Moment {
-    const ALL: [Self; 5] = [
+    /// An election counts twice, because its dangerous moments are the shortest.
+    const ALL: [Self; 7] = [
+        Self::Election,
         Self::Election,
         Self::Write,
         Self::Reply,
+        Self::Rotation,
         Self::Compaction,
         Self::CatchUp,
     ];
@@ -48,7 +53,7 @@ impl Moment {
         match self {
             Self::Election => &[LogVoteBefore, LogVoteBefore, LogVoteAfter],
             Self::Write => &[LogAppendAfter, WalSyncBefore, WalSyncAfter],
-            Self::Reply => &[ApplyBefore, ApplyAfter],
+            Self::Reply | Self::Rotation => &[ApplyBefore, ApplyAfter],
             Self::Compaction => &[
                 SnapshotRenameBefore,
                 SnapshotRenameAfter,
@@ -63,6 +68,15 @@ impl Moment {
             ],
         }
     }
+}
+
+/// Writes more than a segment of the log.
+async fn fill_segment(client: &Client) {
+    let space = client.namespace(BULK);
+    for _ in 0..4 {
+        let _ = space.put("large", vec![3; 530_000]).await;
+    }
+    let _ = space.delete("large").await;
 }
 
 impl Storm {
@@ -103,6 +117,7 @@ impl Storm {
             },
             // The probes write all the time.
             Moment::Write | Moment::Reply => {}
+            Moment::Rotation => fill_segment(&client).await,
             Moment::Compaction => _ = self.requests.spawn_local(self.compact()),
             Moment::CatchUp => {
                 self.begin(victim, Fault::Isolated).await;
@@ -118,11 +133,7 @@ impl Storm {
     fn compact(&self) -> impl Future<Output = ()> + use<> {
         let (client, founders, patience) = (self.client(), self.founders(), self.stretch(PATIENCE));
         async move {
-            let space = client.namespace(BULK);
-            for _ in 0..3 {
-                let _ = space.put("large", vec![3; 600_000]).await;
-            }
-            let _ = space.delete("large").await;
+            fill_segment(&client).await;
             join_all(
                 founders
                     .iter()
