@@ -2,7 +2,7 @@
 //!
 //! [`rules`] has the rules of each request. All limits are checked before a command is proposed, so a request
 //! that exceeds one certainly had no effect. [`route`] runs what needs the leader: here, or at the leader.
-//! [`admission`] decides whether the cluster has room for a write. [`fitness`] ends the waits of clients while this
+//! [`admission`] decides whether the cluster has room for a write. [`health`] ends the waits of clients while this
 //! member is sick.
 
 // A wildcard would decide for a variant that is added later.
@@ -25,8 +25,8 @@ mod census;
 mod compat;
 mod data;
 pub(crate) mod etcd;
-mod fitness;
 mod follower;
+mod health;
 mod history;
 mod large_change;
 mod limits;
@@ -79,8 +79,8 @@ use backup::{Stream, backups};
 use budget::{Account, Budget, pool::Pool};
 use cache_reads::CacheReads;
 use census::Census;
-use fitness::Fitness;
 use follower::FollowerReads;
+use health::fitness::Fitness;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
 };
@@ -93,7 +93,7 @@ pub use start::Stage;
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
 pub(crate) use census::Other;
-pub(crate) use fitness::{Dismissal, Stay, Unfit};
+pub(crate) use health::fitness::{Dismissal, Stay, Unfit};
 pub(crate) use large_change::is_locked_by;
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;

@@ -21,8 +21,7 @@ use common::{Client, Error};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
-use super::Service;
-use crate::process::deadline;
+use crate::{process::deadline, service::Service};
 
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
@@ -143,7 +142,7 @@ struct Record {
     respite: Respite,
 }
 
-pub(super) struct Fitness {
+pub(in crate::service) struct Fitness {
     verdict: watch::Sender<Option<Unfit>>,
     sheds: watch::Sender<bool>,
     record: Mutex<Record>,
@@ -260,7 +259,7 @@ impl Service {
     }
 
     /// Publishes a new verdict, and returns it.
-    pub(super) fn judge(&self) -> Option<Unfit> {
+    pub(in crate::service) fn judge(&self) -> Option<Unfit> {
         let mut record = self.fitness.record.lock();
         let verdict = self.examine(&mut record);
         let is_sick = matches!(
