@@ -366,7 +366,7 @@ bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, 
 	cargo build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
 
-reference: setup ## Update the pages on commands and settings from the help of the programs
+reference: setup ## Update the pages on commands, settings and problems from the programs
 	@WRITE_REFERENCE=1 $(MAKE) --no-print-directory test-one NAME=cli::docs::reference
 
 screenshots: optimized ## Update the pictures of the README with the real program

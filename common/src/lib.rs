@@ -41,6 +41,8 @@
 
 pub mod api;
 pub mod client;
+#[doc(hidden)]
+pub mod compat;
 mod error;
 #[cfg(feature = "json")]
 pub mod json;

@@ -136,11 +136,12 @@ groups:
           description: Replace the files of `--tls-cert` and `--tls-key`. The member needs no restart.
 
       - alert: RaftnodeAlarm
-        expr: raftnode_alarms > 0
+        # Members before 0.5 report no codes.
+        expr: raftnode_problems{severity="problem"} > 0 or on (job, instance) raftnode_alarms > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} reports a problem"
+          summary: "{{ $labels.instance }} reports a problem{{ with $labels.code }}: {{ . }}{{ end }}"
           description: "`raftctl status` explains it."
 
       - alert: RaftnodeQuotaNearLimit

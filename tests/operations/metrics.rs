@@ -64,6 +64,25 @@ fn scrape(cluster: &Cluster, index: usize, path: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_problem_has_the_same_code_in_health_status_and_metrics() {
+    let cluster = Cluster::single(&["--fsync", "never"]).await;
+    let sample = r#"raftnode_problems{code="fsync_off",severity="problem"} 1"#;
+    assert!(scrape(&cluster, 0, "/metrics").contains(sample));
+
+    let status: Value = serde_json::from_str(&scrape(&cluster, 0, "/v1/status")).expect("JSON");
+    let problem = &status["problems"][0];
+    assert_eq!(problem["code"], "fsync_off");
+    assert_eq!(problem["remedy"], "restart it without --fsync never");
+    assert_eq!(problem["message"], status["alarms"][0]);
+
+    let health = cluster.raftctl(0).run(&["health", "-o", "json"]);
+    let health: Value = serde_json::from_slice(&health.stdout).expect("JSON");
+    assert_eq!(health["codes"][0], "fsync_off");
+    assert_eq!(health["findings"][0]["code"], "fsync_off");
+    assert_eq!(health["findings"][0]["causes"][0], *problem);
+}
+
+#[tokio::test]
 async fn metrics_count_namespaces_and_their_content() {
     let cluster = Cluster::single(&[]).await;
     for command in [

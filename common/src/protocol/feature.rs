@@ -129,6 +129,8 @@ features! {
         BitmapValues,
         /// An undo of one key reverts its value if the key keeps its lease.
         LeasedUndo,
+        /// A member that refuses a snapshot sends the code of its problem.
+        RefusalCodes,
     }
 }
 

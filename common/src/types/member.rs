@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{FeatureLevel, NodeId};
+use super::{FeatureLevel, NodeId, Problem};
 
 /// The leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +180,9 @@ pub struct MemberDetails {
     pub disputing: Vec<u64>,
     /// The milliseconds that it adds to its timeouts, because of the round trips and syncs that it has measured.
     pub allowance_ms: u64,
+    /// Its alarms and notices, each with a code and a remedy.
+    #[cfg_attr(feature = "json", schema(inline))]
+    pub problems: Vec<Problem>,
 }
 
 /// A file system.

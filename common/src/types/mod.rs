@@ -11,6 +11,7 @@ mod command;
 mod history;
 mod member;
 mod preview;
+mod problem;
 mod query;
 mod rejection;
 mod scrub;
@@ -45,6 +46,7 @@ pub use member::{
     TransferLeaderRequest,
 };
 pub use preview::*;
+pub use problem::{Problem, ProblemCode, Severity};
 pub use query::*;
 pub use scrub::ScrubStatus;
 pub use support::{Diagnostics, SetLogLevelRequest, SlowRequest};

@@ -1,22 +1,20 @@
 //! Problems of the cluster, and their remedies.
 //!
-//! - An *outage*: writes fail, because there is no leader or no majority.
-//! - A *problem*: the cluster works, but somebody should do something. A member does not respond, is
-//!   far behind, reports an alarm, rejects writes, has clients that wait for memory, cannot connect
-//!   to another one, or its disk is nearly full.
-//! - A *notice*: all is well, but may not stay so. A member joins, versions differ, log syncs are
-//!   slow, quotas fill up.
+//! Each member reports its own problems. This file adds those that only show in the reports of all members together,
+//! such as a lost majority.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
+use common::{
+    compat,
+    types::{Problem, ProblemCode, Severity},
+};
+
 use super::{CatchUp, Health, Kind, MemberReport, Survey, label, used_percent};
 use crate::output::{
-    read_only_advice,
     shell::option,
     text::{counted_as, milliseconds, rounded, size},
 };
-
-pub(super) const NO_LEADER: &str = "no leader";
 
 /// A disk with less free space, in percent, is a problem, unless [`DISK_ENOUGH`] is free.
 const DISK_PROBLEM: u64 = 5;
@@ -30,55 +28,55 @@ const DISK_ENOUGH: u64 = 10 << 30;
 /// A higher 99th percentile of log sync times slows writes down.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
-#[strum(serialize_all = "snake_case")]
-pub(crate) enum Weight {
-    Notice,
-    Problem,
-    Outage,
-}
-
-/// Something that an operator should know.
+/// A line of `raftctl health`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    pub(crate) weight: Weight,
+    pub(crate) problem: Problem,
     /// The member that it is about.
     pub(crate) member: Option<u64>,
-    pub(crate) what: String,
-    /// The remedy, with the command to type if there is one.
-    pub(crate) help: Option<String>,
+    /// The reported problems that it sums up.
+    pub(crate) causes: Vec<Problem>,
+}
+
+impl From<Problem> for Finding {
+    fn from(problem: Problem) -> Self {
+        Self {
+            problem,
+            member: None,
+            causes: Vec::new(),
+        }
+    }
 }
 
 impl Finding {
-    pub(crate) fn new(weight: Weight, what: impl Into<String>, help: impl Into<String>) -> Self {
-        let help = Some(help.into()).filter(|help| !help.is_empty());
+    fn about(seen: &MemberReport, problem: Problem) -> Self {
         Self {
-            weight,
-            member: None,
-            what: what.into(),
-            help,
+            member: Some(seen.member.id),
+            ..problem.into()
         }
     }
 
-    fn about(mut self, seen: &MemberReport) -> Self {
-        self.member = Some(seen.member.id);
-        self
+    /// Returns its own code, and those of its causes.
+    pub(crate) fn codes(&self) -> impl Iterator<Item = ProblemCode> {
+        self.causes
+            .iter()
+            .chain([&self.problem])
+            .map(|problem| problem.code)
     }
 }
 
 impl Survey {
     /// Returns everything that an operator should know, outages first.
     pub(crate) fn findings(&self) -> Vec<Finding> {
-        let mut findings = self.outages();
+        let mut findings = Vec::from_iter(self.outages().into_iter().map(Finding::from));
         for seen in &self.members {
             findings.extend(self.trouble(seen));
             findings.extend(disk(seen));
             findings.extend(memory_waits(seen));
         }
         findings.extend(self.broken_links().map(broken_link));
-        let help = "`raftctl members invite` adds another one".to_owned();
         let even = even_voters(self.voters);
-        findings.extend(even.map(|what| Finding::new(Weight::Notice, what, help)));
+        findings.extend(even.map(|what| Problem::new(ProblemCode::EvenVoters, what).into()));
         findings.extend(self.versions());
         findings.extend(self.upgrade().finding());
         for seen in &self.members {
@@ -87,7 +85,7 @@ impl Survey {
         }
         findings.extend(self.reported());
         // The sort is stable.
-        findings.sort_by_key(|finding| Reverse(finding.weight));
+        findings.sort_by_key(|finding| Reverse(finding.problem.severity));
         findings
     }
 
@@ -96,64 +94,62 @@ impl Survey {
         format!("raftctl members invite{}", option("replace", name))
     }
 
-    fn outages(&self) -> Vec<Finding> {
-        let outage = |what: String, help: String| Finding::new(Weight::Outage, what, help);
-        let mut found = Vec::new();
-        if self.voters == 0 {
-            found.push(match self.waits_to_be_added() {
-                Some(address) => outage(
-                    "the node belongs to no cluster".to_owned(),
-                    format!("`raftctl -e MEMBER members add {address}` adds it to a cluster"),
-                ),
-                None if self
-                    .members
-                    .iter()
-                    .any(|seen| seen.health == Health::Starting) =>
-                {
-                    outage(
-                        "no member that responds has finished its start".to_owned(),
-                        "name the other members in --endpoints, if there are any".to_owned(),
-                    )
-                }
-                None => outage(
-                    "the cluster is not formed yet".to_owned(),
-                    "start the other nodes of --peers".to_owned(),
-                ),
-            });
-            return found;
+    /// Explains why there are no voters.
+    fn no_cluster(&self) -> Problem {
+        let outage = |message| Problem::new(ProblemCode::NoCluster, message);
+        if let Some(address) = self.waits_to_be_added() {
+            let remedy = format!("`raftctl -e MEMBER members add {address}` adds it to a cluster");
+            outage("the node belongs to no cluster").with_remedy(remedy)
+        } else if self
+            .members
+            .iter()
+            .any(|seen| seen.health == Health::Starting)
+        {
+            outage("no member that responds has finished its start")
+                .with_remedy("name the other members in --endpoints, if there are any")
+        } else {
+            outage("the cluster is not formed yet")
         }
+    }
+
+    fn outages(&self) -> Vec<Problem> {
+        if self.voters == 0 {
+            return vec![self.no_cluster()];
+        }
+        let mut found = Vec::new();
         if self.lacks_voters() {
             let down = self.membership().filter(|seen| !seen.is_up());
             let down: Vec<&str> = down.map(|seen| label(&seen.member)).collect();
-            let (up, voters, quorum) = (self.voters_up, self.voters, self.quorum());
+            let message = format!(
+                "{} of {} voters up, {} needed",
+                self.voters_up,
+                self.voters,
+                self.quorum()
+            );
             // Not `raftnoded recover`: only an operator can know that members are lost for good.
-            found.push(outage(
-                format!("{up} of {voters} voters up, {quorum} needed"),
-                format!("start {} again, or restore the network", down.join(", ")),
-            ));
+            let remedy = format!("start {} again, or restore the network", down.join(", "));
+            found.push(Problem::new(ProblemCode::NoQuorum, message).with_remedy(remedy));
         }
-        let helps = |help: &str| match self.voters_up >= self.quorum() {
-            true => help.to_owned(),
-            false => String::new(),
+        // While too few voters are up, no other remedy helps.
+        let outage = |code, message: &str| {
+            let problem = Problem::new(code, message);
+            if self.voters_up >= self.quorum() {
+                problem
+            } else {
+                problem.without_remedy()
+            }
         };
         if let Some(since) = self.quorum_lost {
             let seconds = since.as_secs_f64();
-            found.push(outage(
-                format!("the leader has not heard from a majority for {seconds:.1} s"),
-                helps("check the network between the members"),
-            ));
+            let message = format!("the leader has not heard from a majority for {seconds:.1} s");
+            found.push(outage(ProblemCode::LeaderCutOff, &message));
         }
         if found.is_empty() && self.is_stalled() {
-            found.push(outage(
-                "no majority stores the entries of the leader".to_owned(),
-                "check the disks of the members that are behind".to_owned(),
-            ));
+            let message = "no majority stores the entries of the leader";
+            found.push(Problem::new(ProblemCode::CommitStalled, message));
         }
         if self.leader.is_none() {
-            found.push(outage(
-                NO_LEADER.to_owned(),
-                helps("wait for the election: `raftctl status --watch`"),
-            ));
+            found.push(outage(ProblemCode::NoLeader, "no leader"));
         }
         found
     }
@@ -169,39 +165,35 @@ impl Survey {
     /// Returns what prevents a member from working.
     fn trouble(&self, seen: &MemberReport) -> Option<Finding> {
         let name = label(&seen.member);
-        let help = match seen.health {
+        let mut causes = seen.problems();
+        causes.retain(|cause| cause.severity > Severity::Notice);
+        let codes = || causes.iter().map(|cause| cause.code);
+        let code = match seen.health {
             Health::Ok | Health::Joining => return None,
             Health::Waiting if self.voters > 0 => {
                 let address = &seen.member.client_address;
-                let help = format!("`raftctl members add {address}` adds it");
-                let what = format!("{name} waits to be added");
-                return Some(Finding::new(Weight::Notice, what, help).about(seen));
+                let problem = Problem::new(
+                    ProblemCode::NodeWaiting,
+                    format!("{name} waits to be added"),
+                )
+                .with_remedy(format!("`raftctl members add {address}` adds it"));
+                return Some(Finding::about(seen, problem));
             }
             Health::Waiting if self.waits_to_be_added().is_some() => return None,
-            Health::Starting | Health::Unreachable
-                if seen.detail().contains("waits for disk space") =>
-            {
-                "free some space on its disk; it then continues by itself".to_owned()
+            _ if codes().any(|code| code == ProblemCode::WaitsForDisk) => ProblemCode::WaitsForDisk,
+            Health::Unreachable if self.differs(seen.member.id) => ProblemCode::DataDiffers,
+            Health::Unreachable => ProblemCode::MemberUnreachable,
+            Health::CatchingUp => ProblemCode::MemberBehind,
+            Health::Removed => ProblemCode::MemberRemoved,
+            Health::ReadOnly | Health::Alarm => {
+                let full = codes().find(|code| code.rejects_writes());
+                full.or(codes().next()).unwrap_or(ProblemCode::Other)
             }
-            Health::Unreachable if self.differs(seen.member.id) => format!(
-                "keep its data directory, which may have writes that the others lack, and replace it: `{}`",
-                self.command_to_replace(seen)
-            ),
-            // Without a quorum, no member can be replaced.
-            Health::Unreachable if self.has_quorum() => format!(
-                "start it again; if it is permanently lost, `{}`",
-                self.command_to_replace(seen)
-            ),
-            // It cannot reach the deletes in the log, so it needs a snapshot without the values.
-            _ if lacks_memory_to_catch_up(seen) => {
-                "give it more memory; or delete keys, erase their history with \
-                 `raftctl history purge NS --all`, and run `raftctl snapshot trigger`"
-                    .to_owned()
-            }
-            Health::ReadOnly => read_only_advice(&seen.detail()).to_owned(),
-            Health::CatchingUp => "`raftctl status --watch` shows the progress".to_owned(),
-            Health::Removed => "stop its process".to_owned(),
-            _ => String::new(),
+            Health::Starting
+            | Health::Electing
+            | Health::Forming
+            | Health::Waiting
+            | Health::Stopping => ProblemCode::MemberNotReady,
         };
         let mut details = vec![seen.detail()];
         if matches!(seen.health, Health::CatchingUp | Health::Unreachable) {
@@ -212,7 +204,35 @@ impl Survey {
         if !details.is_empty() {
             what.push_str(&format!(" ({})", details.join(", ")));
         }
-        Some(Finding::new(Weight::Problem, what, help).about(seen))
+        let mut problem = Problem::new(code, what);
+        problem.remedy = self.remedy(seen, code);
+        Some(Finding {
+            causes,
+            ..Finding::about(seen, problem)
+        })
+    }
+
+    /// Returns the remedy for the trouble of a member, in view of the whole cluster.
+    fn remedy(&self, seen: &MemberReport, code: ProblemCode) -> Option<String> {
+        let replace = self.command_to_replace(seen);
+        match code {
+            ProblemCode::DataDiffers => Some(format!(
+                "keep its data directory, which may have writes that the others lack, and replace it: `{replace}`"
+            )),
+            // Without a quorum, no member can be replaced.
+            ProblemCode::MemberUnreachable => self
+                .has_quorum()
+                .then(|| format!("start it again; if it is permanently lost, `{replace}`")),
+            // It cannot reach the deletes in the log, so it needs a snapshot without the values.
+            _ if lacks_memory_to_catch_up(seen) => Some(
+                "give it more memory; or delete keys, erase their history with \
+                 `raftctl history purge NS --all`, and run `raftctl snapshot trigger`"
+                    .to_owned(),
+            ),
+            // The message quotes the alarms, which have their own advice.
+            _ if seen.health == Health::Alarm || code == ProblemCode::MemberNotReady => None,
+            _ => Some(code.remedy().to_owned()),
+        }
     }
 
     fn versions(&self) -> Option<Finding> {
@@ -227,22 +247,28 @@ impl Survey {
         let groups = groups.map(|(version, names)| format!("{version} ({})", names.join(", ")));
         let groups: Vec<String> = groups.collect();
         let what = format!("versions differ: {}", groups.join(", "));
-        let help = "upgrade all members to the same release";
-        (groups.len() > 1).then(|| Finding::new(Weight::Notice, what, help))
+        (groups.len() > 1).then(|| Problem::new(ProblemCode::VersionsDiffer, what).into())
     }
 
     /// Returns the notices of the leader or, without one, of all members.
     pub(crate) fn reported(&self) -> Vec<Finding> {
-        let mut notices: Vec<&String> = match self.leader_status() {
-            Some(leader) => leader.notices.iter().collect(),
-            None => {
-                let reports = self.members.iter().filter_map(MemberReport::status);
-                reports.flat_map(|status| &status.notices).collect()
+        let leader = self.leader_status();
+        let reporters = self
+            .members
+            .iter()
+            .filter(|seen| leader.is_none() || seen.status() == leader);
+        let mut notices = Vec::from_iter(reporters.flat_map(MemberReport::problems));
+        notices.retain(|problem| problem.severity == Severity::Notice);
+        notices.sort_unstable_by(|a, b| a.message.cmp(&b.message));
+        notices.dedup_by(|a, b| compat::sentence(a) == compat::sentence(b));
+        let notice = |cause: Problem| {
+            let mut problem = cause.clone().without_remedy();
+            problem.message = compat::sentence(&cause);
+            Finding {
+                causes: vec![cause],
+                ..problem.into()
             }
         };
-        notices.sort_unstable();
-        notices.dedup();
-        let notice = |what: &String| Finding::new(Weight::Notice, what, "");
         notices.into_iter().map(notice).collect()
     }
 }
@@ -270,7 +296,13 @@ fn behind(seen: &MemberReport) -> Option<String> {
 
 fn lacks_memory_to_catch_up(seen: &MemberReport) -> bool {
     let has_stopped = seen.health == Health::ReadOnly || !seen.keeps_up;
-    has_stopped && behind(seen).is_some() && seen.detail().contains("--max-memory")
+    let is_memory = |problem: &Problem| {
+        matches!(
+            problem.code,
+            ProblemCode::MemoryLow | ProblemCode::MemoryFull | ProblemCode::SnapshotTooLarge
+        )
+    };
+    has_stopped && behind(seen).is_some() && seen.problems().iter().any(is_memory)
 }
 
 fn disk(seen: &MemberReport) -> Option<Finding> {
@@ -280,32 +312,27 @@ fn disk(seen: &MemberReport) -> Option<Finding> {
     if status.read_only.is_some() || disk.free >= DISK_ENOUGH || free >= DISK_NOTICE.into() {
         return None;
     }
-    let is_problem = free < DISK_PROBLEM.into();
-    let weight = if is_problem {
-        Weight::Problem
+    let code = if free < DISK_PROBLEM.into() {
+        ProblemCode::FileSystemNearlyFull
     } else {
-        Weight::Notice
+        ProblemCode::FileSystemFilling
     };
     let (name, used, free) = (label(&seen.member), used_percent(disk), size(disk.free));
     let what = format!("{name}: disk {used} % full, {free} free");
-    let help = "free disk space; a member with a full disk accepts no writes";
-    Some(Finding::new(weight, what, help).about(seen))
+    Some(Finding::about(seen, Problem::new(code, what)))
 }
 
 fn broken_link((from, to, address): (&MemberReport, &MemberReport, &str)) -> Finding {
     let (name, other) = (label(&from.member), label(&to.member));
     let what = format!("{name} cannot connect to {other} at {address}");
-    let help = "check the firewall and the network; a change of the leader needs this link, so stop no member";
-    Finding::new(Weight::Problem, what, help).about(from)
+    Finding::about(from, Problem::new(ProblemCode::LinkBroken, what))
 }
 
 fn memory_waits(seen: &MemberReport) -> Option<Finding> {
     let waiting = seen.details.as_ref()?.waiting_for_memory;
     let requests = counted_as(waiting, "request waits", "requests wait");
     let what = format!("{}: {requests} for memory", label(&seen.member));
-    let help =
-        "look for slow or flooding clients with `raftctl clients`, or give the member more memory";
-    (waiting > 0).then(|| Finding::new(Weight::Problem, what, help).about(seen))
+    (waiting > 0).then(|| Finding::about(seen, Problem::new(ProblemCode::RequestsWait, what)))
 }
 
 /// Returns the progress of a member that joins or receives a snapshot.
@@ -326,18 +353,14 @@ fn progress(seen: &MemberReport) -> Option<Finding> {
     let percent = seen.catch_up.and_then(CatchUp::percent);
     let percent = percent.map_or_else(String::new, |percent| format!(" ({percent} %)"));
     let what = format!("{} {progress}{percent}", label(&seen.member));
-    let help = if joins {
-        "it becomes a voter once it has caught up"
-    } else {
-        ""
-    };
-    Some(Finding::new(Weight::Notice, what, help).about(seen))
+    let mut problem = Problem::new(ProblemCode::MemberReceiving, what);
+    problem.remedy = joins.then(|| "it becomes a voter once it has caught up".to_owned());
+    Some(Finding::about(seen, problem))
 }
 
 fn slow_sync(seen: &MemberReport) -> Option<Finding> {
     let latency = seen.status()?.fsync_p99;
     let (name, time) = (label(&seen.member), milliseconds(latency));
     let what = format!("{name}: the 99th percentile of log sync times is {time}");
-    let help = "check whether its disk is slow or overloaded";
-    (latency >= SLOW_SYNC).then(|| Finding::new(Weight::Notice, what, help).about(seen))
+    (latency >= SLOW_SYNC).then(|| Finding::about(seen, Problem::new(ProblemCode::SlowSync, what)))
 }

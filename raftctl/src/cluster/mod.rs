@@ -25,7 +25,11 @@ use std::time::Duration;
 use common::{
     Error,
     client::Route,
-    types::{Disk, Lag, Member, MemberDetails, MemberStatus, NamespaceInfo, Role},
+    compat,
+    types::{
+        Disk, Lag, Member, MemberDetails, MemberStatus, NamespaceInfo, Problem, ProblemCode, Role,
+        Severity,
+    },
 };
 use strum::IntoStaticStr;
 
@@ -37,7 +41,7 @@ pub(crate) use ask::{
     DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, assemble, peer_address,
 };
 use effect::Counts;
-pub(crate) use findings::{Finding, Weight};
+pub(crate) use findings::Finding;
 pub(crate) use upgrade::NextStep;
 
 /// If the leader heard from a majority within this time, a majority is up, even if it does not
@@ -157,15 +161,32 @@ pub(crate) struct MemberReport {
 }
 
 impl MemberReport {
+    /// Returns the problems that the member reports.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        match (&self.answer, &self.details) {
+            (Ok(_), Some(details)) if !details.problems.is_empty() => details.problems.clone(),
+            (Ok(status), _) => compat::problems_of(status),
+            // A secured member cannot check a token before it has started, so it replies with an error.
+            (Err(reason), _) => match compat::code_of(reason) {
+                code @ ProblemCode::WaitsForDisk => vec![Problem::new(code, reason)],
+                _ => Vec::new(),
+            },
+        }
+    }
+
     /// Explains the health; empty if its name says everything.
     pub(crate) fn detail(&self) -> String {
         match &self.answer {
             Err(reason) => reason.clone(),
             Ok(status) => match (&status.read_only, self.health) {
                 (Some(reason), Health::ReadOnly) => {
-                    // One of the alarms repeats the reason.
-                    let others = status.alarms.iter().filter(|it| !it.contains(reason));
-                    others.fold(reason.clone(), |all, alarm| format!("{all}; {alarm}"))
+                    let is_other = |problem: &Problem| {
+                        problem.severity > Severity::Notice && !problem.code.rejects_writes()
+                    };
+                    let others = self.problems().into_iter().filter(is_other);
+                    others.fold(reason.clone(), |all, other| {
+                        format!("{all}; {}", compat::sentence(&other))
+                    })
                 }
                 (_, Health::Removed) => "it is no longer a member".to_owned(),
                 (_, Health::Waiting) => "it belongs to no cluster".to_owned(),
@@ -451,11 +472,11 @@ impl Survey {
             .collect()
     }
 
-    /// Returns the weight of the worst finding.
-    pub(crate) fn worst(&self) -> Weight {
+    /// Returns the severity of the worst finding.
+    pub(crate) fn worst(&self) -> Severity {
         let findings = self.findings().into_iter();
-        let worst = findings.map(|finding| finding.weight).max();
-        worst.unwrap_or(Weight::Notice)
+        let worst = findings.map(|finding| finding.problem.severity).max();
+        worst.unwrap_or(Severity::Notice)
     }
 
     /// Returns the leader.
@@ -464,7 +485,7 @@ impl Survey {
     /// [`Error::NoLeader`] if there is none, or if it has lost its quorum.
     pub(crate) fn leader(&self) -> Result<&Member, Error> {
         let leader = self.leader.as_ref();
-        let leader = leader.filter(|_| self.worst() < Weight::Outage);
+        let leader = leader.filter(|_| self.worst() < Severity::Outage);
         leader.ok_or_else(|| Error::NoLeader {
             reason: self.without_leader(),
         })
@@ -494,20 +515,22 @@ impl Survey {
 
     /// Explains why there is no leader.
     pub(crate) fn without_leader(&self) -> String {
-        let mut reasons = self.reasons();
-        reasons.retain(|reason| reason != findings::NO_LEADER);
-        reasons.join("; ")
+        let problems = self.problems().map(|finding| finding.problem);
+        let reasons = problems.filter(|problem| problem.code != ProblemCode::NoLeader);
+        Vec::from_iter(reasons.map(|reason| reason.message)).join("; ")
     }
 
     /// Returns the outages and problems.
     pub(crate) fn reasons(&self) -> Vec<String> {
-        self.problems().map(|problem| problem.what).collect()
+        self.problems()
+            .map(|finding| finding.problem.message)
+            .collect()
     }
 
     /// Returns the findings that make the cluster unhealthy.
     pub(crate) fn problems(&self) -> impl Iterator<Item = Finding> {
         let findings = self.findings().into_iter();
-        findings.filter(|finding| finding.weight > Weight::Notice)
+        findings.filter(|finding| finding.problem.severity > Severity::Notice)
     }
 }
 

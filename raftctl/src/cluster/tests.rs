@@ -65,8 +65,8 @@ pub(crate) fn status(id: u64, role: Role, leader: Option<u64>) -> MemberStatus {
 
 fn notices(survey: &Survey) -> Vec<String> {
     let findings = survey.findings().into_iter();
-    let notices = findings.filter(|finding| finding.weight == Weight::Notice);
-    notices.map(|notice| notice.what).collect()
+    let notices = findings.filter(|finding| finding.problem.severity == Severity::Notice);
+    notices.map(|notice| notice.problem.message).collect()
 }
 
 /// The replies of these members at their own addresses.
@@ -96,7 +96,7 @@ pub(super) fn all_well() -> Vec<MemberStatus> {
 #[test]
 fn three_responding_members_are_healthy() {
     let survey = survey(all_well(), &[]);
-    assert_eq!(survey.worst(), Weight::Notice);
+    assert_eq!(survey.worst(), Severity::Notice);
     assert_eq!(survey.leader.as_ref().unwrap().name, "n2");
     assert_eq!(
         (survey.voters_up, survey.voters, survey.quorum()),
@@ -129,7 +129,7 @@ fn a_member_that_is_down_is_still_there_and_degrades() {
     assert_eq!(down.health, Health::Unreachable);
     assert_eq!(down.detail(), "Connection refused");
     assert!(survey.has_quorum());
-    assert_eq!(survey.worst(), Weight::Problem);
+    assert_eq!(survey.worst(), Severity::Problem);
     assert_eq!(survey.reasons(), ["n3 unreachable (Connection refused)"]);
 }
 
@@ -139,7 +139,7 @@ fn one_of_three_members_is_no_quorum_even_if_it_leads() {
     leader.since_quorum = Some(Duration::from_secs(2));
     let survey = survey(vec![leader], &[1, 3]);
     let (verdict, reasons) = (survey.worst(), survey.reasons());
-    assert_eq!(verdict, Weight::Outage);
+    assert_eq!(verdict, Severity::Outage);
     assert_eq!(reasons[0], "1 of 3 voters up, 2 needed");
 }
 
@@ -155,7 +155,7 @@ fn members_that_only_this_client_cannot_reach_are_no_outage() {
         let survey = survey(vec![known], &silent);
         assert!(survey.has_quorum());
         assert_eq!(survey.leader.as_ref().unwrap().id, 2);
-        assert_eq!(survey.worst(), Weight::Problem);
+        assert_eq!(survey.worst(), Severity::Problem);
     }
 }
 
@@ -168,7 +168,12 @@ fn no_hint_destroys_data() {
     }
     removed[2].term = 6;
     for survey in [lost, survey(removed, &[])] {
-        let hints = Vec::from_iter(survey.findings().into_iter().filter_map(|it| it.help));
+        let hints = Vec::from_iter(
+            survey
+                .findings()
+                .into_iter()
+                .filter_map(|it| it.problem.remedy),
+        );
         assert!(!hints.is_empty());
         for help in hints {
             for harm in ["recover", "delete", "--force", "--yes"] {
@@ -184,7 +189,7 @@ fn a_leader_that_hears_no_majority_has_no_quorum() {
     answers[0].since_quorum = Some(Duration::from_secs(4));
     let survey = survey(answers, &[]);
     let (verdict, reasons) = (survey.worst(), survey.reasons());
-    assert_eq!(verdict, Weight::Outage);
+    assert_eq!(verdict, Severity::Outage);
     assert_eq!(
         reasons,
         ["the leader has not heard from a majority for 4.0 s"]
@@ -199,7 +204,7 @@ fn an_election_is_seen_as_one() {
     assert_eq!(survey.leader, None);
     assert_eq!(survey.term, 8);
     let (verdict, reasons) = (survey.worst(), survey.reasons());
-    assert_eq!(verdict, Weight::Outage);
+    assert_eq!(verdict, Severity::Outage);
     assert_eq!(
         reasons,
         [
@@ -219,7 +224,7 @@ fn a_leader_only_we_cannot_reach_still_leads() {
     ];
     let survey = survey(answers, &[2]);
     assert_eq!(survey.leader.as_ref().unwrap().id, 2);
-    assert_eq!(survey.worst(), Weight::Problem);
+    assert_eq!(survey.worst(), Severity::Problem);
 }
 
 #[test]
@@ -242,8 +247,25 @@ fn an_alarm_degrades() {
     answers[1].alarms = vec!["disk 95 % full".to_owned()];
     let survey = survey(answers, &[]);
     let (verdict, reasons) = (survey.worst(), survey.reasons());
-    assert_eq!(verdict, Weight::Problem);
+    assert_eq!(verdict, Severity::Problem);
     assert_eq!(reasons, ["n1 alarm (disk 95 % full)"]);
+}
+
+#[test]
+fn the_code_chooses_the_remedy_whatever_the_words_are() {
+    let mut details = MemberDetails::default();
+    details.problems = vec![
+        Problem::new(ProblemCode::BackupFailed, "the disk of the backups is gone"),
+        Problem::new(ProblemCode::MemoryFull, "no room"),
+    ];
+    let mut answers = all_well();
+    compat::describe(&details.problems, &mut answers[1]);
+    let mut survey = survey(answers.clone(), &[]);
+    survey.add_details(&answers[1], &details);
+    let found = survey.findings().remove(0);
+    assert_eq!(found.problem.code, ProblemCode::MemoryFull);
+    assert_eq!(found.problem.remedy, details.problems[1].remedy);
+    assert_eq!(found.causes, details.problems);
 }
 
 #[test]
@@ -253,7 +275,7 @@ fn a_notice_is_no_alarm_and_is_told_once() {
     answers[0].notices = soon_full(85);
     answers[1].notices = soon_full(84);
     let led = survey(answers.clone(), &[]);
-    assert_eq!(led.worst(), Weight::Notice);
+    assert_eq!(led.worst(), Severity::Notice);
     assert_eq!(notices(&led), ["namespace x uses 85 % of its max-keys"]);
     answers[2].notices = soon_full(84);
     let led_from_afar = survey(answers.split_off(1), &[2]);
@@ -278,7 +300,7 @@ fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
     replies.push(("other:7420".to_owned(), Ok(foreign)));
     let survey = assemble(replies, Duration::ZERO).unwrap();
     assert_eq!(survey.members.len(), 3);
-    assert_eq!(survey.worst(), Weight::Notice);
+    assert_eq!(survey.worst(), Severity::Notice);
     assert_eq!(
         survey.remarks,
         [
@@ -322,7 +344,7 @@ fn members_that_wait_for_each_other_are_forming() {
     let survey = survey(vec![forming(1), forming(2)], &[]);
     assert_eq!(survey.members.len(), 2);
     let (verdict, reasons) = (survey.worst(), survey.reasons());
-    assert_eq!(verdict, Weight::Outage);
+    assert_eq!(verdict, Severity::Outage);
     assert_eq!(
         reasons,
         ["the cluster is not formed yet", "n1 forming", "n2 forming"]
@@ -352,7 +374,7 @@ fn a_member_that_waits_for_disk_space_is_starting() {
         "n1 starting (waits for disk space to start)",
     ];
     assert_eq!(survey.reasons(), expected);
-    let help = survey.findings().swap_remove(1).help.unwrap();
+    let help = survey.findings().swap_remove(1).problem.remedy.unwrap();
     assert!(help.contains("free some space"), "{help}");
 }
 
@@ -441,10 +463,10 @@ fn a_majority_that_responds_but_stores_nothing_is_an_outage() {
     let (matched, behind) = (answers[0].last_log, Duration::from_secs(4));
     answers[0].last_log += 1;
     answers[0].lags = vec![lag(1, matched, behind)];
-    assert_eq!(survey(answers.clone(), &[]).worst(), Weight::Problem);
+    assert_eq!(survey(answers.clone(), &[]).worst(), Severity::Problem);
     answers[0].lags.push(lag(3, matched, behind));
     let stalled = survey(answers, &[]);
-    assert!(stalled.worst() == Weight::Outage && !stalled.has_quorum());
+    assert!(stalled.worst() == Severity::Outage && !stalled.has_quorum());
     let reason = "no majority stores the entries of the leader";
     assert_eq!(stalled.reasons()[0], reason);
 }
@@ -460,8 +482,8 @@ fn a_read_only_member_gets_the_right_advice_and_hides_no_alarm() {
         answers[1].alarms = vec![format!("rejects writes: {reason}"), "backup failed".into()];
         let found = survey(answers, &[]).findings().remove(0);
         let what = format!("n1 read-only ({reason}; backup failed)");
-        assert_eq!(found.what, what);
-        assert!(found.help.unwrap().contains(advice));
+        assert_eq!(found.problem.message, what);
+        assert!(found.problem.remedy.unwrap().contains(advice));
     }
 }
 
@@ -480,12 +502,12 @@ fn a_member_that_joins_is_no_problem_and_one_that_is_full_is() {
     newcomer.last_log = 642_456;
     answers.push(newcomer);
     let joined = survey(answers.clone(), &[]);
-    assert_eq!(joined.worst(), Weight::Notice);
+    assert_eq!(joined.worst(), Severity::Notice);
     assert_eq!(joined.members[3].health, Health::Joining);
     assert_eq!(notices(&joined), ["n4 receives the log (49 %)"]);
     answers[1].read_only = Some("its disk is full".to_owned());
     let full = survey(answers, &[]);
-    assert_eq!(full.worst(), Weight::Problem);
+    assert_eq!(full.worst(), Severity::Problem);
     assert_eq!(full.reasons(), ["n1 read-only (its disk is full)"]);
 }
 
@@ -504,12 +526,12 @@ fn empty(id: u64) -> MemberStatus {
 #[test]
 fn a_node_that_waits_to_be_added_says_so() {
     let alone = survey(vec![empty(4)], &[]);
-    assert_eq!(alone.worst(), Weight::Outage);
+    assert_eq!(alone.worst(), Severity::Outage);
     assert_eq!(alone.reasons()[0], "the node belongs to no cluster");
     let mut answers = all_well();
     answers.push(empty(4));
     let beside = survey(answers, &[]);
-    assert_eq!(beside.worst(), Weight::Notice);
+    assert_eq!(beside.worst(), Severity::Notice);
     assert_eq!(beside.membership().count(), 3);
     assert_eq!(notices(&beside), ["n4 waits to be added"]);
 }
@@ -552,11 +574,11 @@ fn a_disk_is_nearly_full_by_share_and_by_size() {
         notices(&with(100 * gib, 9 * gib)),
         ["n1: disk 91 % full, 9.0 GiB free"]
     );
-    assert_eq!(with(100 * gib, 4 * gib).worst(), Weight::Problem);
+    assert_eq!(with(100 * gib, 4 * gib).worst(), Severity::Problem);
     // A twentieth of a large disk is much.
-    assert_eq!(with(10_000 * gib, 100 * gib).worst(), Weight::Notice);
+    assert_eq!(with(10_000 * gib, 100 * gib).worst(), Severity::Notice);
     assert_eq!(notices(&with(10_000 * gib, 100 * gib)), [""; 0]);
-    assert_eq!(with(0, 0).worst(), Weight::Notice);
+    assert_eq!(with(0, 0).worst(), Severity::Notice);
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! The progress of an upgrade, and its next step.
 
-use common::types::{FeatureLevel, MemberDetails, MemberStatus};
+use common::types::{FeatureLevel, MemberDetails, MemberStatus, Problem, ProblemCode};
 use strum::IntoStaticStr;
 
-use super::{Finding, MemberReport, Survey, Weight, label};
+use super::{Finding, MemberReport, Survey, label};
 use crate::output::Record;
 
 /// The next step of an upgrade. Members are given by their names.
@@ -53,8 +53,9 @@ impl Upgrade {
 
     pub(crate) fn finding(&self) -> Option<Finding> {
         let what = format!("an upgrade is in progress, at {}", self.words());
-        let finding = Finding::new(Weight::Notice, what, self.advice().unwrap_or_default());
-        self.is_in_progress().then_some(finding)
+        let mut problem = Problem::new(ProblemCode::UpgradeInProgress, what);
+        problem.remedy = self.advice();
+        self.is_in_progress().then(|| problem.into())
     }
 
     pub(crate) fn record(&self) -> Record {

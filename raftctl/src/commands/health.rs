@@ -1,14 +1,17 @@
 //! `raftctl health`, and the verdict that `raftctl status` shows, too.
 
-use std::time::{Duration, Instant};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
 
-use common::Error;
+use common::{Error, types::Severity};
 use serde_json::json;
 
 use super::Invocation;
 use crate::{
     cli::args::parse_duration,
-    cluster::{Finding, Survey, Weight, label, tolerance},
+    cluster::{Finding, Survey, label, tolerance},
     output::{
         Exit, Failure, Output, Record, Tone, Value,
         text::{escape, exact},
@@ -67,7 +70,7 @@ async fn wait(limit: Duration, invocation: &Invocation) -> Result<Survey, Error>
     let last = loop {
         let checked = invocation.look(&[]).await;
         let reason = match &checked {
-            Ok(cluster) if cluster.worst() > Weight::Notice => cluster.reasons().join("; "),
+            Ok(cluster) if cluster.worst() > Severity::Notice => cluster.reasons().join("; "),
             Err(error) if error.is_retryable() => error.to_string(),
             _ => break checked,
         };
@@ -102,12 +105,14 @@ fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
 
 /// Returns the findings that are not notices, as programs for f312b31 read them.
 fn problems(cluster: &Survey) -> Vec<Record> {
-    let record = |problem: Finding| {
+    let record = |finding: Finding| {
         Record::new()
-            .json("severity", <&str>::from(problem.weight))
-            .nullable("member", problem.member.map(Value::Id))
-            .json("message", problem.what)
-            .nullable("hint", problem.help)
+            .json("code", finding.problem.code.as_str())
+            .json("severity", finding.problem.severity.as_str())
+            .nullable("member", finding.member.map(Value::Id))
+            .json("message", finding.problem.message)
+            .nullable("hint", finding.problem.remedy)
+            .json("causes", json!(finding.causes))
     };
     cluster.problems().map(record).collect()
 }
@@ -115,9 +120,9 @@ fn problems(cluster: &Survey) -> Vec<Record> {
 /// Returns the health of the cluster: its name, its color, and the exit code.
 pub(super) fn verdict(cluster: &Survey) -> (&'static str, Tone, Exit) {
     match cluster.worst() {
-        Weight::Notice => ("healthy", Tone::Good, Exit::OK),
-        Weight::Problem => ("degraded", Tone::Warning, Exit::ERROR),
-        Weight::Outage => ("no_quorum", Tone::Bad, Exit::NO_QUORUM),
+        Severity::Notice => ("healthy", Tone::Good, Exit::OK),
+        Severity::Problem => ("degraded", Tone::Warning, Exit::ERROR),
+        Severity::Outage => ("no_quorum", Tone::Bad, Exit::NO_QUORUM),
     }
 }
 
@@ -131,18 +136,18 @@ fn health_text(cluster: &Survey, color: bool) -> String {
     let leader = cluster.leader.as_ref().map_or("none", label);
     let leader = format!("leader {}, term {}", escape(leader), cluster.term);
     let summary = match cluster.worst() {
-        Weight::Notice => {
+        Severity::Notice => {
             let members = cluster.membership().count();
             format!("{leader}, {members} of {members} members up")
         }
-        Weight::Problem => {
+        Severity::Problem => {
             let (up, voters) = (cluster.voters_up, cluster.voters);
             format!(
                 "{leader}, {up} of {voters} voters up, {}",
                 tolerance(cluster.counts().tolerates)
             )
         }
-        Weight::Outage => "writes fail".to_owned(),
+        Severity::Outage => "writes fail".to_owned(),
     };
     let mut text = format!("{}: {summary}\n", verdict_text(cluster, color));
     text.extend(
@@ -155,14 +160,12 @@ fn health_text(cluster: &Survey, color: bool) -> String {
 }
 
 pub(super) fn finding_text(finding: &Finding, color: bool) -> String {
-    let word = match finding.weight {
-        Weight::Notice => Tone::Accent.paint("note:", color),
-        Weight::Problem => Tone::Warning.paint("problem:", color),
-        Weight::Outage => Tone::Bad.paint("outage:", color),
+    let word = match finding.problem.severity {
+        Severity::Notice => Tone::Accent.paint("note:", color),
+        Severity::Problem => Tone::Warning.paint("problem:", color),
+        Severity::Outage => Tone::Bad.paint("outage:", color),
     };
-    let help = finding.help.as_ref();
-    let help = help.map_or_else(String::new, |help| format!("; {help}"));
-    format!("{word} {}{}\n", escape(&finding.what), escape(help))
+    format!("{word} {}\n", escape(finding.problem.to_string()))
 }
 
 /// Returns what JSON says about the cluster as a whole.
@@ -181,12 +184,16 @@ pub(super) fn summary(cluster: &Survey) -> Record {
     });
     let finding = |finding: Finding| {
         Record::new()
-            .json("severity", <&str>::from(finding.weight))
+            .json("code", finding.problem.code.as_str())
+            .json("severity", finding.problem.severity.as_str())
             .json("member", finding.member.map(Value::Id))
-            .json("message", finding.what)
-            .json("hint", finding.help)
+            .json("message", finding.problem.message)
+            .json("hint", finding.problem.remedy)
+            .json("causes", json!(finding.causes))
     };
-    let findings: Vec<Record> = cluster.findings().into_iter().map(finding).collect();
+    let findings = cluster.findings();
+    let codes = BTreeSet::from_iter(findings.iter().flat_map(Finding::codes));
+    let findings: Vec<Record> = findings.into_iter().map(finding).collect();
     Record::new()
         .json("cluster_id", &cluster.cluster_id)
         .json("leader", leader)
@@ -195,6 +202,7 @@ pub(super) fn summary(cluster: &Survey) -> Record {
         .json("quorum", quorum)
         .json("upgrade", json!(cluster.upgrade().record()))
         .json("findings", findings)
+        .json("codes", json!(codes))
 }
 
 #[cfg(test)]

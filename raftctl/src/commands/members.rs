@@ -461,7 +461,7 @@ impl Changes<'_> {
                     let name = cluster
                         .member(id)
                         .map_or("the member", |seen| label(&seen.member));
-                    let first = findings.next().map(|finding| finding.what);
+                    let first = findings.next().map(|finding| finding.problem.message);
                     first.unwrap_or_else(|| format!("{name} is catching up"))
                 }
                 Err(error) => error.to_string(),

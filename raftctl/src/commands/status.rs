@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use common::types::Severity;
 use dialoguer::console::measure_text_width;
 use serde_json::json;
 use tokio::time::MissedTickBehavior;
@@ -12,7 +13,7 @@ use super::{
 };
 use crate::{
     cli::args::{INTERVALS, duration},
-    cluster::{Survey, Weight, label},
+    cluster::{Survey, label},
     connection::follow::Outage,
     output::{
         Failure, Format, Output, Record, Style, Table, Tone,
@@ -58,8 +59,8 @@ fn print(cluster: &Survey, details: bool, output: &Output) -> Result<(), Failure
     let style = output.style();
     let members = cluster.members.iter().map(|seen| seen.record(style));
     let findings = cluster.findings().into_iter();
-    let notices = findings.filter(|finding| finding.weight == Weight::Notice);
-    let notices: Vec<String> = notices.map(|notice| notice.what).collect();
+    let notices = findings.filter(|finding| finding.problem.severity == Severity::Notice);
+    let notices: Vec<String> = notices.map(|notice| notice.problem.message).collect();
     let record = Record::new()
         .json("health", verdict(cluster).0)
         .extend(summary(cluster))

@@ -4,7 +4,7 @@ use std::io;
 
 pub(crate) use common::transport::describe_io_error as reason;
 use common::{
-    Error, ErrorCode, Rejection,
+    Error, ErrorCode, Rejection, compat,
     json::{Current, HistoryFailure},
     types::Revision,
 };
@@ -316,15 +316,6 @@ fn exit(code: ErrorCode) -> Exit {
     }
 }
 
-/// Returns the remedy for a member that rejects writes for this reason.
-pub(crate) fn read_only_advice(reason: &str) -> &'static str {
-    match (reason.contains("memory"), reason.contains("disk")) {
-        (true, true) => "delete keys, or add space; `raftctl status` says what is full",
-        (true, false) => "delete keys, and writes resume; or give the member more memory",
-        (false, _) => "free disk space or delete keys; writes then resume without a restart",
-    }
-}
-
 /// Returns the message of an error, with keys and durations as `raftctl` writes them.
 fn message(error: &Error) -> String {
     match error {
@@ -479,7 +470,7 @@ fn hint(error: &Error) -> Option<String> {
         Error::ChangeInProgress { .. } => {
             "`raftctl members ls` shows the progress; try again when it is complete"
         }
-        Error::ReadOnly { reason } => read_only_advice(reason),
+        Error::ReadOnly { reason } => compat::code_of_read_only(reason).remedy(),
         Error::TooStale { .. } => {
             "raise --max-age, ask another member with --endpoints, or omit --consistency stale"
         }

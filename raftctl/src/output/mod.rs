@@ -25,7 +25,7 @@ use rustix::{
     io::Errno,
 };
 
-pub(crate) use error::{Exit, Failure, read_only_advice};
+pub(crate) use error::{Exit, Failure};
 pub(crate) use record::{Record, Table, Value};
 pub(crate) use tally::Tally;
 use text::escape_for_terminal;

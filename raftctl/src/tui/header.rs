@@ -3,7 +3,7 @@
 //! On a narrow terminal, the header omits the least important facts, then shortens words. Leader, term
 //! and commit index always stay.
 
-use common::types::Grant;
+use common::types::{Grant, Severity};
 use ratatui::{
     buffer::Buffer,
     layout::Rect,
@@ -13,7 +13,7 @@ use ratatui::{
 
 use super::{
     Shared,
-    monitor::{Survey, Weight, label},
+    monitor::{Survey, label},
     screens::Screen,
     text::{counted, cut, escape, rounded, span},
     theme, trouble,
@@ -188,7 +188,7 @@ fn leader(shared: &Shared, survey: &Survey) -> HeaderPart {
 fn problems(shared: &Shared, survey: &Survey) -> Option<HeaderPart> {
     let count = survey.problems().count();
     let style = match survey.worst() {
-        Weight::Outage => theme::BAD,
+        Severity::Outage => theme::BAD,
         _ => theme::WARNING,
     };
     let text = format!("! {}", counted(count as u64, "problem"));

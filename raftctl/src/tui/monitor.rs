@@ -14,7 +14,7 @@ use common::{
     client::Route,
     types::{
         Activity, Election, ElectionCause, Latencies, MemberDetails, MemberStatus, NodeId,
-        OperationKind,
+        OperationKind, Severity,
     },
 };
 use ratatui::style::Style;
@@ -24,7 +24,7 @@ use super::{
     text, theme,
 };
 use crate::cluster;
-pub(crate) use crate::cluster::{CatchUp, Health, Kind, MemberReport, Survey, Weight, label};
+pub(crate) use crate::cluster::{CatchUp, Health, Kind, MemberReport, Survey, label};
 
 /// Samples that are kept: ten minutes.
 const SAMPLES: usize = 600;
@@ -499,7 +499,7 @@ impl Monitor {
         let is_polled = |it: &Probe| it.replied.is_some() || it.error.is_some();
         let is_complete = self.survey.is_some() && self.probes.values().all(is_polled);
         self.failing = match survey.worst() {
-            Weight::Outage => self.failing.or(is_complete.then_some(self.now)),
+            Severity::Outage => self.failing.or(is_complete.then_some(self.now)),
             _ => None,
         };
         let members = |survey: &Survey| Some(survey.leader_status()?.members.clone());

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use common::types::Grant;
+use common::types::{Grant, Problem, ProblemCode, Severity};
 use ratatui::{buffer::Buffer, layout::Rect, style::Style};
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
     text, theme,
     widgets::{below, inset, put},
 };
-use crate::cluster::{Finding, Weight};
+use crate::cluster::Finding;
 
 /// A shorter election gets no banner, because clients wait for it.
 const ELECTION: Duration = Duration::from_secs(2);
@@ -31,31 +31,29 @@ pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
     let monitor = &shared.monitor;
     if let Some(reason) = shared.rights.rejection() {
         let what = format!("the token is not accepted ({reason})");
-        let help = "`raftctl login` saves another one";
-        return vec![Finding::new(Weight::Problem, what, help)];
+        return vec![Problem::new(ProblemCode::TokenRejected, what).into()];
     }
     if shared.rights.lacks(&Grant::Monitor) {
         let help = "tell an operator: `raftctl health` shows the cause";
         let outage = shared.canary.symptom.iter().map(|symptom| match symptom {
-            Symptom::NoLeader => NO_LEADER.to_owned(),
-            Symptom::Silence(reason) => format!("{NO_MEMBER} ({reason})"),
+            Symptom::NoLeader => Problem::new(ProblemCode::NoLeader, NO_LEADER),
+            Symptom::Silence(reason) => Problem::new(
+                ProblemCode::NoMemberResponds,
+                format!("{NO_MEMBER} ({reason})"),
+            ),
         });
-        let outage = outage.map(|what| Finding::new(Weight::Outage, what, help));
-        let limit = Finding::new(
-            Weight::Notice,
-            "this token sees only outages",
-            "other problems need the grant monitor",
-        );
-        return outage.chain([limit]).collect();
+        let outage = outage.map(|problem| problem.with_remedy(help));
+        let limit = Problem::new(ProblemCode::StatusUnknown, "this token sees only outages")
+            .with_remedy("other problems need the grant monitor");
+        return outage.chain([limit]).map(Finding::from).collect();
     }
     match (silence(monitor), &monitor.survey) {
         (Some(silence), _) => vec![silence],
         (None, Some(survey)) => survey.findings(),
-        (None, None) => vec![Finding::new(
-            Weight::Notice,
-            "no member has replied yet",
-            "",
-        )],
+        (None, None) => {
+            let problem = Problem::new(ProblemCode::StatusUnknown, "no member has replied yet");
+            vec![problem.without_remedy().into()]
+        }
     }
 }
 
@@ -73,15 +71,19 @@ pub(crate) fn silence(monitor: &Monitor) -> Option<Finding> {
         }
     };
     let what = format!("{NO_MEMBER} ({reason})");
-    Some(Finding::new(Weight::Outage, what, help))
+    Some(
+        Problem::new(ProblemCode::NoMemberResponds, what)
+            .with_remedy(help)
+            .into(),
+    )
 }
 
 /// Returns the style of a finding.
-pub(crate) fn style(weight: Weight) -> Style {
-    match weight {
-        Weight::Outage => theme::BAD,
-        Weight::Problem => theme::WARNING,
-        Weight::Notice => theme::PLAIN,
+pub(crate) fn style(severity: Severity) -> Style {
+    match severity {
+        Severity::Outage => theme::BAD,
+        Severity::Problem => theme::WARNING,
+        Severity::Notice => theme::PLAIN,
     }
 }
 
@@ -105,7 +107,7 @@ fn outage(shared: &Shared) -> Option<(&'static str, String)> {
         return None;
     }
     let may_read = survey.leader.is_some() && survey.voters_up >= survey.quorum();
-    let cause = survey.findings().into_iter().next()?.what;
+    let cause = survey.findings().into_iter().next()?.problem.message;
     Some((if may_read { "Writes" } else { ORDERED }, cause))
 }
 

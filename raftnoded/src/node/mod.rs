@@ -26,12 +26,7 @@ use crate::{
     config::Config,
     data_dir::identity::{DataDirectory, Identity},
     engine::Engine,
-    process::{
-        connections::Connections,
-        disk::{self, Disk},
-        failure::Failure,
-        tasks::restarting,
-    },
+    process::{connections::Connections, disk::Disk, failure::Failure, tasks::restarting},
     raft::{Consensus, NodeInfo, PeerServer},
     service::Service,
     tls::Keys,
@@ -91,7 +86,7 @@ impl Node {
     pub(crate) async fn run(mut self, shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
         common::transport::names::remember();
         match self.serve(shutdown.clone()).await {
-            Err(failure) if is_out_of_space(&failure) => {
+            Err(failure) if failure.lacks_space() => {
                 tracing::warn!(error = %failure, "restarting for lack of disk space");
                 self.service.drain(Duration::ZERO).await;
                 self.close().await;
@@ -125,6 +120,8 @@ impl Node {
         let consensus = match started {
             Ok(consensus) => consensus,
             Err(failure) => {
+                // openraft passes on only the text of an error of the log.
+                let failure = log_failed.borrow().clone().unwrap_or(failure);
                 self.damage_files().begin(&damage().ok_or(failure)?)?;
                 return Ok(Ending::Damaged);
             }
@@ -140,20 +137,18 @@ impl Node {
             () = stop => None,
             reason = consensus.must_stop() => Some(self.stopped_by(reason)),
             never = self.note_members(&consensus) => match never {},
-            reason = consensus.stopped() => {
-                damage().is_none().then(|| Failure::new(1, format!("consensus stopped: {reason}")))
-            }
+            failure = consensus.stopped() => damage().is_none().then_some(failure),
             () = repair::damage_found(engine.as_deref()) => None,
             () = consensus.resume_store() => {
                 consensus.hand_over().await;
-                Some(Failure::new(1, "RocksDB has stopped: disk quota exceeded"))
+                Some(Failure::new(1, "RocksDB has stopped: disk quota exceeded").for_lack_of_space(true))
             }
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
         };
         drop((observer, measured));
         // A failed write to the log is often the cause of the other failures.
-        if let Some(reason) = &*log_failed.borrow() {
-            return Err(Failure::log(reason));
+        if let Some(failure) = &*log_failed.borrow() {
+            return Err(failure.clone());
         }
         if let Some(failure) = failure {
             return Err(failure);
@@ -191,14 +186,6 @@ impl Node {
         self.clients.close().await;
         self.peers.shutdown().await;
     }
-}
-
-/// Returns whether a full disk has caused a failure. openraft and the log pass on only the message of an error.
-fn is_out_of_space(failure: &Failure) -> bool {
-    let message = failure.to_string();
-    // Other messages quote a key or a path of the user, which may have any words.
-    let is_ours = failure.exit_code == 1 && !message.contains("damaged data in");
-    failure.lacks_space() || (is_ours && disk::names_lack_of_space(&message))
 }
 
 /// Logs every new leader, and tells the service manager the state.

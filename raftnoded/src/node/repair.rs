@@ -34,6 +34,7 @@ use crate::{
         disk::{Disk, Level},
         failure::{DATA, Failure},
         memory,
+        thresholds::reserve,
     },
     raft::{
         MemorySpace, NodeState, Timeouts,
@@ -251,7 +252,7 @@ impl Node {
 
 /// Returns whether the damaged files can stay next to a new state of this size.
 fn has_ample_room(disk: &Disk, bytes: u64) -> bool {
-    disk.has_room(bytes.saturating_add(2 * disk.reserve()))
+    disk.has_room(bytes.saturating_add(disk.threshold(reserve::LOW)))
 }
 
 /// Makes a snapshot the state of a data directory that has none.

@@ -34,7 +34,7 @@ impl Node {
     /// if the log can no longer be written.
     pub(super) async fn start(
         &mut self,
-        log_failure: watch::Sender<Option<String>>,
+        log_failure: watch::Sender<Option<Failure>>,
     ) -> Result<Consensus, Failure> {
         let membership = self.find_cluster().await?;
         let open::Opened { log, engine, files } = self.open(&membership, log_failure).await?;
@@ -138,7 +138,7 @@ impl Node {
     async fn open(
         &mut self,
         membership: &Membership,
-        log_failure: watch::Sender<Option<String>>,
+        log_failure: watch::Sender<Option<Failure>>,
     ) -> Result<open::Opened, Failure> {
         self.service.set_stage(Stage::Loading);
         let mut pause = disk::RETRY_EVERY;
@@ -162,7 +162,7 @@ impl Node {
 
     async fn open_log(
         &self,
-        log_failure: watch::Sender<Option<String>>,
+        log_failure: watch::Sender<Option<Failure>>,
     ) -> Result<(SnapshotFiles, LogStore), Failure> {
         let path = self.directory.path().to_owned();
         let options = wal::Options {
@@ -170,7 +170,7 @@ impl Node {
             fsync: self.config.fsync == Fsync::Always,
         };
         let on_failure = Box::new(move |error: &io::Error| {
-            log_failure.send_replace(Some(error.to_string()));
+            log_failure.send_replace(Some(Failure::log(error)));
         });
         self.blocking(move || {
             let files = open::snapshot_files(&path)?;

@@ -56,7 +56,8 @@ pub(crate) fn describe(consensus: &Consensus) -> String {
         Some(id) => words.push_str(&format!(", leader {id}")),
         None => words.push_str(", no leader"),
     }
-    if let Some(reason) = consensus.free_space().read_only() {
+    if let Some(problem) = consensus.free_space().read_only() {
+        let reason = problem.message;
         words.push_str(&format!("; rejects writes: {reason}"));
     }
     words

@@ -125,7 +125,8 @@ impl Control for Allowed {
     }
 
     async fn details(self, _: Context) -> Result<String, Error> {
-        serde_json::to_string(&self.0.service.details()).map_err(internal)
+        let (_, details) = self.0.service.report();
+        serde_json::to_string(&details).map_err(internal)
     }
 
     async fn clients(self, _: Context) -> Result<String, Error> {

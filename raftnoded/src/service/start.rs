@@ -1,5 +1,10 @@
 //! The startup stages of a member. Errors and the status name the current one.
 
+use common::{
+    compat::WAITS_FOR_DISK,
+    types::{Problem, ProblemCode},
+};
+
 use super::Service;
 
 /// A stage of the start.
@@ -33,17 +38,17 @@ impl Service {
             }
             Stage::Loading => "is starting, and reads its data",
             Stage::Repairing(_) => "repairs its damaged state from the other members",
-            Stage::WaitingForSpace => "waits for disk space to start",
+            Stage::WaitingForSpace => WAITS_FOR_DISK,
         };
         format!("{} {reason}", self.node.name)
     }
 
     /// Returns what delays the start, if the operator should know.
-    pub(super) fn start_alarm(&self) -> Option<String> {
+    pub(super) fn start_problem(&self) -> Option<Problem> {
         match &*self.stage.lock() {
             Stage::FindingCluster | Stage::Loading => None,
-            Stage::Repairing(progress) => Some(progress.clone()),
-            Stage::WaitingForSpace => Some("waits for disk space to start".to_owned()),
+            Stage::Repairing(progress) => Some(Problem::new(ProblemCode::Repairing, progress)),
+            Stage::WaitingForSpace => Some(Problem::new(ProblemCode::WaitsForDisk, WAITS_FOR_DISK)),
         }
     }
 }

@@ -1,6 +1,9 @@
-//! The pages on commands and settings are the help of the programs. `make reference` writes them.
+//! The pages on commands and settings are the help of the programs, and that on problems lists their codes.
+//! `make reference` writes them.
 
 use std::{env, fs, process::Command};
+
+use common::types::ProblemCode;
 
 use super::root;
 use crate::harness::cluster::program;
@@ -14,6 +17,32 @@ const SETTINGS: &str = "# Settings
 
 This page is the help of `raftnoded`, as `raftnoded --help-all` prints it. `make reference` generates it.
 ";
+
+const PROBLEMS: &str = "# Problems
+
+Each problem has a code, which stays the same in later releases. Its message and remedy may change, and a release may add
+codes. [Monitoring](../guides/monitoring.md#select-a-problem) shows how to use them. `make reference` generates this page.
+
+| severity | meaning | exit code of `raftctl health` |
+| --- | --- | --- |
+| `notice` | All is well, but may not stay so. | 0 |
+| `problem` | The cluster works, but somebody should act. | 1 |
+| `outage` | Writes fail. | 6 |
+
+The JSON of `raftctl health` and `raftctl status` has all current codes in `codes`. Each of its `findings` has one `code`.
+A finding may sum up several problems of a member, and lists them in `causes`. Members before 0.5 send no codes, so most
+of their problems have the code `other`.
+";
+
+const OF_MEMBERS: &str = "## Problems that a member reports
+
+These are also in `problems` of `/v1/status`, and in the metric `raftnode_problems`. Only the leader reports those of
+backups and tokens.";
+
+const OF_CLIENTS: &str = "## Problems that raftctl finds
+
+`raftctl` finds these by asking all members, so they are not in `raftnode_problems`. The shipped alerts use other
+[metrics](metrics.md) for outages and for members that are down.";
 
 /// The line that ends the help of each command of `raftctl`. The page has those options once.
 const FOOTER: &str = "`raftctl help options` lists the global options";
@@ -53,7 +82,7 @@ fn check(name: &str, expected: &str) {
         fs::write(&path, expected).expect("page");
     }
     let is_current = fs::read_to_string(&path).is_ok_and(|page| page == expected);
-    assert!(is_current, "{name} differs from the help: `make reference`");
+    assert!(is_current, "{name} is out of date: `make reference`");
 }
 
 #[test]
@@ -72,4 +101,26 @@ fn the_page_on_settings_is_the_help() {
     let help = output("raftnoded --help-all");
     let page = SETTINGS.to_owned() + &section("raftnoded", &help) + &commands("raftnoded", &help);
     check("settings.md", &page);
+}
+
+#[test]
+fn the_page_on_problems_lists_all_codes() {
+    let mut page = PROBLEMS.to_owned();
+    for (heading, of_members) in [(OF_MEMBERS, true), (OF_CLIENTS, false)] {
+        page += &format!(
+            "\n{heading}\n\n| code | severity | meaning | usual remedy |\n| --- | --- | --- | --- |\n"
+        );
+        for code in ProblemCode::ALL {
+            if code.is_reported_by_members() == of_members {
+                page += &format!(
+                    "| `{}` | {} | {} | {} |\n",
+                    code.as_str(),
+                    code.severity().as_str(),
+                    code.meaning(),
+                    code.remedy()
+                );
+            }
+        }
+    }
+    check("problems.md", &page);
 }

@@ -196,7 +196,12 @@ pub(super) fn table(
 /// Explains why no member is known, and how to start one.
 pub(super) fn draw_absence(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
     match trouble::silence(monitor) {
-        Some(it) => message(buffer, area, &it.what, &it.help.unwrap_or_default()),
+        Some(it) => message(
+            buffer,
+            area,
+            &it.problem.message,
+            &it.problem.remedy.unwrap_or_default(),
+        ),
         None => message(buffer, area, "Waiting for the first reply…", ""),
     }
 }
@@ -338,8 +343,14 @@ fn details(
     let findings = survey.findings().into_iter();
     let own = findings.filter(|it| it.member == Some(seen.member.id));
     for finding in own.chain(survey.upgrade().finding()) {
-        attention.extend(wrap(&finding.what, trouble::style(finding.weight)));
-        attention.extend(wrap(&finding.help.unwrap_or_default(), theme::DIM));
+        attention.extend(wrap(
+            &finding.problem.message,
+            trouble::style(finding.problem.severity),
+        ));
+        attention.extend(wrap(
+            &finding.problem.remedy.unwrap_or_default(),
+            theme::DIM,
+        ));
     }
     for notice in seen.status().iter().flat_map(|status| &status.notices) {
         attention.extend(wrap(notice, theme::PLAIN));

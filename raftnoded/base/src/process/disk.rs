@@ -1,14 +1,8 @@
 //! The free space of the data directory's file system.
 //!
 //! A member needs space to free space. So it keeps a reserve, and the room that its store needs for the next
-//! snapshot or compaction. The free space beyond that room is spare:
-//!
-//! ```text
-//! spare >= 2 x reserve    ok
-//! spare <  2 x reserve    low         an alarm
-//! spare <  reserve        full        only deletes are accepted
-//! free  <  reserve / 4    exhausted   no writes are accepted
-//! ```
+//! snapshot or compaction. The free space beyond that room is spare. The [thresholds](reserve) turn it into a
+//! [`Level`].
 //!
 //! To leave a level takes more space than the limit, so that the level does not flap.
 
@@ -23,7 +17,10 @@ use std::{
     time::Duration,
 };
 
-use super::simulated;
+use super::{
+    simulated,
+    thresholds::{Share, reserve},
+};
 
 /// The shortest and the longest pause between two checks.
 const PAUSE: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(1);
@@ -86,11 +83,11 @@ impl Level {
             };
             bytes < bound
         };
-        if below(Self::Exhausted, free, floor(reserve)) {
+        if below(Self::Exhausted, free, reserve::EXHAUSTED.of(reserve)) {
             Self::Exhausted
-        } else if below(Self::Full, spare, reserve) {
+        } else if below(Self::Full, spare, reserve::FULL.of(reserve)) {
             Self::Full
-        } else if below(Self::Low, spare, reserve.saturating_mul(2)) {
+        } else if below(Self::Low, spare, reserve::LOW.of(reserve)) {
             Self::Low
         } else {
             Self::Ok
@@ -100,10 +97,6 @@ impl Level {
 
 fn with_margin(bound: u64) -> u64 {
     bound.saturating_add(MARGIN.min(bound / 4))
-}
-
-fn floor(reserve: u64) -> u64 {
-    reserve / 4
 }
 
 /// Limits the sizes of files, so that the reserve of a small disk holds as many of them as that of a large one.
@@ -171,6 +164,12 @@ impl Disk {
         self.reserve
     }
 
+    /// Returns a [threshold](reserve) of this disk in bytes.
+    #[inline]
+    pub fn threshold(&self, share: Share) -> u64 {
+        share.of(self.reserve)
+    }
+
     /// Returns the free space that the store needs for its next snapshot or compaction.
     pub fn store_room(&self) -> u64 {
         self.store_room.load(Relaxed)
@@ -191,8 +190,8 @@ impl Disk {
     pub fn lacking(&self) -> Option<u64> {
         let bound = match self.level() {
             Level::Ok | Level::Exhausted => return None,
-            Level::Low => self.reserve.saturating_mul(2),
-            Level::Full => self.reserve,
+            Level::Low => reserve::LOW.of(self.reserve),
+            Level::Full => reserve::FULL.of(self.reserve),
         };
         with_margin(bound)
             .saturating_add(self.store_room())
@@ -202,7 +201,7 @@ impl Disk {
     /// Checks now whether this many more bytes fit.
     pub fn has_room(&self, bytes: u64) -> bool {
         self.look();
-        self.free() >= bytes.saturating_add(floor(self.reserve))
+        self.free() >= bytes.saturating_add(reserve::EXHAUSTED.of(self.reserve))
     }
 
     /// Checks the free space forever, more often when it is low.
@@ -217,7 +216,7 @@ impl Disk {
 
     /// Returns the pause before the next check. A member that is busy may use up a small reserve quickly.
     pub fn pause(&self, is_busy: bool) -> Duration {
-        let ample = self.spare().saturating_sub(self.reserve.saturating_mul(2));
+        let ample = self.spare().saturating_sub(reserve::LOW.of(self.reserve));
         let shortest = if is_busy { BUSY_PAUSE } else { *PAUSE.start() };
         Duration::from_millis(ample / FASTEST).clamp(shortest, *PAUSE.end())
     }
@@ -276,7 +275,7 @@ pub fn may_get_space(error: &io::Error) -> bool {
     )
 }
 
-/// Like [`may_get_space`], for an error of which only the message is known.
+/// Like [`may_get_space`], for an error of RocksDB, which has only the message of the system.
 pub fn names_lack_of_space(message: &str) -> bool {
     message.contains("No space left on device") || names_quota(message)
 }

@@ -1,6 +1,6 @@
 //! Why the process ends: a message for the operator, and an exit code.
 
-use std::{fmt::Display, io, path::Path};
+use std::{borrow::Borrow, fmt::Display, io, path::Path};
 
 use super::disk::may_get_space;
 
@@ -15,7 +15,7 @@ pub const REJECTED: u8 = 5;
 /// This member was removed from its cluster.
 pub const REMOVED: u8 = 6;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
     message: String,
@@ -71,7 +71,8 @@ impl Failure {
     }
 
     /// Returns a failed write to the log.
-    pub fn log(reason: impl Display) -> Self {
+    pub fn log(error: impl Borrow<io::Error>) -> Self {
+        let reason = error.borrow();
         Self::new(
             1,
             format!(
@@ -79,5 +80,6 @@ impl Failure {
                  member must stop. Check the disk, then restart"
             ),
         )
+        .for_lack_of_space(may_get_space(reason))
     }
 }

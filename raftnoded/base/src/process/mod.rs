@@ -20,3 +20,4 @@ pub mod release;
 pub mod shell;
 pub mod simulated;
 pub mod tasks;
+pub mod thresholds;

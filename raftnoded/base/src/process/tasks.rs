@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use common::types::{Problem, ProblemCode};
 use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::{
@@ -66,9 +67,9 @@ pub fn note_panic() {
     SUPERVISOR.note("a task or request");
 }
 
-/// Returns the alarm about recent panics.
-pub fn alarm() -> Option<String> {
-    SUPERVISOR.alarm()
+/// Reports a recent panic.
+pub fn problem() -> Option<Problem> {
+    SUPERVISOR.problem()
 }
 
 /// Waits until an essential task has panicked.
@@ -108,13 +109,12 @@ impl Supervisor {
         *self.last.lock() = Some((what.to_owned(), Instant::now()));
     }
 
-    fn alarm(&self) -> Option<String> {
+    fn problem(&self) -> Option<Problem> {
         let last = self.last.lock();
         let (what, at) = last.as_ref().filter(|(_, at)| at.elapsed() < ALARM_FOR)?;
-        Some(format!(
-            "{what} failed {} s ago because of a bug; please report it with `raftctl debug bundle`",
-            at.elapsed().as_secs()
-        ))
+        let seconds = at.elapsed().as_secs();
+        let message = format!("{what} failed {seconds} s ago because of a bug");
+        Some(Problem::new(ProblemCode::TaskFailed, message))
     }
 
     async fn failure(&self) -> Failure {
@@ -144,14 +144,14 @@ mod tests {
         };
         supervisor.restarting("backups", start).await;
         assert_eq!(starts, [0, 1, 3, 7]);
-        let alarm = supervisor.alarm().unwrap();
+        let alarm = supervisor.problem().unwrap().message;
         assert!(
             alarm.contains("backups, which restarts, failed 4 s ago"),
             "{alarm}"
         );
         assert!(supervisor.failure().now_or_never().is_none());
         sleep(ALARM_FOR).await;
-        assert_eq!(supervisor.alarm(), None);
+        assert_eq!(supervisor.problem(), None);
     }
 
     #[tokio::test]

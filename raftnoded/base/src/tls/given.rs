@@ -7,6 +7,7 @@ use std::{
 };
 
 use chrono::Utc;
+use common::types::{Problem, ProblemCode};
 use parking_lot::RwLock;
 use rustls::{
     InconsistentKeys,
@@ -16,7 +17,7 @@ use rustls::{
 };
 
 use super::{
-    ca::{Validity, Warning, pem},
+    ca::{Validity, pem},
     log_alarms,
 };
 use crate::process::failure::{Failure, SETTINGS};
@@ -47,7 +48,7 @@ impl GivenCertificate {
             current: RwLock::new(Arc::new(loaded)),
             fault: RwLock::new(None),
         };
-        log_alarms(given.warnings());
+        log_alarms(given.problems());
         Ok(given)
     }
 
@@ -61,12 +62,13 @@ impl GivenCertificate {
     }
 
     /// Returns what is wrong with the certificate and its files.
-    pub fn warnings(&self) -> Vec<Warning> {
+    pub fn problems(&self) -> Vec<Problem> {
         let name = "the certificate in --tls-cert";
         let advice = "replace the files; the member needs no restart";
         let now = Utc::now().timestamp();
-        let expiry = self.validity().and_then(|it| it.warning(now, name, advice));
-        let fault = self.fault.read().clone().map(Warning::Alarm);
+        let expiry = self.validity().and_then(|it| it.problem(now, name, advice));
+        let fault = self.fault.read().clone();
+        let fault = fault.map(|fault| Problem::new(ProblemCode::CertificateUnusable, fault));
         expiry.into_iter().chain(fault).collect()
     }
 

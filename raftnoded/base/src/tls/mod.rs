@@ -25,6 +25,7 @@ use chrono::Utc;
 use common::{
     token::{KeyHash, Token, TokenHash, TokenKind},
     transport::Credentials,
+    types::{Problem, ProblemCode, Severity},
 };
 use parking_lot::RwLock;
 use rcgen::KeyPair;
@@ -38,7 +39,7 @@ use rustls::{
 };
 
 use crate::process::failure::{DATA, Failure, SETTINGS};
-use ca::{Authority, AuthorityFile, Validity, Warning, pem};
+use ca::{Authority, AuthorityFile, Validity, pem};
 
 pub use given::GivenCertificate;
 pub use handshakes::Handshakes;
@@ -179,7 +180,7 @@ impl Keys {
             validity: authority.validity(),
             fault: authority.check(&self.names).err(),
         });
-        log_alarms(self.warnings());
+        log_alarms(self.problems());
         Ok(())
     }
 
@@ -201,7 +202,7 @@ impl Keys {
     }
 
     /// Returns what is wrong with the CA.
-    pub fn warnings(&self) -> Vec<Warning> {
+    pub fn problems(&self) -> Vec<Problem> {
         let Some(adopted) = &*self.authority.read() else {
             return Vec::new();
         };
@@ -210,9 +211,14 @@ impl Keys {
         let now = Utc::now().timestamp();
         let expiry = adopted
             .validity
-            .and_then(|it| it.warning(now, name, advice));
+            .and_then(|it| it.problem(now, name, advice));
         let fault = adopted.fault.as_ref();
-        let fault = fault.map(|it| Warning::Alarm(format!("clients cannot use tls/ca.key: {it}")));
+        let fault = fault.map(|it| {
+            Problem::new(
+                ProblemCode::CertificateUnusable,
+                format!("clients cannot use tls/ca.key: {it}"),
+            )
+        });
         expiry.into_iter().chain(fault).collect()
     }
 
@@ -310,10 +316,10 @@ impl ResolvesClientCert for Certificate {
     }
 }
 
-fn log_alarms(warnings: Vec<Warning>) {
-    for warning in warnings {
-        if let Warning::Alarm(alarm) = warning {
-            tracing::warn!("{alarm}");
+fn log_alarms(problems: Vec<Problem>) {
+    for problem in problems {
+        if problem.severity > Severity::Notice {
+            tracing::warn!("{problem}");
         }
     }
 }

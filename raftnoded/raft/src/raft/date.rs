@@ -16,6 +16,7 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
+use common::types::{Problem, ProblemCode};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -115,8 +116,8 @@ impl Clocks {
         }
     }
 
-    /// Returns the alarm for a wall clock that differs from the others.
-    fn alarm(&self, now: Local) -> Option<String> {
+    /// Reports a wall clock that differs from the others.
+    fn problem(&self, now: Local) -> Option<Problem> {
         let date = self.date(now);
         let offset = now.wall.abs_diff(date);
         if offset <= MAX_CLOCK_SKEW {
@@ -135,9 +136,8 @@ impl Clocks {
             true => ", but no majority of the clocks agrees, so it may be right",
             false => "",
         };
-        Some(format!(
-            "its clock is {seconds:.0} s {side} the date of the cluster{doubt}: check NTP on all members"
-        ))
+        let message = format!("its clock is {seconds:.0} s {side} the date of the cluster{doubt}");
+        Some(Problem::new(ProblemCode::ClockSkew, message))
     }
 }
 
@@ -251,9 +251,9 @@ impl Date {
         now.wall.as_secs_f64() - self.0.clocks.lock().date(now).as_secs_f64()
     }
 
-    /// Returns the alarm for a wall clock that differs from the others.
-    pub(super) fn alarm(&self) -> Option<String> {
-        self.0.clocks.lock().alarm(Local::now())
+    /// Reports a wall clock that differs from the others.
+    pub(super) fn problem(&self) -> Option<Problem> {
+        self.0.clocks.lock().problem(Local::now())
     }
 }
 
@@ -299,17 +299,18 @@ mod tests {
         assert_eq!(clocks.date(now).as_secs(), 130);
         assert!(
             clocks
-                .alarm(now)
+                .problem(now)
                 .unwrap()
-                .contains("10 s behind the date of the cluster:")
+                .message
+                .ends_with("10 s behind the date of the cluster")
         );
     }
 
     #[test]
     fn an_alarm_blames_no_clock_without_a_majority() {
         let start = Instant::now();
-        let alarm = clocks(start, 3, &[40]).alarm(local(start, 0, 100));
-        assert!(alarm.unwrap().contains("it may be right"));
+        let alarm = clocks(start, 3, &[40]).problem(local(start, 0, 100));
+        assert!(alarm.unwrap().message.contains("it may be right"));
     }
 
     #[test]

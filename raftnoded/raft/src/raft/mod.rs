@@ -286,7 +286,8 @@ impl Consensus {
         let config = Arc::new(settings.to_config()?);
         let engine = machine.engine();
         let replayed = machine::replay::replay(log.clone(), &mut machine).await;
-        replayed.map_err(start_failure)?;
+        replayed
+            .map_err(|error| start_failure(error).for_lack_of_space(progress.ran_out_of_space()))?;
         machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
         let raft = Raft::new(id.node, config, factory, log.clone(), machine);
         let raft = stretch::scope(Arc::clone(&timing), raft).await;
@@ -536,13 +537,15 @@ impl Consensus {
     }
 
     /// Waits until consensus has stopped because of a fault, and returns the reason.
-    pub async fn stopped(&self) -> String {
+    pub async fn stopped(&self) -> Failure {
         let mut metrics = self.server_metrics.clone();
         while metrics.changed().await.is_ok() {}
-        match &self.raft.metrics().borrow_watched().running_state {
+        let reason = match &self.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),
             Ok(()) => "the consensus task ended".to_owned(),
-        }
+        };
+        Failure::new(1, format!("consensus stopped: {reason}"))
+            .for_lack_of_space(self.progress.ran_out_of_space())
     }
 
     /// Waits until other members have a reason for this one to stop.

@@ -6,7 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::{Election, Lag, Latencies, Leader, Member, Role, SnapshotTransfer};
+use common::types::{
+    Election, Lag, Latencies, Leader, Member, Problem, ProblemCode, Role, SnapshotTransfer,
+};
 use openraft::{ServerState, async_runtime::WatchReceiver};
 
 use super::{
@@ -227,23 +229,35 @@ impl Consensus {
         self.leadership.election_totals()
     }
 
-    /// Returns the problems with other members or their clocks that an operator should solve.
-    pub fn alarms(&self) -> Vec<String> {
+    /// Returns the problems of all parts of consensus.
+    pub fn problems(&self) -> Vec<Problem> {
+        let mut problems = self.space.problems();
+        problems.extend(self.file_problem());
+        problems.extend(self.lost_logs());
+        problems.extend(self.catch_up_problems());
+        problems.extend(self.refusal_problem());
+        problems.extend(self.date.problem());
+        problems.extend(self.upgrade_problem());
+        problems.extend(self.stranger_problem());
+        problems.extend(self.comparison_problems());
+        problems.extend(self.authority_problem());
+        problems
+    }
+
+    /// Reports the followers that no longer have entries which they have acknowledged.
+    fn lost_logs(&self) -> impl Iterator<Item = Problem> {
         let term = self.view().term;
         let mut members = self.members();
         members.retain(|member| self.leads() && self.peers.has_lost_log(member.id, term));
-        let alarms = members.into_iter().map(|member| {
+        members.into_iter().map(move |member| {
             let last = self.peers.matched(member.id, term);
-            format!(
-                "{} has lost acknowledged log entries, up to index {}: replace it",
+            let message = format!(
+                "{} has lost acknowledged log entries, up to index {}",
                 member.name,
                 last.map_or(0, |last| last.index())
-            )
-        });
-        let alarms = alarms
-            .chain(self.catch_up_alarms())
-            .chain(self.refusal_alarm());
-        alarms.chain(self.date.alarm()).collect()
+            );
+            Problem::new(ProblemCode::LogLost, message)
+        })
     }
 
     /// Waits until the state contains an index. Returns whether it does.

@@ -63,8 +63,8 @@ pub(super) async fn status(
     State(gateway): State<Arc<Gateway>>,
     Extension(sender): Extension<Identity>,
 ) -> Result<Response, Problem> {
-    let status = gateway.service.show_status(sender).await?;
-    let (member, details) = ((&status).into(), gateway.service.details());
+    let (status, details) = gateway.service.show_status(sender).await?;
+    let member = (&status).into();
     Ok(Json(Status { member, details }).into_response())
 }
 

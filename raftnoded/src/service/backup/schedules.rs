@@ -25,8 +25,8 @@ use common::{
     Error,
     protocol::Outcome,
     types::{
-        BackupFile, ChangeSchedule, Retention, Role, RunningBackup, Schedule, ScheduleChange,
-        ScheduleInfo,
+        BackupFile, ChangeSchedule, Problem, ProblemCode, Retention, Role, RunningBackup, Schedule,
+        ScheduleChange, ScheduleInfo,
     },
 };
 use futures::FutureExt;
@@ -409,27 +409,28 @@ pub(crate) fn all(replica: &Replica) -> Vec<ScheduleInfo> {
     described.collect()
 }
 
-/// Returns problems and notices about the backups of a cluster. A paused schedule has no problems.
-pub(crate) fn reports(replica: &Replica) -> (Vec<String>, Vec<String>) {
-    let (mut alarms, mut notices) = (Vec::new(), Vec::new());
+/// Returns the problems with the backups of a cluster. A paused schedule only gets a notice.
+pub(crate) fn problems(replica: &Replica) -> Vec<Problem> {
+    let mut problems = Vec::new();
     for info in all(replica) {
         let schedule = info.schedule;
         let name = &schedule.name;
         if schedule.paused {
-            notices.push(format!("the backup schedule {name} is paused"));
+            let message = format!("the backup schedule {name} is paused");
+            problems.push(Problem::new(ProblemCode::BackupPaused, message));
             continue;
         }
         if let Some(failure) = schedule.failures.last() {
             let mut members = replica.consensus.members().into_iter();
             let member = members.find(|member| member.id == failure.member);
             let member = member.map_or("a former member".to_owned(), |member| member.name);
-            alarms.push(format!(
-                "the backup {name} failed on {member}: {}; `raftctl backup run {name}` tries again",
-                failure.reason
-            ));
+            let message = format!("the backup {name} failed on {member}: {}", failure.reason);
+            let remedy = format!("`raftctl backup run {name}` tries again");
+            problems.push(Problem::new(ProblemCode::BackupFailed, message).with_remedy(remedy));
         }
         if let Some(warning) = schedule.last.as_ref().and_then(|it| it.warning.as_ref()) {
-            alarms.push(format!("old backups of {name} were not deleted: {warning}"));
+            let message = format!("old backups of {name} were not deleted: {warning}");
+            problems.push(Problem::new(ProblemCode::BackupRetentionFailed, message));
         }
         if info.overdue {
             let last = schedule.last.as_ref();
@@ -439,12 +440,11 @@ pub(crate) fn reports(replica: &Replica) -> (Vec<String>, Vec<String>) {
                     common::json::time::date_in_seconds(last.file.date)
                 )
             });
-            alarms.push(format!(
-                "the backup {name} is overdue: {last}; `raftctl backup schedule ls` shows errors"
-            ));
+            let message = format!("the backup {name} is overdue: {last}");
+            problems.push(Problem::new(ProblemCode::BackupOverdue, message));
         }
     }
-    (alarms, notices)
+    problems
 }
 
 #[cfg(test)]

@@ -1,3 +1,4 @@
 //! What is wrong with this member, and whether it can keep its clients.
 
 pub(super) mod fitness;
+mod problems;

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use common::{
     json::time::{date, rounded},
-    types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
+    types::{DEFAULT_HISTORY_BYTES, HistoryInfo, Problem, ProblemCode},
 };
 
 use crate::{
@@ -25,8 +25,8 @@ const LOG_PAUSE_MS: u64 = 60_000;
 pub(super) type Cut = (HistoryInfo, u64);
 
 pub(super) struct Findings {
-    pub alarms: Vec<String>,
-    pub notices: Vec<String>,
+    pub alarms: Vec<Problem>,
+    pub notices: Vec<Problem>,
     pub cuts: Vec<Cut>,
 }
 
@@ -51,37 +51,37 @@ pub(super) fn check(view: &dyn Reader, now: u64) -> Result<Findings, StoreError>
 }
 
 /// The text has no figure that changes, so that all members report the same.
-fn cut_notice((history, _): &Cut) -> String {
-    format!(
-        "the history of namespace {} has ended before its limits, for lack of space; `raftctl ns ls` shows how far it \
-         reaches",
+fn cut_notice((history, _): &Cut) -> Problem {
+    let message = format!(
+        "the history of namespace {} has ended before its limits, for lack of space",
         history.namespace
-    )
+    );
+    Problem::new(ProblemCode::HistoryCut, message)
 }
 
 /// Returns a notice if the size limit is going to compact revisions for etcd clients that have not asked for it.
-fn uncompacted(history: &HistoryInfo, compacted: Option<u64>) -> Option<String> {
+fn uncompacted(history: &HistoryInfo, compacted: Option<u64>) -> Option<Problem> {
     let limit = history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES);
     (history.bytes > limit / 5 * 4 && compacted <= Some(history.oldest)).then(|| {
-        format!(
-            "the history of the etcd namespace {} uses over 80 % of its limit, at which old revisions are compacted; \
-             compact them with an etcd client, or raise --history-bytes",
+        let message = format!(
+            "the history of the etcd namespace {} uses over 80 % of its limit, at which old revisions are compacted",
             history.namespace
-        )
+        );
+        Problem::new(ProblemCode::HistoryNearLimit, message)
     })
 }
 
 /// Returns an alarm if the history of an etcd namespace is full, and is too short at a date.
-fn short_history(history: &HistoryInfo, date: u64) -> Option<String> {
+fn short_history(history: &HistoryInfo, date: u64) -> Option<Problem> {
     let limit = history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES);
     let reach = Duration::from_millis(date.saturating_sub(history.since_ms));
     (history.bytes >= limit / 8 * 7 && reach < NEEDED_HISTORY.min(history.max_age)).then(|| {
-        format!(
-            "the history of the etcd namespace {} is full and reaches back only {}, so listings and watches may fail; \
-             raise its limit with `raftctl ns set NS --history-bytes SIZE`",
+        let message = format!(
+            "the history of the etcd namespace {} is full and reaches back only {}, so listings and watches may fail",
             history.namespace,
             rounded(reach)
-        )
+        );
+        Problem::new(ProblemCode::HistoryTooShort, message)
     })
 }
 

@@ -11,7 +11,7 @@ use std::{
 use common::{
     Error, ErrorCode,
     protocol::CacheInfo,
-    types::{Grant, MemberStatus, NamespaceInfo, Role, ScheduleInfo},
+    types::{Grant, MemberStatus, NamespaceInfo, Problem, ProblemCode, Role, ScheduleInfo},
 };
 use strum::VariantArray;
 
@@ -144,9 +144,10 @@ impl Service {
 
     /// Returns the metrics of this member in the format of [`crate::process::metrics`].
     pub fn metrics(&self) -> String {
-        let status = self.status();
+        let (status, problems) = self.status_and_problems();
         let mut metrics = Metrics::default();
         self.add_cluster(&mut metrics, &status);
+        add_problems(&mut metrics, &problems);
         self.add_upgrade(&mut metrics);
         self.add_log(&mut metrics, &status);
         add_disk(&mut metrics, &status);
@@ -436,6 +437,25 @@ impl Service {
             "Size of the last backup, in bytes.",
             |info| Some(info.schedule.last.as_ref()?.file.bytes),
         );
+    }
+}
+
+fn add_problems(metrics: &mut Metrics, problems: &[Problem]) {
+    let mut gauge = metrics.gauge("raftnode_problems", "Current problems of the member.");
+    for code in ProblemCode::ALL {
+        let count = problems
+            .iter()
+            .filter(|problem| problem.code == *code)
+            .count();
+        if count > 0 {
+            gauge.add(
+                &[
+                    ("code", code.as_str()),
+                    ("severity", code.severity().as_str()),
+                ],
+                count,
+            );
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 use common::{
     json::time::rounded,
     protocol::CacheInfo,
-    types::{NamespaceInfo, TokenInfo},
+    types::{NamespaceInfo, Problem, ProblemCode, TokenInfo},
 };
 use parking_lot::Mutex;
 
@@ -51,9 +51,9 @@ pub(crate) struct Usage {
     /// The number of quotas that are almost used up.
     pub(crate) near_limit: usize,
     /// The notices about namespaces that are almost full, and about histories.
-    pub(crate) notices: Vec<String>,
+    pub(crate) notices: Vec<Problem>,
     /// The alarms for tokens and histories.
-    pub(crate) alarms: Vec<String>,
+    pub(crate) alarms: Vec<Problem>,
 }
 
 /// The result of the last check.
@@ -125,15 +125,18 @@ fn measure(
 }
 
 /// Returns the first [`MAX_MESSAGES`] with a summary of the others, and the number of all.
-fn first(mut messages: impl Iterator<Item = String>, summary: &str) -> (Vec<String>, usize) {
-    let mut first: Vec<_> = messages.by_ref().take(MAX_MESSAGES).collect();
-    let more = messages.count();
-    let all = first.len() + more;
-    first.extend((more > 0).then(|| format!("{more} more {summary}")));
+fn first(mut problems: impl Iterator<Item = Problem>, summary: &str) -> (Vec<Problem>, usize) {
+    let mut first: Vec<_> = problems.by_ref().take(MAX_MESSAGES).collect();
+    let mut all = first.len();
+    if let Some(next) = problems.next() {
+        let more = 1 + problems.count();
+        all += more;
+        first.push(Problem::new(next.code, format!("{more} more {summary}")).without_remedy());
+    }
     (first, all)
 }
 
-fn notices(namespace: &NamespaceInfo) -> Vec<String> {
+fn notices(namespace: &NamespaceInfo) -> Vec<Problem> {
     let settings = &namespace.settings;
     [
         (namespace.keys, settings.max_keys, "max-keys"),
@@ -144,25 +147,24 @@ fn notices(namespace: &NamespaceInfo) -> Vec<String> {
         let quota = quota?;
         let percent = u128::from(used) * 100 / u128::from(quota.max(1));
         (percent > THRESHOLD || used >= quota).then(|| {
-            format!(
+            let message = format!(
                 "namespace {} uses {percent} % of its {setting}, {used} of {quota}",
                 namespace.name
-            )
+            );
+            Problem::new(ProblemCode::QuotaNearLimit, message)
         })
     })
     .collect()
 }
 
-fn alarm(token: &TokenInfo) -> Option<String> {
+fn alarm(token: &TokenInfo) -> Option<Problem> {
     let (user, left) = (token.user.as_ref()?, token.remaining?);
     (left <= EXPIRES_SOON && token.ttl > Some(EXPIRES_SOON)).then(|| {
-        format!(
-            "token {} of user {user} expires in {}; replace it with `raftctl token new {user}` and \
-             `raftctl token rm {}`",
-            token.id,
-            rounded(left),
-            token.id
-        )
+        let id = token.id;
+        let message = format!("token {id} of user {user} expires in {}", rounded(left));
+        let remedy =
+            format!("replace it with `raftctl token new {user}` and `raftctl token rm {id}`");
+        Problem::new(ProblemCode::TokenExpires, message).with_remedy(remedy)
     })
 }
 
@@ -171,13 +173,25 @@ mod tests {
     use super::*;
     use common::types::NamespaceSettings;
 
+    fn notice(message: &str) -> Problem {
+        Problem::new(ProblemCode::QuotaNearLimit, message)
+    }
+
     #[test]
     fn many_messages_are_summarized() {
-        let messages = |count| first((0..count).map(|n: usize| n.to_string()), "are left");
-        assert_eq!(messages(2), (vec!["0".to_owned(), "1".to_owned()], 2));
+        let messages = |count| {
+            first(
+                (0..count).map(|n: usize| notice(&n.to_string())),
+                "are left",
+            )
+        };
+        assert_eq!(messages(2), (vec![notice("0"), notice("1")], 2));
         let (shown, all) = messages(MAX_MESSAGES + 7);
         assert_eq!(all, MAX_MESSAGES + 7);
-        assert_eq!(shown[MAX_MESSAGES..], ["7 more are left"]);
+        assert_eq!(
+            shown[MAX_MESSAGES..],
+            [notice("7 more are left").without_remedy()]
+        );
     }
 
     #[test]
@@ -198,10 +212,14 @@ mod tests {
         }
         assert_eq!(
             notices(&namespace(85, Some(100))),
-            ["namespace n uses 85 % of its max-keys, 85 of 100"]
+            [notice("namespace n uses 85 % of its max-keys, 85 of 100")]
         );
         // The quota may have been lowered, even to zero.
-        assert!(notices(&namespace(300, Some(100)))[0].contains("300 %"));
+        assert!(
+            notices(&namespace(300, Some(100)))[0]
+                .message
+                .contains("300 %")
+        );
         assert_eq!(notices(&namespace(0, Some(0))).len(), 1);
     }
 }

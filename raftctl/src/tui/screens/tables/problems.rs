@@ -32,15 +32,14 @@ pub(crate) static VIEW: Kind = Kind {
 
 pub(crate) fn item(finding: &Finding) -> Item {
     let mut fields = vec![
-        Field::text(<&str>::from(finding.weight)).styled(trouble::style(finding.weight)),
-        Field::text(&finding.what).styled(theme::BOLD),
+        Field::text(finding.problem.severity.as_str())
+            .styled(trouble::style(finding.problem.severity)),
+        Field::text(&finding.problem.message).styled(theme::BOLD),
     ];
-    let mut name = finding.what.clone();
-    if let Some(help) = &finding.help {
+    if let Some(help) = &finding.problem.remedy {
         fields.push(Field::text(format!("→ {help}")));
-        name += &format!("; {help}");
     }
-    Item::new(name, finding.member, fields)
+    Item::new(finding.problem.to_string(), finding.member, fields)
 }
 
 fn open_member(it: &mut Dashboard) {

@@ -32,7 +32,7 @@ use rustls::{
 use serde::{Deserialize, Serialize};
 
 use x509::Parsed;
-pub use x509::{Validity, Warning};
+pub use x509::Validity;
 
 /// Key and certificate of a CA, and perhaps the certificates above it, as PEM in any order. `Debug` hides
 /// the key.

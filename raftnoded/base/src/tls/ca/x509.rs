@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use common::{json::time::rounded, token::KeyHash};
+use common::{
+    json::time::rounded,
+    token::KeyHash,
+    types::{Problem, ProblemCode},
+};
 use rcgen::{KeyPair, SigningKey};
 use rustls::pki_types::CertificateDer;
 use yasna::{Tag, construct_der, models::ObjectIdentifier, parse_der, tags::TAG_UTCTIME};
@@ -158,15 +162,6 @@ pub struct Validity {
     end: i64,
 }
 
-/// A warning about the validity of a certificate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Warning {
-    /// Clients fail, or will fail soon.
-    Alarm(String),
-    /// The certificate expires soon, but only because it is short-lived.
-    Notice(String),
-}
-
 impl Validity {
     /// Returns when all certificates of a chain are valid.
     pub fn of(chain: &[CertificateDer<'_>]) -> Option<Self> {
@@ -182,31 +177,36 @@ impl Validity {
         Some(self.end).filter(|end| *end < NEVER)
     }
 
-    /// Returns the warning at the time `now` for the certificate that `name` describes.
-    pub fn warning(self, now: i64, name: &str, advice: &str) -> Option<Warning> {
+    /// Returns the problem at the time `now` for the certificate that `name` describes.
+    pub fn problem(self, now: i64, name: &str, advice: &str) -> Option<Problem> {
         let until = |time: i64| rounded(Duration::from_secs(time.abs_diff(now)));
         let left = self.end - now;
         if left < 0 {
-            let text = format!("{name} expired {} ago; {advice}", until(self.end));
-            return Some(Warning::Alarm(text));
+            let text = format!("{name} expired {} ago", until(self.end));
+            return Some(Problem::new(ProblemCode::CertificateExpired, text).with_remedy(advice));
         }
         if now < self.start {
-            let wait = until(self.start);
-            let text = format!("{name} is not valid for another {wait}; check the clock");
-            return Some(Warning::Alarm(text));
+            let text = format!("{name} is not valid for another {}", until(self.start));
+            return Some(Problem::new(ProblemCode::CertificateNotYetValid, text));
+        }
+        if left >= EXPIRES_SOON {
+            return None;
         }
         let text = format!("{name} expires in {}", until(self.end));
         // Programs that renew certificates do so after about two thirds of the lifetime.
         let is_overdue = left < (self.end - self.start) / 4;
-        (left < EXPIRES_SOON).then(|| match is_overdue {
-            true => Warning::Alarm(format!("{text}; {advice}")),
-            false => Warning::Notice(text),
-        })
+        if is_overdue {
+            Some(Problem::new(ProblemCode::CertificateExpires, text).with_remedy(advice))
+        } else {
+            Some(Problem::new(ProblemCode::CertificateShortLived, text))
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use common::{compat, types::Severity};
+
     use super::*;
 
     #[test]
@@ -214,15 +214,16 @@ mod tests {
         const DAY: i64 = 24 * 3600;
         let on_day = |day, days| {
             let (start, end) = (0, days * DAY);
-            Validity { start, end }.warning(day * DAY, "it", "renew")
+            let problem = Validity { start, end }.problem(day * DAY, "it", "renew")?;
+            Some((problem.severity, compat::sentence(&problem)))
         };
-        let alarm = |text: &str| Some(Warning::Alarm(text.to_owned()));
+        let alarm = |text: &str| Some((Severity::Problem, text.to_owned()));
         assert_eq!(on_day(76, 90), None);
         assert_eq!(on_day(77, 90), alarm("it expires in 13d; renew"));
         assert_eq!(on_day(92, 90), alarm("it expired 2d ago; renew"));
         let early = alarm("it is not valid for another 1d; check the clock");
         assert_eq!(on_day(-1, 90), early);
-        let notice = Some(Warning::Notice("it expires in 2d".to_owned()));
+        let notice = Some((Severity::Notice, "it expires in 2d".to_owned()));
         assert_eq!(on_day(4, 6), notice);
         assert_eq!(on_day(5, 6), alarm("it expires in 1d; renew"));
     }

@@ -25,7 +25,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{protocol::Comparison, transport::describe_io_error};
+use common::{
+    protocol::Comparison,
+    transport::describe_io_error,
+    types::{Problem, ProblemCode},
+};
 use futures::future::join_all;
 use tokio::{sync::watch, time::sleep};
 
@@ -174,18 +178,20 @@ impl Consensus {
     }
 
     /// Returns the problems that an operator should solve. Clients report the members that are known to differ.
-    pub fn comparison_alarms(&self) -> Vec<String> {
+    pub(super) fn comparison_problems(&self) -> Vec<Problem> {
         let (ids, mut members) = (self.disputing(), self.members());
         members.retain(|it| ids.contains(&it.id));
         let names = Vec::from_iter(members.into_iter().map(|it| it.name)).join(", ");
         let dispute = (!names.is_empty()).then(|| {
-            format!(
-                "the data of {names} differs, and no majority tells which is right: start all members. If that \
-                 does not decide it, stop the clients, copy each data directory, and replace the members that are wrong"
-            )
+            let message =
+                format!("the data of {names} differs, and no majority tells which is right");
+            Problem::new(ProblemCode::DataDisputed, message)
         });
         let obstacle = self.comparisons.state.borrow().obstacle.clone();
-        let obstacle = obstacle.map(|it| format!("cannot compare its data with the others: {it}"));
+        let obstacle = obstacle.map(|obstacle| {
+            let message = format!("cannot compare its data with the others: {obstacle}");
+            Problem::new(ProblemCode::ComparisonFailed, message)
+        });
         dispute.into_iter().chain(obstacle).collect()
     }
 

@@ -2,6 +2,8 @@
 
 use std::{collections::VecDeque, time::Instant};
 
+use common::types::{Problem, ProblemCode};
+
 use crate::{
     process::disk::Level,
     raft::{
@@ -106,11 +108,12 @@ impl Consensus {
     }
 
     /// Returns why members do not catch up with this leader.
-    pub(in crate::raft) fn catch_up_alarms(&self) -> Vec<String> {
-        let alarms = self.members().into_iter().filter_map(|member| {
-            let problem = self.peers.catch_up_problem(member.id)?;
-            Some(format!("{} cannot catch up: {problem}", member.name))
+    pub(in crate::raft) fn catch_up_problems(&self) -> Vec<Problem> {
+        let problems = self.members().into_iter().filter_map(|member| {
+            let obstacle = self.peers.catch_up_obstacle(member.id)?;
+            let message = format!("{} cannot catch up: {obstacle}", member.name);
+            Some(Problem::new(ProblemCode::CatchUpFailed, message).with_remedy(obstacle.remedy()))
         });
-        alarms.collect()
+        problems.collect()
     }
 }

@@ -3,12 +3,12 @@
 //! The member must not skip an entry, and openraft stops at an error. During the wait, the log keeps the entries. The
 //! member counts as exhausted, so that it gets no more of them.
 
-use std::{io, iter, sync::atomic::Ordering, thread, time::Duration};
+use std::{error::Error, io, iter, sync::atomic::Ordering, thread, time::Duration};
 
 use super::Progress;
 use crate::{
     engine::EngineError,
-    process::disk::{RETRY_EVERY, is_disk_full},
+    process::disk::{RETRY_EVERY, is_disk_full, may_get_space},
     state_machine::SnapshotError,
 };
 
@@ -33,7 +33,35 @@ pub(super) fn lacks_space(error: &io::Error) -> bool {
     is_full || is_disk_full(error)
 }
 
+/// Returns whether an error, or one of its causes, ends when other files are deleted.
+fn ends_with_more_space(error: &(dyn Error + 'static)) -> bool {
+    // `source` would skip the errors that these two wrap.
+    if let Some(error) = error.downcast_ref::<io::Error>() {
+        return may_get_space(error)
+            || error
+                .get_ref()
+                .is_some_and(|cause| ends_with_more_space(cause));
+    }
+    if let Some(SnapshotError::Engine(cause)) = error.downcast_ref() {
+        return ends_with_more_space(cause);
+    }
+    matches!(error.downcast_ref(), Some(EngineError::Full { .. }))
+        || error.source().is_some_and(ends_with_more_space)
+}
+
 impl Progress {
+    /// Notes the cause of an error on its way to openraft, which keeps only its text.
+    pub(super) fn note_fatal(&self, error: io::Error) -> io::Error {
+        self.ran_out_of_space
+            .fetch_or(ends_with_more_space(&error), Ordering::AcqRel);
+        error
+    }
+
+    /// Returns whether a full disk has stopped the state machine.
+    pub(crate) fn ran_out_of_space(&self) -> bool {
+        self.ran_out_of_space.load(Ordering::Acquire)
+    }
+
     /// Repeats a change of the engine until the disk has space for it. Blocks.
     pub(super) fn with_space<T>(&self, change: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         self.with_space_after(iter::repeat(RETRY_EVERY), change)
@@ -65,6 +93,23 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_type_of_an_error_tells_a_full_disk_and_its_words_do_not() {
+        let is_full = |error| {
+            let progress = Progress::default();
+            let _ = progress.note_fatal(error);
+            progress.ran_out_of_space()
+        };
+        let full = EngineError::Full {
+            reason: String::new(),
+        };
+        assert!(is_full(io::Error::other(SnapshotError::Engine(full))));
+        let quota = io::Error::from(io::ErrorKind::QuotaExceeded);
+        assert!(is_full(io::Error::other(quota)));
+        assert!(!is_full(io::Error::other("No space left on device")));
+        assert!(!is_full(io::ErrorKind::FileTooLarge.into()));
+    }
 
     #[test]
     fn only_a_change_that_lacks_space_is_repeated() {

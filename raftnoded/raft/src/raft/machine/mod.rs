@@ -108,6 +108,8 @@ pub struct Progress {
     pub access: AtomicU64,
     /// Whether the state cannot change until the disk has space.
     pub lacks_space: AtomicBool,
+    /// Whether a full disk has caused an error that stops consensus.
+    ran_out_of_space: AtomicBool,
     /// Whether a snapshot may take its time, although it keeps old values, the log and the previous file until it ends.
     pub(super) has_spare_room: AtomicBool,
     announced: AtomicU64,
@@ -577,7 +579,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 last = entry.0.log_id.index();
                 run.push(entry);
             }
-            self.apply_run(run).await?;
+            let applied = self.apply_run(run).await;
+            applied.map_err(|error| self.progress.note_fatal(error))?;
             self.progress.pins.serve(&*self.engine, last);
         }
         Ok(())
@@ -627,7 +630,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 Ok(engine.disk_bytes())
             }
         })
-        .await??;
+        .await?
+        .map_err(|error| self.progress.note_fatal(error))?;
         failpoint!(async SnapshotInstallAfter);
         self.progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
         let access = state_machine::access_revision(&*self.engine).map_err(io::Error::other)?;
@@ -701,7 +705,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 tracing::warn!(%error, "snapshot not taken");
                 return Ok(snapshot);
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(self.machine.progress.note_fatal(error)),
         };
         failpoint!(async SnapshotSaveAfter);
         let progress = &self.machine.progress;

@@ -21,7 +21,10 @@
 
 use std::{collections::BTreeSet, fmt, io, time::Duration};
 
-use common::token::KeyHash;
+use common::{
+    token::KeyHash,
+    types::{Problem, ProblemCode},
+};
 use futures::future::join_all;
 use tokio::{sync::watch, time::Instant};
 
@@ -227,14 +230,12 @@ impl Consensus {
         *self.stranger.lock() = None;
     }
 
-    /// Returns an alarm if clients may find two clusters.
-    pub fn stranger_alarm(&self) -> Option<String> {
+    /// Reports that clients may find two clusters.
+    pub(in crate::raft) fn stranger_problem(&self) -> Option<Problem> {
         let stranger = self.stranger.lock().clone()?;
-        Some(format!(
-            "this cluster has one member, and {stranger}: clients may write to both. Keep one cluster, \
-             and let the other node join it with a new --data-dir (in a secured cluster, with the --token that \
-             `raftctl members invite` prints); or correct --peers and --join"
-        ))
+        let message =
+            format!("this cluster has one member, and {stranger}: clients may write to both");
+        Some(Problem::new(ProblemCode::SecondCluster, message))
     }
 
     /// Asks other nodes and keeps the addresses in the membership up to date, until this member

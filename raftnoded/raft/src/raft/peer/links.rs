@@ -10,7 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::transport::names;
+use common::{
+    transport::names,
+    types::{Problem, ProblemCode},
+};
 use futures::future::join_all;
 
 use super::protocol::{self, Expected, Reply, Request};
@@ -204,18 +207,17 @@ impl Consensus {
         !is_majority(&membership, &Vec::from_iter(others))
     }
 
-    /// Returns an alarm while the replacement of the CA is not complete.
-    pub fn authority_alarm(&self) -> Option<String> {
+    /// Reports that the replacement of the CA is not complete.
+    pub(in crate::raft) fn authority_problem(&self) -> Option<Problem> {
         let membership = self.metrics().membership_config;
         let voters = membership.voter_ids();
         let others = voters.filter(|id| self.peers.checks(*id).has_other_ca);
         let names = Vec::from_iter(others.filter_map(|id| Some(&*membership.get_node(&id)?.name)));
         (!names.is_empty()).then(|| {
-            format!(
-                "has another CA than {}, so each client can use only some members; give all the new tls/ca.key, \
-                 and restart them one by one",
-                names.join(", ")
-            )
+            let names = names.join(", ");
+            let message =
+                format!("has another CA than {names}, so each client can use only some members");
+            Problem::new(ProblemCode::CaDiffers, message)
         })
     }
 

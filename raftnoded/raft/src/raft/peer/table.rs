@@ -14,7 +14,10 @@ use common::types::{SnapshotTransfer, TransferDirection};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
-use super::{catch_up::CatchUp, links::Checks};
+use super::{
+    catch_up::{CatchUp, Obstacle},
+    links::Checks,
+};
 use crate::{
     process::{connections::LogLimit, disk::Level, overlap::RoundTrip},
     raft::{
@@ -274,8 +277,8 @@ impl Peers {
         all.for_each(update);
     }
 
-    pub(crate) fn catch_up_problem(&self, id: u64) -> Option<String> {
-        self.read(id, |peer| peer.catch_up.problem())
+    pub(crate) fn catch_up_obstacle(&self, id: u64) -> Option<Obstacle> {
+        self.read(id, |peer| peer.catch_up.obstacle())
     }
 
     /// Returns the first index that a member needs after its snapshot.

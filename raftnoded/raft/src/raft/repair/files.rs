@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::snapshot::{FormatError, SnapshotReader};
+use common::{
+    snapshot::{FormatError, SnapshotReader},
+    types::{Problem, ProblemCode},
+};
 use parking_lot::Mutex;
 use tokio::{
     sync::Notify,
@@ -50,9 +53,10 @@ impl Consensus {
         }
     }
 
-    /// Returns an alarm while a damaged file could not be replaced.
-    pub fn file_alarm(&self) -> Option<String> {
-        self.file_check.failure.lock().clone()
+    /// Reports a damaged file that could not be replaced.
+    pub(in crate::raft) fn file_problem(&self) -> Option<Problem> {
+        let failure = self.file_check.failure.lock().clone()?;
+        Some(Problem::new(ProblemCode::FileDamaged, failure))
     }
 
     /// Reads the snapshot and the log, and replaces them if they are damaged.

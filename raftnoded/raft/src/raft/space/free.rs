@@ -1,14 +1,6 @@
-//! Which writes a leader accepts when disks or memory are full or a disk hangs, and who should lead then.
+//! Checks whether a write, an entry or a snapshot fits on this member.
 //!
-//! Followers report their disk [`Level`] with each reply. From that and its own level, the leader
-//! decides:
-//!
-//! - If its own disk is full and a majority has space, it hands leadership over.
-//! - Otherwise, if its own disk is full or those of a majority are, it accepts only writes that
-//!   free space, such as deletes, and those whose [`Class`] has an overdraft. It comes out of the disk reserve.
-//! - If even the reserve of its own disk or of a majority is nearly used up, it accepts nothing.
-//!
-//! It rejects writes before they are queued, so they certainly have no effect. A follower accepts
+//! A leader rejects writes before they are queued, so they certainly have no effect. A follower accepts
 //! all entries until its reserve is nearly used up. Then it rejects entries with commands, and gets
 //! them again later. Votes, heartbeats and membership changes go into the log file that is
 //! allocated already.
@@ -18,37 +10,33 @@
 //! - It rejects entries that add data a little earlier, so that it keeps room for a snapshot.
 //! - The leader's deletes keep no values in a history.
 //! - When the data has shrunk, the leader [sends a snapshot](super::reclaim) in place of the entries that do not fit.
-//!
-//! Full memory counts as a full disk, see [`MemorySpace`].
-//!
-//! A disk that hangs does not fail a write; it never returns. A leader whose log write takes longer
-//! than [`HANG_TIMEOUT`] hands leadership over, too.
 
 use std::{
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
-    time::{Duration, Instant},
+    time::Duration,
 };
 
-use bytesize::ByteSize;
-use common::{Error, protocol::Command, types::Lag};
+use common::{Error, protocol::Command, types::Problem};
 use openraft::EntryPayload;
 use parking_lot::Mutex;
 
 use super::{
     memory::Reservation,
+    policy::{self, Accepts, Full, HANG_TIMEOUT, Verdict},
+    problems,
     voters::{GRACE, Pressure},
 };
 use crate::{
     limits::Scale,
     process::{
         disk::{Disk, Level},
-        tasks,
+        thresholds::{reserve, snapshot},
     },
     raft::{
-        Consensus, MemorySpace,
+        MemorySpace,
         log::LogStore,
         types::{Entry, Proposal},
     },
@@ -56,35 +44,20 @@ use crate::{
     state_machine::{self, Action},
 };
 
-/// The interval between two decisions. The reserve has room for what is written in between.
-const DECIDE_EVERY: Duration = Duration::from_millis(200);
-
-/// A disk hangs if one write or sync takes longer.
-const HANG_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long a leader's memory must be full before another member should lead. With equal limits, the
-/// followers become full a moment later.
-const MEMORY_GRACE: Duration = Duration::from_secs(2);
-
 /// When a client should retry during a handover.
 const HANDING_OVER: Duration = Duration::from_millis(20);
-
-/// The pause between two handovers. It doubles, up to the maximum.
-const MIN_PAUSE: Duration = Duration::from_secs(10);
-const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// An entry takes room in the log, and again in the snapshot.
 const COPIES: u64 = 2;
 
-/// The writes that a leader accepts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Accepts {
-    All,
-    /// Nothing until another member leads.
-    HandingOver,
-    /// Writes that free space, or that have an overdraft.
-    Deletes,
-    Nothing,
+/// The last result of the [monitor](super::monitor).
+#[derive(Default)]
+pub(super) struct Published {
+    pub accepts: Accepts,
+    /// Why this member rejects other writes.
+    pub problem: Option<Problem>,
+    /// Whether this member leads, and another voter lacks room for the data.
+    pub follower_lacks_room: bool,
 }
 
 /// The free disk space and memory of this member, and the writes that it accepts.
@@ -94,8 +67,7 @@ pub struct FreeSpace {
     memory: MemorySpace,
     /// Tells commands that add data from those that free space.
     adds_data: fn(&Command) -> bool,
-    /// The writes that this member accepts as a leader, and why it rejects others.
-    accepts: Mutex<(Accepts, String)>,
+    published: Mutex<Published>,
     snapshot_postponed: AtomicBool,
     /// Whether the store waits for disk space.
     store_waits: AtomicBool,
@@ -103,8 +75,6 @@ pub struct FreeSpace {
     pub(super) persist_bytes: AtomicU64,
     /// The disk space that accepted entries are going to take, and that the last measurement lacks.
     pub(super) pending_bytes: AtomicU64,
-    /// Whether this member leads, and another one [lacks room](Consensus::lacks_room).
-    follower_lacks_room: AtomicBool,
     /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
     futile_snapshot: AtomicU64,
     /// The scale of the smallest voter.
@@ -126,12 +96,11 @@ impl FreeSpace {
             log,
             memory,
             adds_data,
-            accepts: Mutex::new((Accepts::All, String::new())),
+            published: Mutex::default(),
             snapshot_postponed: AtomicBool::new(false),
             store_waits: AtomicBool::new(false),
             persist_bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
-            follower_lacks_room: AtomicBool::new(false),
             futile_snapshot: AtomicU64::new(u64::MAX),
         })
     }
@@ -149,7 +118,10 @@ impl FreeSpace {
         if self.is_full() {
             0
         } else {
-            let disk = self.disk.spare().saturating_sub(self.disk.reserve() / 2);
+            let disk = self
+                .disk
+                .spare()
+                .saturating_sub(self.disk.threshold(reserve::KEPT));
             self.memory.room().min(disk)
         }
     }
@@ -166,29 +138,32 @@ impl FreeSpace {
             .full_since
             .is_none_or(|it| it.elapsed() < GRACE)
         {
-            true => self
-                .memory
-                .room_for_moving(self.disk.free().saturating_sub(self.disk.reserve() / 2)),
+            true => self.memory.room_for_moving(
+                self.disk
+                    .free()
+                    .saturating_sub(self.disk.threshold(reserve::KEPT)),
+            ),
             false => 0,
         }
     }
 
     /// Returns whether a voter is full, so that deletes must free space.
     pub(super) fn must_free(&self) -> bool {
-        self.is_full() || self.follower_lacks_room.load(Relaxed)
+        let published = self.published.lock();
+        published.problem.is_some() || published.follower_lacks_room
     }
 
     /// Returns whether a delete that has `copied` some bytes to a history may copy `more`.
     ///
     /// A large one must not make the disk low. A small one always may, because the history ends where copying stops.
     pub fn can_keep(&self, copied: u64, more: u64) -> bool {
-        let is_small = copied.saturating_add(more) <= self.disk.reserve() / 8;
+        let is_small = copied.saturating_add(more) <= self.disk.threshold(reserve::SMALL_COPY);
         !self.must_free() && (is_small || !self.is_low_after(more))
     }
 
     /// Returns whether the disk would be low after this many more bytes.
     fn is_low_after(&self, bytes: u64) -> bool {
-        self.disk.spare() < bytes.saturating_add(self.disk.reserve().saturating_mul(2))
+        self.disk.spare() < bytes.saturating_add(self.disk.threshold(reserve::LOW))
     }
 
     /// Returns the largest scale that all voters can afford.
@@ -211,7 +186,7 @@ impl FreeSpace {
         }
         self.accepts(Class::Data)?;
         let bytes = needs.value_bytes.saturating_add(needs.recorded);
-        if self.disk.spare() < bytes.saturating_add(self.disk.reserve() / 2) {
+        if self.disk.spare() < bytes.saturating_add(self.disk.threshold(reserve::KEPT)) {
             let reason = "its disk has no room for the values of this undo".to_owned();
             return Err(Error::ReadOnly { reason });
         }
@@ -219,7 +194,7 @@ impl FreeSpace {
     }
 
     fn is_full(&self) -> bool {
-        self.accepts.lock().0 >= Accepts::Deletes
+        self.published.lock().problem.is_some()
     }
 
     /// Returns how full this member is, for the leader.
@@ -251,9 +226,9 @@ impl FreeSpace {
     fn has_disk_for_entries(&self, bytes: u64) -> bool {
         // A follower that lags gets many entries at once, between two measurements.
         let (disk, pending) = (&self.disk, self.pending_bytes.load(Relaxed));
-        let keeps_reserve = disk.spare() >= disk.reserve().saturating_add(pending);
+        let keeps_reserve = disk.spare() >= disk.threshold(reserve::FULL).saturating_add(pending);
         // A compaction may wait, but a member without room for a snapshot could never free space again.
-        let kept = self.persist_bytes.load(Relaxed) + disk.reserve() / 2;
+        let kept = self.persist_bytes.load(Relaxed) + disk.threshold(reserve::KEPT);
         (disk.level() < Level::Full && keeps_reserve)
             || disk.free() >= kept + pending + COPIES * bytes
     }
@@ -267,8 +242,9 @@ impl FreeSpace {
     /// entries, unless the snapshot is smaller than the last one. Otherwise it would install snapshots in a loop.
     pub(in crate::raft) fn lacks_for_snapshot(&self, bytes: u64) -> Option<u64> {
         let futile = self.futile_snapshot.load(Relaxed);
-        let is_futile = bytes >= futile - futile / 32 && !self.has_disk_for_entries(0);
-        is_futile.then(|| bytes.saturating_add(self.disk.reserve() / 2))
+        let is_futile =
+            bytes >= futile - snapshot::SHRINKAGE.of(futile) && !self.has_disk_for_entries(0);
+        is_futile.then(|| bytes.saturating_add(self.disk.threshold(reserve::KEPT)))
     }
 
     fn grows_with(&self, command: &Proposal) -> bool {
@@ -291,7 +267,7 @@ impl FreeSpace {
     /// Returns the bytes that fit on the disk before it counts as low.
     pub(crate) fn spare_disk(&self) -> u64 {
         match self.disk_level() {
-            Level::Ok => (self.disk.spare()).saturating_sub(self.disk.reserve().saturating_mul(2)),
+            Level::Ok => (self.disk.spare()).saturating_sub(self.disk.threshold(reserve::LOW)),
             _ => 0,
         }
     }
@@ -315,8 +291,7 @@ impl FreeSpace {
     ) -> Result<Option<Reservation<'_>>, Error> {
         let reserved = bytes.map(|it| self.memory.reserve(it, class)).transpose()?;
         self.accepts(class)?;
-        // A fast writer could use up a small reserve before the next decision.
-        if class == Class::Data && self.disk.spare() < self.disk.reserve() / 4 * 3 {
+        if class == Class::Data && self.disk.spare() < self.disk.threshold(reserve::BRAKE) {
             return Err(about_to_hand_over());
         }
         Ok(reserved)
@@ -324,105 +299,91 @@ impl FreeSpace {
 
     /// Checks the last decision of the leader, and its own disk.
     pub fn accepts(&self, class: Class) -> Result<(), Error> {
-        let has_space = self.disk_level() < Level::Exhausted;
-        let has_overdraft = || {
-            let reserve = self.disk.reserve();
-            class > Class::Data && self.disk.free() >= reserve - class.overdraft(reserve / 2)
-        };
-        let (accepts, reason) = &*self.accepts.lock();
-        match accepts {
-            Accepts::All if has_space => Ok(()),
-            Accepts::All | Accepts::HandingOver => Err(about_to_hand_over()),
-            Accepts::Deletes if has_space && has_overdraft() => Ok(()),
-            Accepts::Deletes | Accepts::Nothing => Err(Error::ReadOnly {
-                reason: match reason.is_empty() {
-                    true => self.describe(),
-                    false => reason.clone(),
-                },
-            }),
+        let level = self.disk_level();
+        let published = self.published.lock();
+        match policy::judge(
+            published.accepts,
+            class,
+            level,
+            self.disk.free(),
+            self.disk.reserve(),
+        ) {
+            Verdict::Accept => Ok(()),
+            Verdict::Retry => Err(about_to_hand_over()),
+            Verdict::Reject => {
+                let problem = published
+                    .problem
+                    .clone()
+                    .unwrap_or_else(|| self.full_disk());
+                Err(Error::ReadOnly {
+                    reason: problem.message,
+                })
+            }
         }
     }
 
     /// Returns why this member rejects writes, if it does.
-    pub fn read_only(&self) -> Option<String> {
-        self.own_reason().or_else(|| {
-            let (_, reason) = &*self.accepts.lock();
-            (!reason.is_empty()).then(|| reason.clone())
-        })
-    }
-
-    /// Returns what is full on this member, if anything is.
-    fn own_reason(&self) -> Option<String> {
-        match self.disk_level() >= Level::Full {
-            true => Some(self.describe()),
-            false => self.memory.read_only(),
+    pub fn read_only(&self) -> Option<Problem> {
+        match policy::full_part(self.disk_level(), self.memory.level()) {
+            Some(Full::Disk) => Some(self.full_disk()),
+            Some(Full::Memory) => Some(self.memory.full()),
+            Some(Full::OtherVoters) | None => self.published.lock().problem.clone(),
         }
     }
 
-    /// Returns the problems that an operator should solve.
-    pub fn alarms(&self) -> Vec<String> {
-        let mut alarms = Vec::new();
-        if let Some(reason) = self.read_only() {
-            alarms.push(format!("rejects writes: {reason}"));
+    /// Returns the problems with disk space and memory.
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let mut found = Vec::new();
+        if let Some(problem) = self.read_only() {
+            found.push(problem);
         } else if self.disk_level() == Level::Low {
-            alarms.push(format!("disk space is low: {}", self.figures()));
+            found.push(problems::disk_low(&self.disk));
         }
-        alarms.extend(self.memory.alarms());
+        found.extend(self.memory.low());
         let waiting = self.log.waiting();
         if waiting >= HANG_TIMEOUT {
-            alarms.push(format!(
-                "the disk hangs: a write to the log has taken {} s so far",
-                waiting.as_secs()
-            ));
+            found.push(problems::disk_hangs(waiting));
         }
         if self.snapshot_postponed.load(Relaxed) && self.disk_level() < Level::Full {
-            alarms.push(format!(
-                "no space for a snapshot, so the log grows: {}",
-                self.figures()
-            ));
+            found.push(problems::snapshot_postponed(&self.disk));
         }
-        alarms
+        found
     }
 
     pub(crate) fn set_snapshot_postponed(&self, postponed: bool) {
         self.snapshot_postponed.store(postponed, Relaxed);
     }
 
-    fn describe(&self) -> String {
+    /// Describes a disk that is full.
+    pub(super) fn full_disk(&self) -> Problem {
         if self.log.is_space_low() {
-            format!("the log has no space for its next file: {}", self.figures())
+            problems::log_waits(&self.disk)
         } else if self.store_waits.load(Relaxed) {
-            format!(
-                "the disk is full, and the store waits for space: {}",
-                self.figures()
-            )
+            problems::store_waits(&self.disk)
         } else {
-            format!("the disk is full: {}", self.figures())
+            problems::disk_full(&self.disk)
         }
     }
 
-    fn figures(&self) -> String {
-        format!(
-            "{} of {} are free, {} are needed for snapshots and compactions, and {} are kept in reserve \
-             (--disk-reserve)",
-            ByteSize(self.disk.free()),
-            ByteSize(self.disk.total()),
-            ByteSize(self.disk.store_room()),
-            ByteSize(self.disk.reserve())
-        )
+    /// Updates the measurements before a decision.
+    pub(super) fn refresh(&self, store_waits: bool) {
+        self.store_waits.store(store_waits, Relaxed);
+        if self.has_disk_for_entries(0) {
+            self.futile_snapshot.store(u64::MAX, Relaxed);
+        }
+        self.memory.check();
     }
 
-    fn set(&self, accepts: Accepts, reason: String) {
-        let rejects = accepts > Accepts::HandingOver;
-        let mut current = self.accepts.lock();
-        let before = current.0 > Accepts::HandingOver;
-        if rejects && !before {
-            tracing::warn!(reason, "taking no writes");
-        } else if before && !rejects {
-            tracing::info!("taking writes again");
+    /// Applies a decision to all later writes.
+    pub(super) fn publish(&self, next: Published) {
+        let mut published = self.published.lock();
+        match (&published.problem, &next.problem) {
+            (None, Some(problem)) => tracing::warn!(reason = problem.message, "taking no writes"),
+            (Some(_), None) => tracing::info!("taking writes again"),
+            _ => {}
         }
-        *current = (accepts, reason);
-        self.memory.set_cluster_full(rejects);
+        self.memory.set_cluster_full(next.problem.is_some());
+        *published = next;
     }
 }
 
@@ -430,148 +391,5 @@ fn about_to_hand_over() -> Error {
     Error::Overloaded {
         reason: "its disk is full, and another member is about to lead".to_owned(),
         retry_after: HANDING_OVER,
-    }
-}
-
-/// Limits how often leadership is handed over.
-#[derive(Default)]
-struct Backoff {
-    last: Option<Instant>,
-    pause: Duration,
-}
-
-impl Consensus {
-    pub(in crate::raft) fn disk_hangs(&self) -> bool {
-        self.log.waiting() >= HANG_TIMEOUT
-    }
-
-    /// Returns whether a majority has stored what the disk of this leader still syncs. If all disks are slow, each
-    /// handover would only add an election.
-    fn have_others_faster_disks(&self) -> bool {
-        let lags = self.lags().into_iter();
-        let faster = lags.filter(|lag| lag.behind < self.log.waiting() / 2);
-        let faster = Vec::from_iter(faster.map(|lag| lag.id));
-        crate::raft::witness::is_majority(&self.metrics().membership_config, &faster)
-    }
-
-    /// Returns whether a follower lacks room for the data, so that deletes can help it. One that stays exhausted cannot
-    /// store even the smallest snapshot.
-    pub(super) fn lacks_room(&self, lag: &Lag) -> bool {
-        let silence = self.timeouts().silence();
-        lag.last_contact.is_some_and(|since| since < silence)
-            && match self.peers.disk(lag.id) {
-                Level::Ok | Level::Low => self.peers.catch_up(lag.id, |it| it.has_declined()),
-                Level::Full | Level::Exhausted => self.peers.is_full_with_reserve(lag.id),
-            }
-    }
-
-    /// Decides regularly what this member accepts, until consensus stops.
-    pub(crate) async fn watch_free_space(self) {
-        let mut backoff = Backoff::default();
-        let mut had_memory = Instant::now();
-        while self.is_running() {
-            if self.log.is_space_low() {
-                self.log.make_room();
-            }
-            let store_waits = self.progress.lacks_space.load(Relaxed);
-            self.space.store_waits.store(store_waits, Relaxed);
-            if self.space.has_disk_for_entries(0) {
-                self.space.futile_snapshot.store(u64::MAX, Relaxed);
-            }
-            self.space.memory.check();
-            self.note_capacity();
-            // The next snapshot has its room reserved while the previous file is still being freed.
-            let has_spare_room =
-                self.space.level() == Level::Ok && self.space.has(3 * self.engine.persist_bytes());
-            self.progress.has_spare_room.store(has_spare_room, Relaxed);
-            self.log.set_spare_room(has_spare_room);
-            if self.space.memory.level() < Level::Full {
-                had_memory = Instant::now();
-            }
-            let own = match had_memory.elapsed() < MEMORY_GRACE {
-                true => self.space.disk_level(),
-                false => self.space.level(),
-            };
-            let hangs = self.disk_hangs();
-            if own < Level::Full && !hangs {
-                backoff = Backoff::default();
-            }
-            let (accepts, reason) = if self.leads() {
-                if hangs && self.have_others_faster_disks() {
-                    self.begin_hand_over(&mut backoff, "the disk hangs");
-                }
-                self.decide(own, &mut backoff)
-            } else {
-                (Accepts::All, String::new())
-            };
-            self.space.set(accepts, reason);
-            // A learner that is too small must not cost the cluster its histories.
-            let is_voter = |id| {
-                self.metrics()
-                    .membership_config
-                    .voter_ids()
-                    .any(|it| it == id)
-            };
-            let mut lags = self.lags().into_iter();
-            let lacks_room = lags.any(|lag| self.lacks_room(&lag) && is_voter(lag.id));
-            self.space.follower_lacks_room.store(lacks_room, Relaxed);
-            tokio::time::sleep(DECIDE_EVERY).await;
-        }
-    }
-
-    /// Starts a handover if it is time for one. Returns whether one is in progress.
-    fn begin_hand_over(&self, backoff: &mut Backoff, reason: &str) -> bool {
-        let elapsed = backoff.last.map(|at| at.elapsed());
-        if elapsed.is_some_and(|elapsed| elapsed < backoff.pause) {
-            return elapsed < Some(self.timeouts().handover());
-        }
-        backoff.last = Some(Instant::now());
-        backoff.pause = (backoff.pause * 2).clamp(MIN_PAUSE, MAX_PAUSE);
-        tracing::warn!("{reason}: another member should lead");
-        let consensus = self.clone();
-        tasks::essential("a handover", async move { consensus.hand_over().await });
-        true
-    }
-
-    fn decide(&self, own: Level, backoff: &mut Backoff) -> (Accepts, String) {
-        let membership = self.metrics().membership_config;
-        let levels: Vec<(u64, Level)> = membership
-            .voter_ids()
-            .map(|id| match id == self.id.node {
-                true => (id, own),
-                false => (id, self.peers.disk(id)),
-            })
-            .collect();
-        let majority = levels.len() / 2 + 1;
-        let below = |bound| levels.iter().filter(|(_, level)| *level < bound).count();
-        let majority_has_space = below(Level::Full) >= majority;
-        if own < Level::Full && majority_has_space {
-            return (Accepts::All, String::new());
-        }
-        if majority_has_space && self.begin_hand_over(backoff, "the disk or memory is full") {
-            return match own {
-                Level::Exhausted => (Accepts::HandingOver, String::new()),
-                _ => (Accepts::All, String::new()),
-            };
-        }
-        let accepts = if own == Level::Exhausted || below(Level::Exhausted) < majority {
-            Accepts::Nothing
-        } else {
-            Accepts::Deletes
-        };
-        if let Some(reason) = self.space.own_reason() {
-            return (accepts, reason);
-        }
-        let full = levels.iter().filter(|(_, level)| *level >= Level::Full);
-        let names = full.map(|(id, _)| match membership.get_node(id) {
-            Some(info) => info.name.clone(),
-            None => id.to_string(),
-        });
-        let reason = format!(
-            "the disk or memory of {} is full, and {majority} of {} voters must store each write",
-            names.collect::<Vec<_>>().join(", "),
-            levels.len()
-        );
-        (accepts, reason)
     }
 }

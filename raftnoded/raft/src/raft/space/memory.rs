@@ -3,26 +3,17 @@
 //! The engine counts its bytes, so a delete frees memory at once. The allocator may keep it for a
 //! while.
 //!
-//! ```text
-//! data >  65 % of the budget             the leader evicts from caches, down to a tenth of the budget
-//! data >  70 % of the budget             the leader trims histories, except for recent large changes
-//! data >  75 % of the budget             writes wait for the evictions
-//! data >= 80 % of --max-memory    low    an alarm
-//! data >  90 % of the budget             the leader empties the caches, and trims large changes, too
-//! data >= --max-memory            full   as a leader, it accepts no new data
-//! data >  the ceiling             full   as a follower, it stores only deletes, too
-//! ```
-//!
-//! The *budget* is the `--max-memory` of the [smallest voter](super::voters).
+//! The thresholds are in [`data`]. Caches and histories must fit into the *budget*, which is
+//! the `--max-memory` of the [smallest voter](super::voters).
 //!
 //! A full leader still accepts the writes whose [`Class`] has an overdraft. It starts where the data stood when
 //! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
 //!
-//! A follower reaches the ceiling only if the leader has a higher limit. It then lags, and stays alive.
+//! A follower stores new data up to a *ceiling* above its limit, which it reaches only if the leader has a higher limit.
+//! It then lags, and stays alive.
 //! But it stores an entry that no majority takes without it, because deletes would wait behind that forever.
 //!
-//! The engine does not count views, connections and requests. So the same levels apply when the whole
-//! process takes 80 % and 90 % of the available memory.
+//! The engine does not count views, connections and requests. So the whole process has [thresholds](resident), too.
 
 use std::{
     sync::{
@@ -33,14 +24,21 @@ use std::{
 };
 
 use bytesize::ByteSize;
-use common::Error;
+use common::{
+    Error,
+    types::{Problem, ProblemCode},
+};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::{
     engine::Engine,
     limits::{MIN_MEMORY_OVERDRAFT, MIN_OVERSHOOT, OVERDRAFT_DIVISOR, Scale},
-    process::{disk::Level, memory},
+    process::{
+        disk::Level,
+        memory,
+        thresholds::{Share, data, resident},
+    },
     state_machine::{Class, Shortage, UndoNeeds},
 };
 
@@ -143,16 +141,24 @@ impl MemorySpace {
     }
 
     fn ceiling(&self) -> u64 {
-        self.limit.saturating_add(MIN_OVERSHOOT.max(self.limit / 8))
+        self.limit
+            .saturating_add(MIN_OVERSHOOT.max(data::OVERSHOOT.of(self.limit)))
     }
 
     fn data_level(&self) -> Level {
-        level_of(self.used(), self.limit / 5 * 4, self.limit)
+        level_of(
+            self.used(),
+            data::LOW.of(self.limit),
+            data::FULL.of(self.limit),
+        )
     }
 
     fn process_level(&self) -> Level {
-        let tenth = self.available / 10;
-        level_of(self.resident.load(Relaxed), tenth * 8, tenth * 9)
+        level_of(
+            self.resident.load(Relaxed),
+            resident::LOW.of(self.available),
+            resident::FULL.of(self.available),
+        )
     }
 
     /// Returns how full the memory is. It is never exhausted, because a delete always fits.
@@ -162,7 +168,9 @@ impl MemorySpace {
 
     /// Returns the memory that the process may still take before it counts as full.
     pub fn free(&self) -> u64 {
-        (self.available / 10 * 9).saturating_sub(self.resident.load(Relaxed))
+        resident::FULL
+            .of(self.available)
+            .saturating_sub(self.resident.load(Relaxed))
     }
 
     /// Returns the size of the data and its limit, unless the data is on disk.
@@ -181,7 +189,7 @@ impl MemorySpace {
         is_full.then(|| {
             self.resident
                 .load(Relaxed)
-                .saturating_sub(self.available / 20 * 17)
+                .saturating_sub(resident::RELIEVED.of(self.available))
         })
     }
 
@@ -189,14 +197,14 @@ impl MemorySpace {
         self.budget.store(bytes.min(self.limit), Relaxed);
     }
 
-    /// Returns a percentage of the budget.
-    fn percent(&self, percent: u64) -> u64 {
-        self.budget.load(Relaxed) / 100 * percent
+    /// Returns a share of the budget.
+    fn of_budget(&self, share: Share) -> u64 {
+        share.of(self.budget.load(Relaxed))
     }
 
     /// Returns the memory that histories may take without causing an alarm.
     pub(super) fn room(&self) -> u64 {
-        let data = self.percent(80).saturating_sub(self.used());
+        let data = self.of_budget(data::LOW).saturating_sub(self.used());
         // An engine on disk copies each write several times.
         data.min(self.free()) / if self.engine.may_block() { 4 } else { 1 }
     }
@@ -218,7 +226,7 @@ impl MemorySpace {
 
     /// Returns whether the data is so near the budget that the next writes could reach it, and notes when it was.
     fn is_crowded(&self) -> bool {
-        let is_crowded = self.used() > self.percent(90);
+        let is_crowded = self.used() > self.of_budget(data::CROWDED);
         if is_crowded {
             *self.crowded.lock() = Some(Instant::now());
         }
@@ -236,9 +244,10 @@ impl MemorySpace {
         };
         match is_refused {
             true => was_crowded().then_some(0),
-            false if is_crowded => Some(self.percent(1)),
+            false if is_crowded => Some(self.of_budget(data::TOLERATED_CACHES_IF_CROWDED)),
             // Caches must not take the room of histories.
-            false => (self.used() > self.percent(75)).then(|| self.percent(11)),
+            false => (self.used() > self.of_budget(data::AWAIT_EVICTION))
+                .then(|| self.of_budget(data::TOLERATED_CACHES)),
         }
         .filter(|_| !self.engine.may_block())
     }
@@ -259,7 +268,7 @@ impl MemorySpace {
         )
         .saturating_sub(memory(needs.deleted, needs.deleted * each));
         let fits = |bytes: u64, limit: u64| self.used().saturating_add(bytes) <= limit;
-        let advice = if fits(needed, self.limit / 10 * 9) {
+        let advice = if fits(needed, data::CROWDED.of(self.limit)) {
             return Ok(true);
         } else if needs.is_partial {
             "the history would lose the rest of the change, so undo all of it at once, or raise --max-memory"
@@ -299,10 +308,9 @@ impl MemorySpace {
             return Ok(());
         }
         let (needed, limit) = (ByteSize(needed), ByteSize(self.limit));
-        // The leader recognizes this refusal by the name of the setting.
+        // An older leader recognizes this refusal by the name of the setting.
         Err(format!(
-            "the leader's snapshot needs {needed} of memory, and --max-memory is {limit}; delete \
-             keys, or give this member more memory"
+            "the leader's snapshot needs {needed} of memory, and --max-memory is {limit}"
         ))
     }
 
@@ -321,7 +329,7 @@ impl MemorySpace {
         {
             let overdraft = MIN_MEMORY_OVERDRAFT.max(self.limit / OVERDRAFT_DIVISOR);
             let growth = used.saturating_add(bytes).saturating_sub(full_at);
-            let is_critical = self.resident.load(Relaxed) >= self.available / 20 * 19;
+            let is_critical = self.resident.load(Relaxed) >= resident::CRITICAL.of(self.available);
             let fits =
                 growth <= class.overdraft(overdraft) && (class == Class::Control || !is_critical);
             (!fits).then(|| format!("its overdraft of memory is used up: {}", self.figures()))
@@ -342,7 +350,9 @@ impl MemorySpace {
         let before = self.used() + self.reserved.fetch_add(bytes, Relaxed);
         let reserved = &self.reserved;
         let reservation = Reservation { reserved, bytes };
-        if class == Class::Data && (before >= self.limit || before + bytes > self.ceiling()) {
+        if class == Class::Data
+            && (before >= data::FULL.of(self.limit) || before + bytes > self.ceiling())
+        {
             return Err(Error::Overloaded {
                 reason: "earlier writes may fill its memory".to_owned(),
                 retry_after: RETRY_AFTER,
@@ -352,17 +362,22 @@ impl MemorySpace {
     }
 
     /// Returns why this member rejects writes that add data, if it does.
-    pub fn read_only(&self) -> Option<String> {
-        (self.level() == Level::Full).then(|| format!("memory is full: {}", self.figures()))
+    fn read_only(&self) -> Option<String> {
+        (self.level() == Level::Full).then(|| self.full().message)
     }
 
-    /// Returns the problems that an operator should solve, except for [`read_only`](Self::read_only).
-    pub fn alarms(&self) -> impl Iterator<Item = String> {
-        let low = (self.level() == Level::Low).then(|| {
-            let figures = self.figures();
-            format!("memory is low: {figures}; delete keys, or give this member more memory")
-        });
-        low.into_iter()
+    /// Describes memory that is full.
+    pub(super) fn full(&self) -> Problem {
+        let message = format!("memory is full: {}", self.figures());
+        Problem::new(ProblemCode::MemoryFull, message)
+    }
+
+    /// Reports memory that is low, but not full.
+    pub(super) fn low(&self) -> Option<Problem> {
+        (self.level() == Level::Low).then(|| {
+            let message = format!("memory is low: {}", self.figures());
+            Problem::new(ProblemCode::MemoryLow, message)
+        })
     }
 
     fn figures(&self) -> String {
@@ -378,13 +393,16 @@ impl MemorySpace {
 
 /// Returns what caches and histories should give up, if the data takes this much of a budget.
 pub(super) fn shortage(used: u64, budget: u64) -> Shortage {
-    let above = |percent: u64| used.checked_sub(budget / 100 * percent);
-    let is_urgent = above(90).is_some();
+    let above = |share: Share| used.checked_sub(share.of(budget));
+    let is_urgent = above(data::CROWDED).is_some();
     Shortage {
-        bytes: above(70).unwrap_or(0),
-        // Some more, so that few log entries are needed.
-        cache_bytes: above(65).map_or(0, |bytes| bytes + budget / 256),
-        cache_floor: if is_urgent { 0 } else { budget / 10 },
+        bytes: above(data::TRIM).unwrap_or(0),
+        cache_bytes: above(data::EVICT).map_or(0, |bytes| bytes + data::EVICTION_STEP.of(budget)),
+        cache_floor: if is_urgent {
+            0
+        } else {
+            data::CACHE_FLOOR.of(budget)
+        },
         is_urgent,
     }
 }
@@ -426,11 +444,13 @@ mod tests {
         ] {
             store(&space, bytes * MIB);
             assert_eq!(space.level(), level, "{bytes} MiB");
-            assert_eq!(space.alarms().count(), usize::from(level == Level::Low));
+            assert_eq!(space.low().is_some(), level == Level::Low);
             assert_eq!(space.reserve(1, Class::Data).is_err(), level == Level::Full);
         }
         space.resident.store(900 * MIB, Relaxed);
         assert!(space.read_only().unwrap().contains("the process takes"));
+        let full = space.full();
+        assert_eq!(common::compat::code_of_read_only(&full.message), full.code);
     }
 
     #[test]

@@ -18,7 +18,10 @@ use tokio::time::sleep;
 
 use crate::{
     engine::Rewritten,
-    process::disk::Level,
+    process::{
+        disk::Level,
+        thresholds::{reserve, snapshot},
+    },
     raft::{Consensus, run_blocking},
 };
 
@@ -54,10 +57,14 @@ fn pause(level: Level, took: Duration) -> Duration {
     }
 }
 
-/// Returns whether the data has shrunk so far that a follower may have room for its snapshot. RocksDB needs the room
-/// twice, next to its old state. So the log is its better chance for longer.
+/// Returns whether the data has shrunk so far that a follower may have room for its snapshot.
 fn has_shrunk(bytes: u64, largest: u64, is_incremental: bool) -> bool {
-    bytes < largest - largest / if is_incremental { 2 } else { 32 }
+    let shrinkage = if is_incremental {
+        snapshot::SHRINKAGE_WITH_TABLES
+    } else {
+        snapshot::SHRINKAGE
+    };
+    bytes < largest - shrinkage.of(largest)
 }
 
 impl Consensus {
@@ -108,7 +115,10 @@ impl Consensus {
             let durable = self.progress.durable.load(Ordering::Acquire);
             // The log must not fill the disk during a long pause.
             let level = match self.space.disk_level() {
-                Level::Low if self.log.bytes_from(durable) > self.space.disk().reserve() => {
+                Level::Low
+                    if self.log.bytes_from(durable)
+                        > self.space.disk().threshold(reserve::LONG_LOG) =>
+                {
                     Level::Full
                 }
                 // The size of the files is the size of the snapshot that the leader offers.

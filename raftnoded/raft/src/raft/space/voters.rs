@@ -16,7 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::memory;
 use crate::{
     engine::EngineError,
-    process::disk::Level,
+    process::{
+        disk::Level,
+        thresholds::{data, reserve, snapshot},
+    },
     raft::Consensus,
     state_machine::{self, Shortage},
 };
@@ -118,7 +121,8 @@ impl Consensus {
         let has_lasted = |since: Option<Instant>| since.is_some_and(|it| it.elapsed() >= GRACE);
         let (has_tables, free) = (
             self.engine.may_block(),
-            disk.free().saturating_sub(disk.reserve() / 4),
+            disk.free()
+                .saturating_sub(disk.threshold(reserve::EXHAUSTED)),
         );
         let of_disk = disk
             .lacking()
@@ -129,8 +133,12 @@ impl Consensus {
                 bytes: if has_tables { bytes } else { bytes.div_ceil(2) },
                 is_urgent: disk.level() == Level::Full,
                 has_lasted: has_lasted(pressure.disk_since),
-                headroom: disk.reserve().saturating_mul(2),
-                snapshot_room: if has_tables { free / 2 } else { free / 4 * 3 },
+                headroom: disk.threshold(reserve::CACHE_HEADROOM),
+                snapshot_room: if has_tables {
+                    snapshot::ROOM_WITH_TABLES.of(free)
+                } else {
+                    snapshot::ROOM.of(free)
+                },
                 index,
             });
         let of_process = memory
@@ -193,7 +201,12 @@ impl Consensus {
                     .filter(|_| self.engine.may_block())
                     .map(|(used, limit)| {
                         let short = memory::shortage(used, limit);
-                        Lack::of_memory(short.bytes, short.is_urgent, limit / 2, capacity.applied)
+                        Lack::of_memory(
+                            short.bytes,
+                            short.is_urgent,
+                            data::SNAPSHOT_ROOM.of(limit),
+                            capacity.applied,
+                        )
                     });
             let own = capacity
                 .lack

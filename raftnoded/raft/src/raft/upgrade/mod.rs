@@ -27,7 +27,7 @@ use std::{
 use common::{
     Error,
     protocol::{Command, Feature},
-    types::FeatureLevel,
+    types::{FeatureLevel, Problem, ProblemCode},
 };
 use parking_lot::Mutex;
 use strum::{IntoStaticStr, VariantArray};
@@ -111,10 +111,11 @@ impl Consensus {
     }
 
     /// Returns why an upgrade that has begun does not finish.
-    pub fn upgrade_alarm(&self) -> Option<String> {
+    pub(super) fn upgrade_problem(&self) -> Option<Problem> {
         let reason = self.levels.failure.lock().clone()?;
         let level = self.levels.required.get().max(self.level());
-        Some(format!("cannot move to feature level {level}: {reason}"))
+        let message = format!("cannot move to feature level {level}: {reason}");
+        Some(Problem::new(ProblemCode::UpgradeFailed, message))
     }
 
     /// Proposes an entry for which [`Consensus::is_at_level`] does not hold.

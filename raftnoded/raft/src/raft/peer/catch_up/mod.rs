@@ -21,7 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::Lag;
+use common::types::{Lag, ProblemCode};
 
 pub(crate) use setback::Obstacle;
 use setback::{Rates, Setback};
@@ -225,11 +225,11 @@ impl CatchUp {
         self.attempt.take_if(|it| !it.is_transfer());
     }
 
-    /// Returns the obstacle that a refusal of the member stands for. All releases name the setting in this way.
-    pub fn refusal(&self, message: &str) -> Obstacle {
+    /// Returns the obstacle that a refusal of the member stands for.
+    pub fn refusal(&self, code: ProblemCode) -> Obstacle {
         match &self.attempt {
             Some(attempt) if attempt.sent == 0 => Obstacle::Declined,
-            _ if message.contains("--max-memory") => Obstacle::TooLarge,
+            _ if code == ProblemCode::SnapshotTooLarge => Obstacle::TooLarge,
             _ => Obstacle::Refused,
         }
     }
@@ -340,12 +340,12 @@ impl CatchUp {
     }
 
     /// Returns why the member does not catch up, unless it says so itself.
-    pub fn problem(&self) -> Option<String> {
+    pub fn obstacle(&self) -> Option<Obstacle> {
         let obstacle = self.setback.as_ref().and_then(Setback::lasting_obstacle);
         match (self.attempt.as_ref().and_then(|it| it.rates), obstacle) {
-            (Some(rates), _) if rates.is_slow() => Some(Obstacle::Slow(rates).to_string()),
+            (Some(rates), _) if rates.is_slow() => Some(Obstacle::Slow(rates)),
             (Some(_), Some(Obstacle::Slow(_))) => None,
-            (_, obstacle) => obstacle.map(Obstacle::to_string),
+            (_, obstacle) => obstacle.cloned(),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bytesize::ByteSize;
 
 use super::Outlook;
+use crate::process::thresholds::snapshot;
 
 /// The first pause after an accident, after a refusal, and after a snapshot that was sent in vain.
 const SHORT_PAUSE: Duration = Duration::from_millis(250);
@@ -19,9 +20,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// The pause for a member with too little memory. Only a restart or less data helps, and both end the pause.
 const MEMORY_PAUSE: Duration = Duration::from_secs(3600);
-
-/// The data has shrunk if it has lost its size divided by this.
-const SHRINK_DIVISOR: u64 = 32;
 
 /// Fewer broken attempts in a row cause no alarm.
 const BREAKS: u32 = 3;
@@ -48,26 +46,35 @@ pub(crate) enum Obstacle {
     Refused,
     #[error("the snapshot is too large for its memory")]
     TooLarge,
-    #[error("the transfer of its data fails ({0}); check its log and the network")]
+    #[error("the transfer of its data fails ({0})")]
     Broken(String),
     #[error(
-        "it receives {}/s, but clients write {}/s; give it a faster link or disk, or write less",
+        "it receives {}/s, but clients write {}/s",
         ByteSize(.0.received),
         ByteSize(.0.written)
     )]
     Slow(Rates),
     #[error(
-        "the leader has no disk space for the log that it needs ({} so far); free some space, or write less",
+        "the leader has no disk space for the log that it needs ({} so far)",
         ByteSize(*.held)
     )]
     NoDisk { held: u64, write_rate: u64 },
-    #[error(
-        "the leader has no memory for the data that it needs; give the leader more memory, or write less"
-    )]
+    #[error("the leader has no memory for the data that it needs")]
     NoMemory { write_rate: u64 },
 }
 
 impl Obstacle {
+    pub(crate) fn remedy(&self) -> &'static str {
+        match self {
+            Self::Slow(_) => "give it a faster link or disk, or write less",
+            Self::NoDisk { .. } => "free some space, or write less",
+            Self::NoMemory { .. } => "give the leader more memory, or write less",
+            Self::Declined | Self::Refused | Self::TooLarge | Self::Broken(_) => {
+                "check its log and the network"
+            }
+        }
+    }
+
     fn is_refusal(&self) -> bool {
         matches!(self, Self::Declined | Self::Refused | Self::TooLarge)
     }
@@ -131,7 +138,7 @@ impl Setback {
     /// Shortens the pause if the situation has improved.
     pub(super) fn review(&mut self, leader: &Outlook) {
         if self.obstacle.is_refusal() {
-            if leader.data_bytes < self.data_bytes - self.data_bytes / SHRINK_DIVISOR {
+            if leader.data_bytes < self.data_bytes - snapshot::SHRINKAGE.of(self.data_bytes) {
                 // A delete that goes on postpones the attempt again.
                 (self.data_bytes, self.until) = (leader.data_bytes, leader.now + PAUSE);
             }

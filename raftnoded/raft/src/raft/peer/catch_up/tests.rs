@@ -83,7 +83,7 @@ fn the_log_is_kept_for_a_member_that_gains_however_far_behind_it_is() {
     world.install();
     assert_eq!(world.pass(800, 9, 10), None);
     assert_eq!(world.catch_up.needs(), Some(8100));
-    assert_eq!(world.catch_up.problem(), None);
+    assert_eq!(world.catch_up.obstacle(), None);
     world.catch_up.complete();
     assert_eq!(world.catch_up.needs(), None);
 }
@@ -104,12 +104,16 @@ fn a_slow_member_is_reported_and_then_waits_for_fewer_writes() {
     let mut world = World::new();
     world.install();
     assert_eq!(world.pass(6, 3, 2), None);
-    let problem = world.catch_up.problem().unwrap();
-    assert!(problem.contains("2.0 MiB/s, but clients write 3.0 MiB/s"));
+    let problem = world.catch_up.obstacle().unwrap();
+    assert!(
+        problem
+            .to_string()
+            .contains("2.0 MiB/s, but clients write 3.0 MiB/s")
+    );
     assert_eq!(world.pass(100, 3, 2), Some(46));
     assert_eq!(world.pass(30, 3, 0), None);
     assert!(!world.begins());
-    assert_eq!(world.catch_up.problem(), Some(problem));
+    assert_eq!(world.catch_up.obstacle(), Some(problem));
     assert_eq!(world.pause(1), 1);
 }
 
@@ -120,7 +124,14 @@ fn a_leader_without_memory_ends_a_transfer_only_after_many_writes() {
     assert_eq!(world.pass(100, 0, 0), None);
     assert_eq!(world.pass(100, 1, 0), Some(5));
     assert!(!world.catch_up.sends(1, world.leader.now));
-    assert!(world.catch_up.problem().unwrap().contains("no memory"));
+    assert!(
+        world
+            .catch_up
+            .obstacle()
+            .unwrap()
+            .to_string()
+            .contains("no memory")
+    );
     assert_eq!(world.pause(1), 60);
 }
 
@@ -132,7 +143,7 @@ fn pauses_grow_unless_the_cluster_needs_the_member() {
         world.fail(broken());
         // It may crash each time.
         world.catch_up.answers(failures);
-        assert_eq!(world.catch_up.problem().is_some(), failures >= 3);
+        assert_eq!(world.catch_up.obstacle().is_some(), failures >= 3);
         assert_eq!(world.pause(1), seconds);
     }
     world.fail(broken());

@@ -1,7 +1,7 @@
 //! The messages of each channel, after the handshake.
 
 use bytes::Bytes;
-use common::transport::Connection;
+use common::{transport::Connection, types::ProblemCode};
 use serde::{Deserialize, Serialize};
 
 use crate::raft::codec::{Append, AppendReply, WireLogId, WireVote};
@@ -56,7 +56,14 @@ pub(crate) enum SnapshotFrame {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotReply {
     Installed(WireVote),
-    Failed { message: String },
+    /// The refusal of a member whose state lacks [`Feature::RefusalCodes`](common::protocol::Feature).
+    Failed {
+        message: String,
+    },
+    Refused {
+        code: ProblemCode,
+        message: String,
+    },
 }
 
 common::wire_as_postcard!(

@@ -3,7 +3,11 @@
 use std::{io, sync::Arc, time::Duration};
 
 use bytesize::ByteSize;
-use common::{transport::Connection, types::TransferDirection};
+use common::{
+    protocol::Feature,
+    transport::Connection,
+    types::{Problem, ProblemCode, TransferDirection},
+};
 use futures::{SinkExt, StreamExt};
 use openraft::storage::Snapshot;
 use tempfile::TempPath;
@@ -28,7 +32,7 @@ type SnapshotConnection = Connection<SnapshotFrame, SnapshotReply>;
 
 /// Why this member has refused the last snapshot.
 pub(crate) struct Refusal {
-    message: String,
+    problem: Problem,
     /// The end of the log at that time. A member whose log moves needs no snapshot.
     last_log: u64,
     shortfall: Option<Shortfall>,
@@ -59,7 +63,7 @@ enum Failure {
     #[error("{0}")]
     Connection(io::Error),
     #[error(
-        "the disk has no space for the snapshot of the leader, which needs about {}; free some space",
+        "the disk has no space for the snapshot of the leader, which needs about {}",
         ByteSize(*.0)
     )]
     NoSpace(u64),
@@ -69,6 +73,16 @@ enum Failure {
     Differs,
     #[error("the leader's snapshot is not installed: {0}")]
     Other(#[from] io::Error),
+}
+
+impl Failure {
+    fn code(&self) -> ProblemCode {
+        match self {
+            Self::NoSpace(_) => ProblemCode::SnapshotNoSpace,
+            Self::NoMemory(_) => ProblemCode::SnapshotTooLarge,
+            Self::Connection(_) | Self::Differs | Self::Other(_) => ProblemCode::SnapshotRefused,
+        }
+    }
 }
 
 /// A snapshot that is arriving.
@@ -88,11 +102,11 @@ impl Arrival {
 
 impl Consensus {
     /// Returns why this member cannot take the snapshot that it needs.
-    pub(in crate::raft) fn refusal_alarm(&self) -> Option<String> {
+    pub(in crate::raft) fn refusal_problem(&self) -> Option<Problem> {
         let last_log = self.log.last_index();
         let refusal = self.refusal.lock();
         let refusal = refusal.as_ref().filter(|it| it.last_log == last_log)?;
-        Some(format!("cannot catch up: {}", refusal.message))
+        Some(refusal.problem.clone())
     }
 
     pub(in crate::raft::peer) async fn serve_snapshot(
@@ -125,7 +139,13 @@ impl Consensus {
         };
         self.note_refusal(&arrival, &failure);
         let message = failure.to_string();
-        connection.send(SnapshotReply::Failed { message }).await?;
+        let reply = if self.has(Feature::RefusalCodes) {
+            let code = failure.code();
+            SnapshotReply::Refused { code, message }
+        } else {
+            SnapshotReply::Failed { message }
+        };
+        connection.send(reply).await?;
         tokio::time::sleep(LINGER).await;
         Ok(())
     }
@@ -146,7 +166,7 @@ impl Consensus {
             _ => None,
         };
         *refusal = Some(Refusal {
-            message: failure.to_string(),
+            problem: Problem::new(failure.code(), format!("cannot catch up: {failure}")),
             last_log,
             shortfall,
         });

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{transport::Connection, types::TransferDirection};
+use common::{compat, transport::Connection, types::TransferDirection};
 use futures::StreamExt;
 use tokio::time::sleep;
 
@@ -77,8 +77,12 @@ impl Link {
                 }
                 return Ok(answer);
             }
+            Ok(SnapshotReply::Refused { code, message }) => (
+                self.catch_up(|it| it.refusal(code)),
+                io::Error::other(message),
+            ),
             Ok(SnapshotReply::Failed { message }) => (
-                self.catch_up(|it| it.refusal(&message)),
+                self.catch_up(|it| it.refusal(compat::code_of(&message))),
                 io::Error::other(message),
             ),
             Err(error) => (Obstacle::Broken(error.to_string()), error),

@@ -1,0 +1,95 @@
+//! Collects the problems of this member. Its status, its metrics and `raftctl health` all show this list.
+
+use std::time::Duration;
+
+use common::{
+    transport::names,
+    types::{MemberStatus, Problem, ProblemCode, Role, ScrubStatus},
+};
+
+use crate::{
+    process::{connections::Places, disk::Level, tasks},
+    service::{Service, backup::schedules},
+};
+
+/// How long a member may be without a leader before that is a problem. This is much longer than an election.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Service {
+    /// Returns the problems of this member, which has this status.
+    pub(in crate::service) fn problems(&self, status: &MemberStatus) -> Vec<Problem> {
+        let usage = self.usage.get();
+        let mut problems = usage.notices;
+        if !status.durable {
+            let message = "--fsync never: a power cut can lose acknowledged writes";
+            problems.push(Problem::new(ProblemCode::FsyncOff, message));
+        }
+        if let Some(replica) = self.replica.get() {
+            problems.extend(replica.consensus.problems());
+            problems.extend(erasure(replica.consensus.scrub_status(), &status.name));
+            problems.extend(lost_contact(status));
+            problems.extend(unresolved_name(status));
+        } else if let Some(problem) = self.start_problem() {
+            problems.push(problem);
+        } else if self.node.disk.level() == Level::Exhausted {
+            let message = "the disk is full, and the start may wait for space";
+            problems.push(Problem::new(ProblemCode::DiskFullAtStart, message));
+        }
+        if let Some(certificate) = self.certificate() {
+            problems.extend(certificate.problems());
+        }
+        if let Some(keys) = self.keys() {
+            problems.extend(keys.problems());
+        }
+        problems.extend(tasks::problem());
+        if self.ports.lock().iter().any(Places::is_full) {
+            let limit = self.node.bounds.max_connections;
+            let message = format!("refuses new connections, because it has {limit}");
+            problems.push(Problem::new(ProblemCode::ConnectionLimit, message));
+        }
+        // These concern the whole cluster, so one member is enough to report them.
+        if let Some(replica) = self.leading() {
+            problems.extend(schedules::problems(replica));
+            problems.extend(usage.alarms);
+        }
+        problems
+    }
+}
+
+fn erasure(progress: ScrubStatus, name: &str) -> Option<Problem> {
+    if let Some(cause) = progress.problem {
+        let message = format!("cannot remove erased values from its files: {cause}");
+        return Some(Problem::new(ProblemCode::EraseFailed, message));
+    }
+    let stage = progress.stage?;
+    let message = format!("{name} removes erased values from its files: {stage}");
+    Some(Problem::new(ProblemCode::Erasing, message))
+}
+
+fn lost_contact(status: &MemberStatus) -> Option<Problem> {
+    let since = status.since_leader.unwrap_or(status.uptime);
+    if since < CONTACT_TIMEOUT || status.role == Role::Stopping {
+        return None;
+    }
+    let seconds = since.as_secs();
+    let message = if status.role == Role::Leader {
+        format!("no majority has responded for {seconds} s")
+    } else if status.since_leader.is_none() {
+        format!("no contact with a leader since the start {seconds} s ago")
+    } else {
+        format!("no contact with a leader for {seconds} s")
+    };
+    Some(Problem::new(ProblemCode::NoContact, message))
+}
+
+fn unresolved_name(status: &MemberStatus) -> Option<Problem> {
+    // Only the links to the other voters are checked regularly.
+    let voters = status
+        .members
+        .iter()
+        .filter(|member| member.voter && member.id != status.id);
+    let mut addresses = voters.flat_map(|member| [&member.peer_address, &member.client_address]);
+    let address = addresses.find(|address| names::is_unresolved(address))?;
+    let message = format!("cannot resolve {address}, and uses its last known address");
+    Some(Problem::new(ProblemCode::NameUnresolved, message))
+}
