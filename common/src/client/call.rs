@@ -320,7 +320,7 @@ impl Client {
         loop {
             let ticket = match sessions.take() {
                 Some(ticket) => ticket,
-                // Boxed, because the future of each write has room for it.
+                // Boxed to keep the request's future small.
                 None => Box::pin(self.new_ticket(sessions, deadline)).await?,
             };
             let cluster = self.router.restored_at();
@@ -330,7 +330,7 @@ impl Client {
             match sent {
                 // A retry was refused before it reached the log, as by a full cluster.
                 Err(unknown @ Error::OutcomeUnknown { .. }) if Instant::now() < deadline => {
-                    // Boxed, because the future of each write has room for it.
+                    // Boxed to keep the request's future small.
                     match Box::pin(self.settle(deadline, ticket.tag, command)).await {
                         _ if self.router.restored_at() != cluster => return Err(unknown),
                         Ok(Some(outcome)) => return Ok(outcome),
@@ -496,7 +496,7 @@ impl Client {
                             match reply {
                                 Ok(reply) => return Ok(reply),
                                 Err(error @ Error::Unauthenticated { .. }) => {
-                                    // Boxed, because the future of each request has room for it.
+                                    // Boxed to keep the request's future small.
                                     if Box::pin(self.router.replace_token(&link, deadline)).await {
                                         continue;
                                     }
@@ -627,7 +627,7 @@ impl Client {
             let probe = link
                 .data
                 .read(context, self.on_behalf_of, consistency, GetRevision.into());
-            // Boxed, because the future of each request has room for it.
+            // Boxed to keep the request's future small.
             match Box::pin(probe).await {
                 Ok(Ok(_) | Err(Error::Overloaded { .. })) => {}
                 Ok(Err(error)) if !error.is_retryable() => {}

@@ -83,7 +83,7 @@ impl Client {
         };
         let mut read = ReadElements::new(&get.namespace, get.key.clone());
         read.limit = 1;
-        // Boxed, because the future of each get would have room for it.
+        // Boxed to keep the request's future small.
         match Box::pin(self.elements(read, moment, consistency)).await {
             Ok(ElementPage {
                 entry: Some(entry), ..

@@ -21,7 +21,7 @@ use crate::{
         failure::{DATA, Failure, REMOVED},
     },
     raft::{
-        Admission, Consensus, JoinRequest, RequiredLevel, StopReason, Timeouts,
+        Consensus, JoinGrant, JoinRequest, RequiredLevel, StopReason, Timeouts,
         announce_difference,
         log::LogStore,
         membership::formation::{self, FormationError},
@@ -95,18 +95,18 @@ impl Node {
             rejoin: self.config.rejoin,
             token: self.config.join_token.clone(),
         };
-        let admission = formation::join(&self.peers, request, members).await?;
-        self.admitted(admission)
+        let grant = formation::join(&self.peers, request, members).await?;
+        self.admitted(grant)
     }
 
-    fn admitted(&self, admission: Admission) -> Result<Membership, Failure> {
-        if let (Some(keys), Some(authority)) = (&self.keys, admission.authority) {
+    fn admitted(&self, grant: JoinGrant) -> Result<Membership, Failure> {
+        if let (Some(keys), Some(authority)) = (&self.keys, grant.authority) {
             keys.adopt(authority)?;
         }
         Ok(Membership {
-            peers: admission.peers,
-            keys: admission.keys,
-            ..Membership::new(admission.member.cluster, admission.member.node)
+            peers: grant.peers,
+            keys: grant.keys,
+            ..Membership::new(grant.member.cluster, grant.member.node)
         })
     }
 

@@ -192,7 +192,7 @@ impl Server {
             match Some(found).filter(is_served) {
                 Some(Protocol::Rpc) => {
                     let service = Arc::clone(&self.gateway.service);
-                    // Boxed, because each connection needs memory for the largest future.
+                    // Boxed to keep the connection's future small.
                     Box::pin(rpc::serve(
                         socket,
                         newcomer,

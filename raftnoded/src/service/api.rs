@@ -96,7 +96,10 @@ impl RpcConnection {
         rules: ControlRules,
     ) -> Result<(Option<TaskTrackerToken>, Option<Box<Line>>), Error> {
         let service = &self.service;
-        let admitted = rules.needs_cluster.then(|| service.admit()).transpose()?;
+        let admitted = rules
+            .needs_cluster
+            .then(|| service.begin_request())
+            .transpose()?;
         service
             .permit(self.sender, Need::Grant(rules.grant))
             .await?;

@@ -133,7 +133,7 @@ impl RpcConnection {
                     request,
                 } => {
                     let call = self.call(*on_behalf_of, &context);
-                    // Boxed, because the future of each request has room for it.
+                    // Boxed to keep the request's future small.
                     let watch = || Box::pin(service.watch(&call, request.clone()));
                     let result = self
                         .read(&call, watch, size::of_events, &mut reserved)
@@ -147,7 +147,7 @@ impl RpcConnection {
                     query,
                 } => {
                     let call = self.call(*on_behalf_of, &context);
-                    // Boxed, because the future of each request has room for it.
+                    // Boxed to keep the request's future small.
                     let read = || Box::pin(service.read(&call, *consistency, query));
                     let result = self
                         .read(&call, read, size::of_history, &mut reserved)
@@ -157,7 +157,7 @@ impl RpcConnection {
                 }
                 DataRequest::ReadIndex { witness } => {
                     let call = self.call(None, &context);
-                    // Boxed, because the future of each request has room for it.
+                    // Boxed to keep the request's future small.
                     DataResponse::ReadIndex(Box::pin(service.read_index(&call, *witness)).await)
                 }
                 DataRequest::Greet { await_leader } => {
@@ -273,7 +273,7 @@ impl RpcConnection {
                         .reserve_until(purpose, results + bytes, deadline)
                         .await
                 };
-                // Boxed, because the future of each request has room for it.
+                // Boxed to keep the request's future small.
                 Box::pin(reserving).await?
             }
         };

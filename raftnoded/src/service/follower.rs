@@ -108,7 +108,7 @@ impl Service {
         call: &Call,
         witness: Witness,
     ) -> Result<ReadIndex, Error> {
-        let _admitted = self.admit()?;
+        let _admitted = self.begin_request()?;
         self.permit(call.sender, Need::Token).await?;
         let consensus = &self.replica()?.consensus;
         let index = read::confirmed(call, consensus.read_index(witness)).await?;

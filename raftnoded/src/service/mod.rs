@@ -338,7 +338,7 @@ impl Service {
     }
 
     /// Starts a request, unless the member is stopping. It runs until the result is dropped.
-    pub(crate) fn admit(&self) -> Result<TaskTrackerToken, Error> {
+    pub(crate) fn begin_request(&self) -> Result<TaskTrackerToken, Error> {
         let admitted = self.requests.token();
         match self.requests.is_closed() {
             true => Err(Error::ShuttingDown),

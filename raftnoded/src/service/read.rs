@@ -167,7 +167,7 @@ impl Service {
         consistency: Consistency,
         request: &R,
     ) -> Result<R::Reply, Error> {
-        let _admitted = self.admit()?;
+        let _admitted = self.begin_request()?;
         request.rules().limits()?;
         let replica = self.replica()?;
         if let Some(source) = self.local_source(replica, call, consistency, request).await {
@@ -195,7 +195,7 @@ impl Service {
         consistency: Consistency,
         request: &R,
     ) -> Result<R::Reply, Error> {
-        let _admitted = self.admit()?;
+        let _admitted = self.begin_request()?;
         request.rules().limits()?;
         let replica = self.replica()?;
         loop {
@@ -216,7 +216,8 @@ impl Service {
                 self.read_here(replica, call, request, source).await
             };
             match attempt.await {
-                Err(error) if error.is_retryable() && call.has_time() && self.admit().is_ok() => {}
+                Err(error)
+                    if error.is_retryable() && call.has_time() && self.begin_request().is_ok() => {}
                 result => {
                     self.count(replica, call, Work::Read(request.rules()));
                     return result;
@@ -293,7 +294,7 @@ impl Service {
                 return result;
             }
             if reading.is_permitted_scan.load(Relaxed) {
-                // Boxed, because the future of each request has room for it.
+                // Boxed to keep the request's future small.
                 Box::pin(self.permit(call.sender, Need::Read(request.rules()))).await?;
                 return result;
             }

@@ -112,7 +112,7 @@ impl Service {
         }
     }
 
-    /// Boxed, because the future of each request has room for it, and it is large and rare.
+    /// Boxed to keep the request's future small.
     fn forward<'a, T, R, RF>(
         &'a self,
         leader: Leader,

@@ -81,7 +81,7 @@ impl Service {
         let applied = replica.consensus.applied();
         // Events are published right after their entry is applied.
         while replica.hub.published() < applied {
-            drop(self.admit()?);
+            drop(self.begin_request()?);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(&replica.hub)
@@ -112,7 +112,7 @@ impl Service {
     /// [`Error`]
     pub async fn watch(&self, call: &Call, request: WatchRequest) -> Result<WatchReply, Error> {
         // A member that stops ends the watch, and does not wait for it.
-        drop(self.admit()?);
+        drop(self.begin_request()?);
         let selection = request.selection();
         check_range(selection.namespace, selection.keys)?;
         let need = || Need::Keys(selection.namespace, &selection.keys);

@@ -33,7 +33,7 @@ impl Service {
     /// # Errors
     /// [`Error`]
     pub async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
-        let _admitted = self.admit()?;
+        let _admitted = self.begin_request()?;
         rules::of_command(command).limits(&self.node.bounds)?;
         self.route(
             call,

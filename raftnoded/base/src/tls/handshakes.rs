@@ -91,7 +91,7 @@ impl Handshakes {
             return Ok(Some(socket));
         }
         match handshakes {
-            // Boxed, because each connection needs memory for the largest future.
+            // Boxed to keep the connection's future small.
             Some(handshakes) => Box::pin(handshakes.accept(socket)).await.map(Some),
             None => refuse_tls(socket).await.map(|()| None),
         }

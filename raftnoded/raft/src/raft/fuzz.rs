@@ -10,7 +10,7 @@ use openraft::raft::AppendEntriesRequest;
 use super::{
     codec::{self, Append, AppendReply, AppendResult},
     peer::protocol::{
-        AddressUpdate, Admission, Channel, ControlReply, ControlRequest, Hello, JoinRequest,
+        AddressUpdate, Channel, ControlReply, ControlRequest, Hello, JoinGrant, JoinRequest,
         NodeInfo, NodeState, Reply, Request, SnapshotFrame, SnapshotReply,
     },
     types::{
@@ -80,7 +80,7 @@ fn hello() {
         open(Channel::Append),
         open(Channel::Snapshot),
         Request::Identify,
-        Request::Admit(Admission {
+        Request::Admit(JoinGrant {
             member: member(4),
             peers: vec!["127.0.0.1:7431".to_owned()],
             keys: Vec::new(),

@@ -125,7 +125,7 @@ pub use log::{Content, EntryInfo, compaction::Compaction};
 pub use peer::protocol::{is_from_node, redirect};
 pub use peer::{
     discovery::StopReason,
-    protocol::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
+    protocol::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
     server::PeerServer,
 };
 pub use space::{
@@ -391,7 +391,7 @@ impl Consensus {
     }
 
     /// Returns the current vote, leader and memberships.
-    fn metrics(&self) -> RaftServerMetrics<TypeConfig> {
+    fn server_state(&self) -> RaftServerMetrics<TypeConfig> {
         self.server_metrics.borrow_watched().clone()
     }
 
@@ -407,7 +407,7 @@ impl Consensus {
 
     /// Returns the key of a member, if it has one and was not removed.
     fn key_of(&self, id: u64) -> Option<KeyHash> {
-        match self.metrics().membership_config.get_node(&id) {
+        match self.server_state().membership_config.get_node(&id) {
             Some(info) => info.key,
             None if self.applied_members().removed(id) => None,
             None => self.new_keys.lock().get(&id).copied(),
@@ -425,7 +425,7 @@ impl Consensus {
     /// Returns whether a current member has this key.
     pub fn is_member_key(&self, key: KeyHash) -> bool {
         let new: Vec<u64> = self.new_keys.lock().keys().copied().collect();
-        let members = self.metrics().membership_config;
+        let members = self.server_state().membership_config;
         let mut ids = members.nodes().map(|(id, _)| *id).chain(new);
         ids.any(|id| self.key_of(id) == Some(key))
     }
@@ -484,7 +484,7 @@ impl Consensus {
         late: impl FnOnce(LateAnswer),
     ) -> Result<Reply, ProposeError> {
         if !self.is_at_level(state_machine::level_of(&command)) {
-            // Boxed, because the future of each write has room for it.
+            // Boxed to keep the request's future small.
             return Box::pin(self.propose_during_upgrade(command, interpreter, until)).await;
         }
         self.batcher

@@ -42,14 +42,14 @@ impl Consensus {
     /// Returns the leader that this member hears, itself included.
     pub fn leader(&self) -> Option<Leader> {
         let id = self.leadership.leader()?;
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         Some(membership.get_node(&id)?.to_leader(id))
     }
 
     /// Returns the members, including those of a change in progress. The voters are those before
     /// that change: until it is complete, the cluster needs a majority of them.
     pub fn members(&self) -> Vec<Member> {
-        let metrics = self.metrics();
+        let metrics = self.server_state();
         let (committed, latest) = (
             &metrics.committed_membership_config,
             &metrics.membership_config,
@@ -151,7 +151,7 @@ impl Consensus {
             let round_trip = age.saturating_sub(since_reply);
             since_reply <= round_trip + limit
         };
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let mut heard = Vec::from_iter(membership.voter_ids());
         heard.retain(|&id| self.peers.since_reply(id).is_some_and(is_in_time));
         heard.push(self.id.node);

@@ -38,7 +38,7 @@ impl Consensus {
         }
         let is_majority = || {
             is_majority(
-                &self.metrics().membership_config,
+                &self.server_state().membership_config,
                 &[self.id.node, witness.id],
             )
         };

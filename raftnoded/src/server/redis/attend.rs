@@ -39,7 +39,7 @@ impl Connection<'_> {
         tokio::select! {
             biased;
             result = request => Ok(result),
-            // Boxed, because each connection needs memory for the largest future.
+            // Boxed to keep the connection's future small.
             error = Box::pin(self.abandoned()) => Err(error),
         }
     }

@@ -176,7 +176,7 @@ impl Connection<'_> {
     pub(super) async fn finish(&mut self, batch: &mut Batch) -> io::Result<()> {
         let batch = std::mem::take(batch);
         if !batch.stores.is_empty() {
-            // Boxed, because each connection needs memory for the largest future.
+            // Boxed to keep the connection's future small.
             Box::pin(self.store_all(batch.stores)).await?;
         }
         let mut work = Work {
@@ -280,7 +280,7 @@ impl Connection<'_> {
                 Ok(true) if command.len() == 1 && work.results.0.len() == 1 => {
                     let (step, result) = (&work.steps[command.clone()][0], &mut work.results.0[0]);
                     if let Some(part) = self.part_of(step, result) {
-                        // Boxed, because each connection needs memory for the largest future.
+                        // Boxed to keep the connection's future small.
                         *result =
                             Box::pin(self.shrink(part, step.clone(), work.steps.size(command)))
                                 .await?;
@@ -294,7 +294,7 @@ impl Connection<'_> {
         if steps.len() != 1 || !self.redeem(steps, bytes) {
             return Ok(refusal);
         }
-        // Boxed, because each connection needs memory for the largest future.
+        // Boxed to keep the connection's future small.
         match Box::pin(self.requeue(steps[0].clone())).await {
             Ok(Some(result)) => {
                 work.results.0.pop_front();

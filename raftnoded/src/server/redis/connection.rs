@@ -234,7 +234,7 @@ impl<'a> Connection<'a> {
             Planned::Unbatched(command) => command,
         };
         self.finish(batch).await?;
-        // Boxed, because each connection needs memory for the largest future.
+        // Boxed to keep the connection's future small.
         let reply = Box::pin(self.run_unbatched(command)).await;
         self.link.usage.resume();
         Ok(Some(Pending::Ready(reply?)))

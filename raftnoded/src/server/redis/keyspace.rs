@@ -85,7 +85,7 @@ impl Connection<'_> {
         let result = match self.attend(first).await? {
             Err(Error::DeadlineExceeded { .. }) if !self.server.gateway.service.is_stalled() => {
                 let client = client.with_timeout(MAX_TIMEOUT);
-                // Boxed, because each connection needs memory for the largest future.
+                // Boxed to keep the connection's future small.
                 Box::pin(self.attend(client.ask(query, Consistency::Linearizable))).await?
             }
             result => result,
@@ -160,7 +160,7 @@ impl Connection<'_> {
                 return Ok(page);
             }
             if began.elapsed() > BOOKMARK_DELAY || !service.has(Feature::Bookmarks) {
-                // Boxed, because each connection needs memory for the largest future.
+                // Boxed to keep the connection's future small.
                 return Box::pin(self.search_cursor(scan)).await;
             }
             self.attend(service.current_hub()).await??;

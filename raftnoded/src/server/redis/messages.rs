@@ -114,7 +114,7 @@ impl Session {
         }
         let service = &self.gateway.service;
         let filled = service.wait(self.origin.stay(), subscriber.filled());
-        // Boxed, because each connection needs memory for the largest future.
+        // Boxed to keep the connection's future small.
         Box::pin(filled).await.map_err(dismissed)
     }
 }

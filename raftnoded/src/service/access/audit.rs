@@ -236,7 +236,7 @@ impl Service {
 
     /// Starts to audit a request. Returns its line for [`Service::audit_result`], if the cluster is closed.
     ///
-    /// Boxed, because the future of each write has room for it.
+    /// Boxed to keep the request's future small.
     ///
     /// # Errors
     /// [`Error::StorageFailed`] if the file of `--audit-log` cannot be written. See [`Audit::before`].

@@ -216,7 +216,7 @@ impl Permit {
             None => true,
         };
         if !current {
-            // Boxed, because the future of each request has room for it.
+            // Boxed to keep the request's future small.
             Box::pin(tokio::time::sleep(RECHECK)).await;
         }
         current
@@ -396,7 +396,7 @@ impl Service {
 
     /// Checks the rights after this member has caught up, because they may be new.
     ///
-    /// Boxed, because the future of each request has room for it.
+    /// Boxed to keep the request's future small.
     fn check_latest<'a>(
         &'a self,
         token: TokenId,

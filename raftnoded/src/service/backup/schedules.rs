@@ -117,7 +117,7 @@ impl Service {
     /// Claims a backup and makes it, unless another member was faster.
     async fn back_up(&self, name: &str, due: u64, is_manual: bool) {
         // A member that stops waits until the upload is aborted.
-        let (Ok(_admitted), Some(replica)) = (self.admit(), self.replica.get()) else {
+        let (Ok(_admitted), Some(replica)) = (self.begin_request(), self.replica.get()) else {
             return;
         };
         let member = replica.consensus.node_id();

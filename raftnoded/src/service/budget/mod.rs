@@ -243,7 +243,7 @@ impl Budget {
     pub(super) async fn take_turn(&self) {
         let is_over = || self.turn.load(Relaxed) > TURN_BYTES;
         if is_over() {
-            // Boxed, because the future of each request has room for it.
+            // Boxed to keep the request's future small.
             Box::pin(async {
                 let _first = self.next_turn.lock().await;
                 if is_over() {

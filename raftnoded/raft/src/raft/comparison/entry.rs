@@ -58,7 +58,7 @@ impl Consensus {
                 matches!(contradiction, Some(Contradiction::SecondLeader { .. }));
             if self.check_entry(contradiction, TIMEOUT).await && (is_applied || has_second_leader) {
                 if let Some(Contradiction::SecondLeader { term, .. }) = contradiction
-                    && self.metrics().vote.leader_id.term == term
+                    && self.server_state().vote.leader_id.term == term
                 {
                     // The logs agree, so only the term must end.
                     self.leave_term(term).await;
@@ -77,7 +77,7 @@ impl Consensus {
     ///
     /// If this fails, that request is a contradiction again, which leads to another attempt.
     async fn leave_term(&self, term: u64) {
-        if self.metrics().state.is_learner() {
+        if self.server_state().state.is_learner() {
             // A learner cannot run for leader. A vote for nobody raises its term, and helps no candidate.
             let last = self.raft.data_metrics().borrow_watched().last_log;
             let request = VoteRequest::new(Vote::new(term + 1, NOBODY), last);

@@ -146,7 +146,7 @@ impl Consensus {
     /// Returns the members that differ from a majority.
     pub fn differing(&self) -> Vec<u64> {
         let mut ids = Vec::from_iter(self.comparisons.state.borrow().differing.clone());
-        ids.retain(|id| self.metrics().membership_config.get_node(id).is_some());
+        ids.retain(|id| self.server_state().membership_config.get_node(id).is_some());
         ids
     }
 
@@ -158,7 +158,7 @@ impl Consensus {
         };
         // Without one of its members, the rest may agree.
         let is_open = |ids: &BTreeSet<u64>| {
-            let membership = self.metrics().membership_config;
+            let membership = self.server_state().membership_config;
             let remains = |id| membership.get_node(id).is_some() && !self.differing().contains(id);
             ids.iter().all(remains)
         };

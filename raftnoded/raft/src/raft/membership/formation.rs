@@ -32,7 +32,7 @@ use crate::{
         Timeouts,
         peer::{
             protocol::{
-                self, Admission, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, Request,
+                self, Expected, Found, JoinGrant, JoinRequest, NodeInfo, NodeState, Reply, Request,
                 identify, no_peer_port,
             },
             server::{PeerServer, Phase},
@@ -238,13 +238,13 @@ fn cluster_id(founders: &[MemberInfo]) -> u128 {
 }
 
 /// Waits until a leader adds this node.
-pub async fn wait(server: &PeerServer) -> Admission {
+pub async fn wait(server: &PeerServer) -> JoinGrant {
     tracing::info!("waiting to be added to a cluster");
-    let (sender, mut admissions) = watch::channel(None);
+    let (sender, mut grants) = watch::channel(None);
     server.set_phase(Phase::Waiting(sender));
-    let admission = admissions.wait_for(Option::is_some).await;
-    match admission.ok().and_then(|admission| admission.clone()) {
-        Some(admission) => admission,
+    let grant = grants.wait_for(Option::is_some).await;
+    match grant.ok().and_then(|grant| grant.clone()) {
+        Some(grant) => grant,
         // The server is closed.
         None => std::future::pending().await,
     }
@@ -256,11 +256,11 @@ pub async fn join(
     server: &PeerServer,
     request: JoinRequest,
     members: &[String],
-) -> Result<Admission, FormationError> {
+) -> Result<JoinGrant, FormationError> {
     tokio::select! {
         // It sets the phase in which the leader can admit this node.
         biased;
-        admission = wait(server) => Ok(admission),
+        grant = wait(server) => Ok(grant),
         error = ask_to_join(server.keys(), request, members) => Err(error),
     }
 }

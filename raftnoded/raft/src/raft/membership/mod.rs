@@ -29,7 +29,7 @@ use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{
     Consensus, Timeouts,
-    peer::protocol::{self, Admission, Expected, NodeState, Reply, Request, identify},
+    peer::protocol::{self, Expected, JoinGrant, NodeState, Reply, Request, identify},
     types::{MemberId, MemberInfo, StoredMembership, TargetRole},
 };
 use crate::{process::disk::Level, tls::Keys};
@@ -84,7 +84,7 @@ impl Consensus {
     /// Returns the members of the latest membership, which may not be committed yet, with the
     /// addresses where this member reaches them.
     pub(super) fn effective_members(&self) -> BTreeMap<u64, MemberInfo> {
-        self.reachable_members(&self.metrics().membership_config)
+        self.reachable_members(&self.server_state().membership_config)
     }
 
     /// Returns the members of a membership with the addresses where this member reaches them.
@@ -107,7 +107,7 @@ impl Consensus {
     }
 
     fn situation(&self) -> ClusterView {
-        let metrics = self.metrics();
+        let metrics = self.server_state();
         let membership = &metrics.membership_config;
         let term = metrics.vote.leader_id.term;
         let members: BTreeMap<u64, MemberInfo> = membership
@@ -268,7 +268,7 @@ impl Consensus {
             )));
         };
         // A change has two phases, and the second may fail.
-        let has_begun = *self.metrics().membership_config.log_id() != situation.version;
+        let has_begun = *self.server_state().membership_config.log_id() != situation.version;
         let error = match result {
             Ok(()) => return Ok(()),
             Err(RaftError::Fatal(_)) => return Err(unknown("the member stopped")),
@@ -387,7 +387,7 @@ impl Consensus {
         if let Err(error) = self.check_new_member(info).await {
             return tracing::warn!(id, name = info.name, %error, "node not admitted");
         }
-        let request = Request::Admit(self.admission(id, info.incarnation));
+        let request = Request::Admit(self.join_grant(id, info.incarnation));
         match protocol::ask(keys, address, expected, request, Timeouts::CALL).await {
             Ok(Reply::Done) => tracing::info!(id, name = info.name, "node admitted"),
             Ok(reply) => tracing::warn!(id, name = info.name, ?reply, "node not admitted"),
@@ -395,10 +395,10 @@ impl Consensus {
         }
     }
 
-    fn admission(&self, node: u64, incarnation: u64) -> Admission {
+    fn join_grant(&self, node: u64, incarnation: u64) -> JoinGrant {
         let mut others = self.effective_members();
         others.remove(&node);
-        Admission {
+        JoinGrant {
             member: MemberId {
                 cluster: self.id.cluster,
                 node,
@@ -422,7 +422,7 @@ impl Consensus {
             tracing::info!(id, name = info.name, "member removed");
             let (address, expected) = (info.peer_address.clone(), Expected::member(info));
             let keys = self.settings.keys.clone();
-            let request = Request::Dismiss(self.admission(id, info.incarnation).member);
+            let request = Request::Dismiss(self.join_grant(id, info.incarnation).member);
             tokio::spawn(async move {
                 let until = Instant::now() + DISMISS_FOR;
                 while Instant::now() < until {

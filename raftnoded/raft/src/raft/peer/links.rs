@@ -77,7 +77,7 @@ impl Consensus {
 
     /// Returns whether all links work, also those that the voters report on.
     async fn check_all_links(&self) -> bool {
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let voters = Vec::from_iter(membership.voter_ids());
         self.date.set_voters(&voters, self.id.node);
         // Only the leader connects to learners, and the next one may have no name server.
@@ -185,7 +185,7 @@ impl Consensus {
 
     /// Returns the voters to which this member cannot connect, each with the address that fails. They may also be down.
     pub fn unreachable_voters(&self) -> Vec<(u64, String)> {
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let all = membership.voter_ids().map(|id| (id, self.peers.checks(id)));
         let broken = all.filter(|(_, checks)| checks.failures >= FAILURES);
         broken.map(|(id, checks)| (id, checks.address)).collect()
@@ -200,7 +200,7 @@ impl Consensus {
 
     /// Returns whether so many processes have ended that no member can have a majority.
     pub fn is_majority_down(&self) -> bool {
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let others = membership
             .voter_ids()
             .filter(|id| !self.peers.checks(*id).is_down);
@@ -209,7 +209,7 @@ impl Consensus {
 
     /// Reports that the replacement of the CA is not complete.
     pub(in crate::raft) fn authority_problem(&self) -> Option<Problem> {
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let voters = membership.voter_ids();
         let others = voters.filter(|id| self.peers.checks(*id).has_other_ca);
         let names = Vec::from_iter(others.filter_map(|id| Some(&*membership.get_node(&id)?.name)));

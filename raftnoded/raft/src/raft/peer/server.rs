@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use super::protocol::{
-    self, Admission, Channel, ControlReply, ControlRequest, Hello, NodeInfo, NodeState, Reply,
+    self, Channel, ControlReply, ControlRequest, Hello, JoinGrant, NodeInfo, NodeState, Reply,
     Request,
 };
 use crate::{
@@ -59,7 +59,7 @@ pub(crate) enum Phase {
     /// Waits for the other founders in the list.
     Founding(Vec<(String, String)>),
     /// Waits to be added to a cluster.
-    Waiting(watch::Sender<Option<Admission>>),
+    Waiting(watch::Sender<Option<JoinGrant>>),
     Member(Arc<Consensus>),
 }
 
@@ -204,7 +204,7 @@ impl PeerServer {
         let reply = match (hello.request, self.phase()) {
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
             (Request::Level(request), _) => upgrade::answer(self, request).await,
-            (Request::Admit(admission), phase) => self.admit(admission, &phase),
+            (Request::Admit(grant), phase) => self.admit(grant, &phase),
             (
                 Request::Open {
                     channel: Channel::State { .. },
@@ -377,18 +377,18 @@ impl PeerServer {
     }
 
     /// Answers a leader that has added this node.
-    fn admit(&self, admission: Admission, phase: &Phase) -> Reply {
+    fn admit(&self, grant: JoinGrant, phase: &Phase) -> Reply {
         match phase {
-            Phase::Waiting(admitted) if admission.member.incarnation == self.node.incarnation => {
-                let MemberId { cluster, node, .. } = admission.member;
+            Phase::Waiting(admitted) if grant.member.incarnation == self.node.incarnation => {
+                let MemberId { cluster, node, .. } = grant.member;
                 let cluster = format!("{cluster:032x}");
                 // The leader repeats the request until this node has joined.
-                if admitted.send_replace(Some(admission)).is_none() {
+                if admitted.send_replace(Some(grant)).is_none() {
                     tracing::info!(cluster, node, "admitted to the cluster");
                 }
                 Reply::Done
             }
-            Phase::Member(consensus) if consensus.id == admission.member => Reply::Done,
+            Phase::Member(consensus) if consensus.id == grant.member => Reply::Done,
             Phase::Starting | Phase::Damaged => Reply::NotReady,
             _ => Reply::Refused {
                 message: format!("{} is not waiting for this admission", self.node.name),
@@ -406,7 +406,7 @@ impl Consensus {
         } = self.applied_members();
         if membership.nodes().next().is_none() {
             // The first entry cannot be committed before another founder joins.
-            membership = StoredMembership::clone(&self.metrics().membership_config);
+            membership = StoredMembership::clone(&self.server_state().membership_config);
         }
         NodeState::Member {
             cluster_id: self.id.cluster,
@@ -446,7 +446,7 @@ impl Consensus {
                 own.node
             )
         } else {
-            match self.metrics().membership_config.get_node(&from.node) {
+            match self.server_state().membership_config.get_node(&from.node) {
                 Some(known) if known.incarnation != from.incarnation => format!(
                     "member {} ({}) joined with another data directory; one that was emptied or \
                      copied must not come back under the old id: replace the member",
@@ -467,7 +467,7 @@ impl Consensus {
     /// Checks the report of a leader that this member lacks an entry that it has acknowledged. A
     /// later leader may have truncated the log.
     fn check_lost_log(&self, leader: u64, term: u64, acknowledged: LogId) {
-        let metrics = self.metrics();
+        let metrics = self.server_state();
         let acknowledged = position(acknowledged);
         if term < metrics.vote.leader_id.term || self.log.holds(acknowledged) {
             return;

@@ -116,7 +116,7 @@ impl Consensus {
 
     /// Returns a link to each other voter, if this member is a voter.
     fn links_to_voters(&self, context: &Arc<Context>) -> Vec<Arc<Link>> {
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let is_voter = membership.voter_ids().any(|id| id == self.id.node);
         let others = membership
             .voter_ids()

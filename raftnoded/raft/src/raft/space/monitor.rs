@@ -37,7 +37,7 @@ impl Consensus {
         let lags = self.lags().into_iter();
         let faster = lags.filter(|lag| lag.behind < self.log.waiting() / 2);
         let faster = Vec::from_iter(faster.map(|lag| lag.id));
-        crate::raft::witness::is_majority(&self.metrics().membership_config, &faster)
+        crate::raft::witness::is_majority(&self.server_state().membership_config, &faster)
     }
 
     /// Returns whether a follower lacks room for the data, so that deletes can help it. One that stays exhausted cannot
@@ -96,7 +96,7 @@ impl Consensus {
     }
 
     fn voter_levels(&self) -> Vec<Voter> {
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         let voter = |id: u64| Voter {
             id,
             name: membership

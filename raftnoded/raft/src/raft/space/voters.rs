@@ -159,7 +159,7 @@ impl Consensus {
             true => Some((id, self.capacity())),
             false => Some((id, self.peers.capacity(id)?)),
         };
-        let membership = self.metrics().membership_config;
+        let membership = self.server_state().membership_config;
         membership.voter_ids().filter_map(known).collect()
     }
 

@@ -97,7 +97,7 @@ pub enum Request {
     /// Asks to become a member.
     Join(JoinRequest),
     /// Tells a waiting node that it is a member.
-    Admit(Admission),
+    Admit(JoinGrant),
     /// Tells other members that the sender has new addresses.
     UpdateAddresses(AddressUpdate),
     /// Tells a member that it was removed.
@@ -216,7 +216,7 @@ pub enum Reply {
 
 /// Makes a node a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Admission {
+pub struct JoinGrant {
     pub member: MemberId,
     /// The peer addresses of the other members.
     pub peers: Vec<String>,

@@ -19,7 +19,7 @@ mod redirect;
 pub(crate) use calls::{Expected, Found, ask, call, connect, identify, no_peer_port, open};
 pub(crate) use comparison::{Answer, Mark, Question};
 pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request};
-pub use handshake::{Admission, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
+pub use handshake::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{
     AppendConnection, ControlConnection, ControlReply, ControlRequest, SnapshotFrame, SnapshotReply,
 };
