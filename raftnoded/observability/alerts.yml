@@ -136,13 +136,21 @@ groups:
           description: Replace the files of `--tls-cert` and `--tls-key`. The member needs no restart.
 
       - alert: RaftnodeAlarm
-        # Members before 0.5 report no codes.
-        expr: raftnode_problems{severity="problem"} > 0 or on (job, instance) raftnode_alarms > 0
+        expr: raftnode_alarms > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} reports a problem{{ with $labels.code }}: {{ . }}{{ end }}"
+          summary: "{{ $labels.instance }} reports a problem"
           description: "`raftctl status` explains it."
+
+      # RaftnodeAlarm also fires while problems alternate, and for members before 0.5.
+      - alert: RaftnodeProblem
+        expr: raftnode_problems{severity="problem"} > 0
+        for: 5m
+        labels: { severity: info }
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.code }}"
+          description: "`raftctl health` explains it."
 
       - alert: RaftnodeQuotaNearLimit
         expr: max by (job) (raftnode_quotas_near_limit) > 0

@@ -101,14 +101,15 @@ tests:
         exp_samples:
           - { labels: '{alertname="RaftnodeNoLeader"}', value: 1 }
 
-  - name: an alarm has the code of its problem
+  - name: a problem has its code, and the released alarm keeps its labels
     interval: 1m
     input_series:
       - { series: 'raftnode_alarms{job="raftnode", instance="a"}', values: "1x10" }
       - { series: 'raftnode_problems{job="raftnode", instance="a", code="clock_skew", severity="problem"}', values: "1x10" }
       - { series: 'raftnode_problems{job="raftnode", instance="a", code="erasing", severity="notice"}', values: "1x10" }
     promql_expr_test:
-      - expr: 'count by (code) (ALERTS{alertname="RaftnodeAlarm", alertstate="firing"})'
+      - expr: 'count by (alertname, code) (ALERTS{alertstate="firing"})'
         eval_time: 10m
         exp_samples:
-          - { labels: '{code="clock_skew"}', value: 1 }
+          - { labels: '{alertname="RaftnodeAlarm"}', value: 1 }
+          - { labels: '{alertname="RaftnodeProblem", code="clock_skew"}', value: 1 }
