@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Severity;
 
-/// Who finds a problem.
+/// The program that detects a problem.
 #[derive(PartialEq)]
 enum Reporter {
     Member,

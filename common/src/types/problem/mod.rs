@@ -1,4 +1,4 @@
-//! What an operator should know about a member or a cluster.
+//! The problems of a member or a cluster.
 
 mod codes;
 
@@ -42,9 +42,9 @@ pub struct Problem {
     /// How serious it is: `notice`, `problem` or `outage`.
     #[cfg_attr(feature = "json", schema(value_type = String))]
     pub severity: Severity,
-    /// What has happened.
+    /// The description.
     pub message: String,
-    /// What to do about it.
+    /// The recommended action.
     pub remedy: Option<String>,
 }
 

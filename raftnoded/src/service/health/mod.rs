@@ -1,4 +1,4 @@
-//! What is wrong with this member, and whether it can keep its clients.
+//! The health of this member: its problems, and its fitness to keep clients.
 
 pub(super) mod fitness;
 mod problems;

@@ -9,9 +9,9 @@
 //! A full leader still accepts the writes whose [`Class`] has an overdraft. It starts where the data stood when
 //! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
 //!
-//! A follower stores new data up to a *ceiling* above its limit, which it reaches only if the leader has a higher limit.
-//! It then lags, and stays alive.
-//! But it stores an entry that no majority takes without it, because deletes would wait behind that forever.
+//! A follower stores new data up to a *ceiling* above its limit, which it reaches only if the leader has a higher
+//! limit. It then lags, and stays alive. But it stores an entry that no majority takes without it, because deletes
+//! would wait behind that forever.
 //!
 //! The engine does not count views, connections and requests. So the whole process has [thresholds](resident), too.
 

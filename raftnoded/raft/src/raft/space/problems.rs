@@ -1,4 +1,4 @@
-//! The words for a lack of disk space.
+//! The messages for full and hanging disks.
 
 use std::time::Duration;
 

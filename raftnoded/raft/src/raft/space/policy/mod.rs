@@ -31,7 +31,7 @@ const MEMORY_GRACE: Duration = Duration::from_secs(2);
 const MIN_PAUSE: Duration = Duration::from_secs(10);
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 
-/// What a member knows at one moment.
+/// The measurements for one decision.
 #[derive(Clone, Debug)]
 pub(super) struct Readings {
     pub now: Instant,
@@ -48,7 +48,7 @@ pub(super) struct Readings {
     pub handover_timeout: Duration,
 }
 
-/// What one decision leaves for the next.
+/// The state that is kept between decisions.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Previous {
     /// When the memory was last seen not to be full.
@@ -103,7 +103,7 @@ impl Accepts {
     }
 }
 
-/// What has no room for new data.
+/// The resource that is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Full {
     Disk,
@@ -204,7 +204,7 @@ fn is_majority_below(bound: Level, readings: &Readings, own: Level) -> bool {
     below.count() > voters.count() / 2
 }
 
-/// Returns what is full on a member, if anything is.
+/// Returns the full resource of a member, if there is one.
 pub(super) fn full_part(disk: Level, memory: Level) -> Option<Full> {
     if disk >= Level::Full {
         Some(Full::Disk)
