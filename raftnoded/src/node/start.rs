@@ -153,6 +153,8 @@ impl Node {
         let engine = loop {
             match self.open_state(membership, &files, &log).await {
                 Ok(engine) => break engine,
+                // A repair writes to the log. Once that has failed, only a restart opens it again.
+                Err(failure) if log_failure.borrow().is_some() => return Err(failure),
                 Err(failure) => self.await_space(failure, &mut pause).await?,
             }
         };
