@@ -23,8 +23,8 @@ use crate::{
     raft::{
         Consensus, JoinGrant, JoinRequest, RequiredLevel, StopReason, Timeouts,
         announce_difference,
+        formation::{self, FormationError},
         log::LogStore,
-        membership::formation::{self, FormationError},
         peer::discovery,
         types::{MemberInfo, TargetRole},
     },

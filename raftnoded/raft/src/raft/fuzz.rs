@@ -8,14 +8,15 @@ use fuzzing::Target;
 use openraft::raft::AppendEntriesRequest;
 
 use super::{
-    codec::{self, Append, AppendReply, AppendResult},
     peer::protocol::{
         AddressUpdate, Channel, ControlReply, ControlRequest, Hello, JoinGrant, JoinRequest,
         NodeInfo, NodeState, Reply, Request, SnapshotFrame, SnapshotReply,
     },
     types::{
         AppliedMembers, Entry, MemberId, MemberInfo, Membership, Payload, Proposal,
-        StoredMembership, Vote, log_id,
+        StoredMembership, Vote,
+        codec::{self, Append, AppendReply, AppendResult},
+        log_id,
     },
 };
 use crate::process::disk::Level;

@@ -36,40 +36,22 @@
 //! - Reads use the read index and not leases. A lease needs clocks with bounded drift, and a
 //!   [failover](election::failover) drops it early.
 
-mod batching;
-pub mod clock;
-mod codec;
-mod comparison;
-mod date;
-mod election;
-mod freshness;
+mod core;
 #[cfg(test)]
 mod fuzz;
-pub mod log;
-pub mod machine;
-pub mod membership;
+mod housekeeping;
+mod integrity;
+mod member;
+mod membership;
 pub mod peer;
-mod reads;
 #[cfg(test)]
 mod released;
-pub mod repair;
-#[cfg(not(test))]
-mod runtime;
-pub mod salvage;
-mod scripted;
-mod scrub;
-mod server_metrics;
 #[cfg(test)]
 mod simulation;
 mod space;
-mod status;
-#[cfg(test)]
-mod tests;
+mod storage;
 mod timing;
 pub mod types;
-mod upgrade;
-mod watch_channel;
-mod witness;
 
 use std::{
     collections::BTreeMap,
@@ -95,45 +77,49 @@ use crate::{
     state_machine::{self, Interpreter, Reply, Upkeep},
     tls::Keys,
 };
-use batching::Batcher;
-use clock::Clock;
-use comparison::Comparisons;
-use election::{failover::VoteRequests, leader::Leadership};
-use log::LogStore;
-use machine::{Machine, Progress, files::SnapshotFiles};
-use membership::Changes;
+use core::{batching::Batcher, failover::VoteRequests, reads::ReadIndex, term_proof::Witnesses};
+use integrity::comparison::Comparisons;
+use member::server::Phase;
+use membership::{Changes, upgrade::Levels};
 use peer::{
     discovery::StopSender,
+    leadership::Leadership,
     network::{Context, Factory},
-    server::Phase,
     standby::Standby,
     table::{LogSamples, Peers},
     terms::TermClient,
 };
-use reads::ReadIndex;
-use server_metrics::ServerMetrics;
+use storage::{
+    clock::Clock,
+    log::LogStore,
+    machine::{Machine, Progress, files::SnapshotFiles},
+};
 use timing::{Timing, stretch};
-use types::{MemberId, MemberInfo, TypeConfig};
-use upgrade::Levels;
-use witness::Witnesses;
+use types::{MemberId, MemberInfo, TypeConfig, server_metrics::ServerMetrics};
 
-pub use batching::LateAnswer;
-pub use codec::is_closed;
-pub use comparison::announce_difference;
-pub use date::Date;
-pub use log::{Content, EntryInfo, compaction::Compaction};
-pub use peer::protocol::{is_from_node, redirect};
+pub use core::batching::LateAnswer;
+pub use housekeeping::compaction::Compaction;
+pub use integrity::{comparison::announce_difference, repair, salvage};
+pub use member::{formation, server::PeerServer};
+pub use membership::upgrade::{RequiredLevel, UpgradeStep};
 pub use peer::{
+    date::Date,
     discovery::StopReason,
-    protocol::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL},
-    server::PeerServer,
+    protocol::{
+        JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL, is_from_node, redirect,
+    },
 };
 pub use space::{
     free::FreeSpace,
     memory::{MemorySpace, Reservation},
 };
+pub use storage::{
+    clock,
+    log::{self, Content, EntryInfo},
+    machine,
+};
 pub use timing::Timeouts;
-pub use upgrade::{RequiredLevel, UpgradeStep};
+pub use types::codec::is_closed;
 
 type RaftHandle = Raft<TypeConfig, Machine>;
 
@@ -234,13 +220,13 @@ pub struct Consensus {
     peers: Peers,
     timing: Arc<Timing>,
     leadership: Arc<Leadership>,
-    freshness: Arc<freshness::Freshness>,
+    freshness: Arc<core::freshness::Freshness>,
     samples: Arc<LogSamples>,
     changes: Arc<Changes>,
     levels: Arc<Levels>,
-    scrub: Arc<Mutex<scrub::Progress>>,
+    scrub: Arc<Mutex<integrity::erase::Progress>>,
     comparisons: Arc<Comparisons>,
-    refusal: Arc<Mutex<Option<peer::snapshot::Refusal>>>,
+    refusal: Arc<Mutex<Option<integrity::receive::Refusal>>>,
     vote_requests: Arc<VoteRequests>,
     /// The keys of members that this one does not have in its membership yet. Other members named them.
     new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,

@@ -51,7 +51,7 @@ fn is_joint(membership: &Membership) -> bool {
 
 /// Changes the membership of the entry `version`, and waits until all of the change is committed. Voters that lose their
 /// vote stay as learners if `retain`.
-pub(in crate::raft) async fn change(
+pub(crate) async fn change(
     raft: &RaftHandle,
     version: Option<LogId>,
     change: Change,

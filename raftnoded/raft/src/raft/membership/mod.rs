@@ -10,11 +10,12 @@
 //! Changes are made one after another. Each depends on the membership that it was decided for:
 //! openraft rejects it if there is another one by then.
 
-pub mod formation;
 pub(super) mod joint;
 mod plan;
 mod requests;
+pub(crate) mod upgrade;
 
+pub(super) use plan::quorum;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -28,12 +29,12 @@ use openraft::{
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{
-    Consensus, Timeouts,
+    Consensus,
     peer::protocol::{self, Expected, JoinGrant, NodeState, Reply, Request, identify},
+    timing::Timeouts,
     types::{MemberId, MemberInfo, StoredMembership, TargetRole},
 };
 use crate::{process::disk::Level, tls::Keys};
-pub(super) use plan::quorum;
 use plan::{ClusterView, MembershipStep};
 
 /// How often the leader looks for the next step, while there may be one and while there is none.

@@ -44,7 +44,7 @@ pub(super) enum MembershipStep {
 }
 
 /// Returns how many of `voters` are a majority.
-pub(in crate::raft) fn quorum(voters: usize) -> usize {
+pub(crate) fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
 

@@ -15,10 +15,11 @@ use openraft::ChangeMembers;
 use super::{invalid, removal, set, unknown};
 use crate::{
     raft::{
-        Consensus, ReadError, Timeouts,
+        Consensus, ReadError,
         peer::protocol::{
             AddressUpdate, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, identify,
         },
+        timing::Timeouts,
         types::{MemberInfo, TargetRole},
     },
     tls::Keys,
@@ -121,7 +122,7 @@ impl Consensus {
 
     /// Answers a member whose addresses differ from the membership. Every member notes them,
     /// because it may need the sender's vote. The leader changes the membership.
-    pub(in crate::raft) async fn update_addresses(&self, update: &AddressUpdate) -> Reply {
+    pub(crate) async fn update_addresses(&self, update: &AddressUpdate) -> Reply {
         let id = update.member.node;
         let members = self.effective_members();
         let known = members.get(&id).filter(|info| {
@@ -157,7 +158,7 @@ impl Consensus {
     }
 
     /// Answers a node that asks to become a member.
-    pub(in crate::raft) async fn join(&self, request: &JoinRequest) -> Reply {
+    pub(crate) async fn join(&self, request: &JoinRequest) -> Reply {
         let later = |message| Reply::Later { message };
         match self.add_joining(request).await {
             Ok(reply) => reply,
@@ -387,7 +388,7 @@ impl Consensus {
 
     /// Waits until a majority confirms that this member leads, and until it has applied everything that
     /// was committed before.
-    pub(in crate::raft) async fn confirm_leadership(&self) -> Result<(), Error> {
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
         match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),

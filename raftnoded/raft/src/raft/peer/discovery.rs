@@ -32,7 +32,7 @@ use super::protocol::{
     self, AddressUpdate, Expected, Found, NodeInfo, NodeState, Reply, Request, identify,
 };
 use crate::{
-    raft::{Consensus, Timeouts, types::MemberId},
+    raft::{Consensus, timing::Timeouts, types::MemberId},
     state_machine::Position,
     tls::Keys,
 };
@@ -231,7 +231,7 @@ impl Consensus {
     }
 
     /// Reports that clients may find two clusters.
-    pub(in crate::raft) fn stranger_problem(&self) -> Option<Problem> {
+    pub(crate) fn stranger_problem(&self) -> Option<Problem> {
         let stranger = self.stranger.lock().clone()?;
         let message =
             format!("this cluster has one member, and {stranger}: clients may write to both");

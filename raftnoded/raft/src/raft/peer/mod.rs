@@ -1,16 +1,16 @@
 //! Communication between members: the protocol, both of its sides, and the state of each peer.
 
 pub(super) mod catch_up;
+pub(crate) mod date;
 mod dialer;
 pub mod discovery;
 mod hedge;
-mod links;
+pub(crate) mod leadership;
 pub(super) mod network;
 mod pace;
 mod patience;
 mod pipeline;
 pub(super) mod protocol;
-pub(super) mod server;
 pub(super) mod snapshot;
 pub(super) mod standby;
 pub(super) mod table;

@@ -20,7 +20,9 @@ use openraft::{
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
+    discovery::{StopReason, StopSender},
     hedge::hedged,
+    leadership::{LeaderTerm, Leadership},
     patience::Patience,
     pipeline::Pipeline,
     protocol::{
@@ -32,12 +34,12 @@ use super::{
 use crate::{
     engine::Engine,
     raft::{
-        StopReason, StopSender,
-        codec::{AppendReply, AppendResult},
-        election::leader::{LeaderTerm, Leadership},
-        machine::{Progress, SnapshotData},
+        storage::machine::{Progress, SnapshotData},
         timing::{Timeouts, Timing},
-        types::{LogId, MemberId, MemberInfo, TypeConfig, Vote},
+        types::{
+            LogId, MemberId, MemberInfo, TypeConfig, Vote,
+            codec::{AppendReply, AppendResult},
+        },
     },
     tls::Keys,
 };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::raft::Timeouts;
+use crate::raft::timing::Timeouts;
 
 /// The slowest link that can carry entries of any size, in bytes per second.
 const MIN_RATE: f64 = 65_536.0;

@@ -12,7 +12,11 @@ use super::{
     patience::Patience,
     protocol::{AppendConnection, Channel},
 };
-use crate::raft::{batching::OVERLAP_BYTES, codec::Append, log::size_of, types::TypeConfig};
+use crate::raft::{
+    core::batching::OVERLAP_BYTES,
+    storage::log::size_of,
+    types::{TypeConfig, codec::Append},
+};
 
 fn bytes_of(request: &AppendEntriesRequest<TypeConfig>) -> usize {
     request.entries.iter().map(size_of).sum()

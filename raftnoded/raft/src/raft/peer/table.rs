@@ -14,15 +14,13 @@ use common::types::{SnapshotTransfer, TransferDirection};
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
-use super::{
-    catch_up::{CatchUp, Obstacle},
-    links::Checks,
-};
+use super::catch_up::{CatchUp, Obstacle};
 use crate::{
     process::{connections::LogLimit, disk::Level, overlap::RoundTrip},
     raft::{
         RaftHandle,
-        space::voters::Capacity,
+        core::links::Checks,
+        housekeeping::voters::Capacity,
         types::{LogId, StoredMembership},
     },
 };
@@ -129,15 +127,15 @@ impl Peers {
     }
 
     /// Notes the results of the checks of the link to a member.
-    pub(super) fn set_checks(&self, id: u64, checks: Checks) {
+    pub(crate) fn set_checks(&self, id: u64, checks: Checks) {
         self.update(id, |peer| peer.checks = checks);
     }
 
-    pub(super) fn checks(&self, id: u64) -> Checks {
+    pub(crate) fn checks(&self, id: u64) -> Checks {
         self.read(id, |peer| peer.checks.clone())
     }
 
-    pub(super) fn set_capacity(&self, id: u64, capacity: Option<Capacity>) {
+    pub(crate) fn set_capacity(&self, id: u64, capacity: Option<Capacity>) {
         self.update(id, |peer| peer.capacity = capacity);
     }
 
@@ -176,7 +174,7 @@ impl Peers {
     /// Notes the pre-vote of a member. Returns whether it crosses a request of this member with an equal log.
     ///
     /// That counts only once per term, because this member may be unable to win.
-    pub(super) fn pre_vote_crosses(&self, id: u64, term: u64, last: Option<LogId>) -> bool {
+    pub(crate) fn pre_vote_crosses(&self, id: u64, term: u64, last: Option<LogId>) -> bool {
         self.update(id, |peer| {
             peer.vote_request.upgrade().is_some_and(|own| *own == last)
                 && std::mem::replace(&mut peer.crossed_in, term) != term

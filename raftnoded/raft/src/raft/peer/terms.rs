@@ -9,7 +9,7 @@ use super::{
     network::{Context, Link},
     protocol::{Channel, ControlConnection, ControlReply, ControlRequest},
 };
-use crate::raft::{types::MemberInfo, witness::AskTerm};
+use crate::raft::{core::term_proof::AskTerm, types::MemberInfo};
 
 /// A connection with this many questions without an answer is replaced.
 const MAX_UNANSWERED: usize = 16;

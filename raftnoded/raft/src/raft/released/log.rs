@@ -8,7 +8,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use super::entries;
 use crate::{
     raft::{
-        log::LogStore,
+        storage::log::LogStore,
         types::{Entry, MemberId, Payload, Vote, log_id},
     },
     wal::{Options, encoded_size},

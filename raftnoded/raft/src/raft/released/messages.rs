@@ -8,9 +8,12 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{entries, membership};
 use crate::raft::{
-    codec::{self, Append, AppendReply},
     peer::protocol::{ControlReply, ControlRequest, Hello, Reply, SnapshotFrame, SnapshotReply},
-    types::{AppliedMembers, StoredMembership, Vote, log_id},
+    types::{
+        AppliedMembers, StoredMembership, Vote,
+        codec::{self, Append, AppendReply},
+        log_id,
+    },
 };
 
 fn variants<T: DeserializeOwned>() -> Vec<T> {

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     process::failure::Failure,
-    raft::log::{LogStore, index::record},
+    raft::storage::log::{LogStore, index::record},
     wal::{Done, Journal, Record, RecordPosition, RecordRef, RecordTooLarge},
 };
 

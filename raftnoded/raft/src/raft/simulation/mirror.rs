@@ -4,9 +4,11 @@ use std::collections::{BTreeSet, VecDeque};
 
 use crate::{
     raft::{
-        codec::{self, kind},
-        log::index::record,
-        types::Vote,
+        storage::log::index::record,
+        types::{
+            Vote,
+            codec::{self, kind},
+        },
     },
     wal::Record,
 };

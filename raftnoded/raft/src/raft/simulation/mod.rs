@@ -28,7 +28,7 @@
 //! - There are no threads, so data races are not simulated.
 //! - Snapshots are sent in one piece, and snapshot files are written atomically.
 //! - The handshake between members and the detection of dead processes
-//!   ([`failover`](super::election::failover)) are not part of it.
+//!   ([`failover`](crate::raft::core::failover)) are not part of it.
 
 mod clients;
 mod disk;

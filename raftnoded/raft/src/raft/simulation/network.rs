@@ -33,9 +33,9 @@ use super::{
     world::{Event, Inner, World},
 };
 use crate::raft::{
-    machine::{Progress, SnapshotData},
+    core::term_proof::AskTerm,
+    storage::machine::{Progress, SnapshotData},
     types::{MemberInfo, Payload, Proposal, TypeConfig, Vote},
-    witness::AskTerm,
 };
 
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
 use tokio::task::AbortHandle;
 
-use crate::raft::watch_channel::Ordered;
+use crate::raft::types::watch_channel::Ordered;
 
 /// Ended tasks are removed from the list when it has this many.
 const MANY_TASKS: usize = 256;

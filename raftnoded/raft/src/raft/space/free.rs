@@ -9,7 +9,7 @@
 //!
 //! - It rejects entries that add data a little earlier, so that it keeps room for a snapshot.
 //! - The leader's deletes keep no values in a history.
-//! - When the data has shrunk, the leader [sends a snapshot](super::reclaim) in place of the entries that do not fit.
+//! - When the data has shrunk, the leader [sends a snapshot](crate::raft::housekeeping::reclaim) in place of the entries that do not fit.
 
 use std::{
     sync::{
@@ -24,10 +24,9 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 
 use super::{
-    memory::Reservation,
+    memory::{MemorySpace, Reservation},
     policy::{self, Accepts, Full, HANG_TIMEOUT, Verdict},
     problems,
-    voters::{GRACE, Pressure},
 };
 use crate::{
     limits::Scale,
@@ -36,12 +35,11 @@ use crate::{
         thresholds::{reserve, snapshot},
     },
     raft::{
-        MemorySpace,
-        log::LogStore,
+        housekeeping::voters::{GRACE, Pressure},
+        storage::log::LogStore,
         types::{Entry, Proposal},
     },
-    state_machine::Class,
-    state_machine::{self, Action},
+    state_machine::{self, Action, Class},
 };
 
 /// When a client should retry during a handover.
@@ -50,9 +48,9 @@ const HANDING_OVER: Duration = Duration::from_millis(20);
 /// An entry takes room in the log, and again in the snapshot.
 const COPIES: u64 = 2;
 
-/// The last result of the [monitor](super::monitor).
+/// The last result of the [monitor](crate::raft::housekeeping::monitor).
 #[derive(Default)]
-pub(super) struct Published {
+pub(crate) struct Published {
     pub accepts: Accepts,
     /// Why this member rejects other writes.
     pub problem: Option<Problem>,
@@ -72,14 +70,14 @@ pub struct FreeSpace {
     /// Whether the store waits for disk space.
     store_waits: AtomicBool,
     /// The disk space that the next snapshot or flush takes.
-    pub(super) persist_bytes: AtomicU64,
+    pub(crate) persist_bytes: AtomicU64,
     /// The disk space that accepted entries are going to take, and that the last measurement lacks.
-    pub(super) pending_bytes: AtomicU64,
+    pub(crate) pending_bytes: AtomicU64,
     /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
     futile_snapshot: AtomicU64,
     /// The scale of the smallest voter.
-    pub(super) scale: AtomicU64,
-    pub(super) pressure: Mutex<Pressure>,
+    pub(crate) scale: AtomicU64,
+    pub(crate) pressure: Mutex<Pressure>,
 }
 
 impl FreeSpace {
@@ -109,7 +107,7 @@ impl FreeSpace {
         &self.memory
     }
 
-    pub(super) fn disk(&self) -> Arc<Disk> {
+    pub(crate) fn disk(&self) -> Arc<Disk> {
         Arc::clone(&self.disk)
     }
 
@@ -148,7 +146,7 @@ impl FreeSpace {
     }
 
     /// Returns whether a voter is full, so that deletes must free space.
-    pub(super) fn must_free(&self) -> bool {
+    pub(crate) fn must_free(&self) -> bool {
         let published = self.published.lock();
         published.problem.is_some() || published.follower_lacks_room
     }
@@ -234,13 +232,13 @@ impl FreeSpace {
     }
 
     /// Notes that the leader's snapshot of this size is installed.
-    pub(in crate::raft) fn note_snapshot(&self, bytes: u64) {
+    pub(crate) fn note_snapshot(&self, bytes: u64) {
         self.futile_snapshot.store(bytes, Relaxed);
     }
 
     /// Returns the required free space if this follower should decline a snapshot. It declines while it has no room for
     /// entries, unless the snapshot is smaller than the last one. Otherwise it would install snapshots in a loop.
-    pub(in crate::raft) fn lacks_for_snapshot(&self, bytes: u64) -> Option<u64> {
+    pub(crate) fn lacks_for_snapshot(&self, bytes: u64) -> Option<u64> {
         let futile = self.futile_snapshot.load(Relaxed);
         let is_futile =
             bytes >= futile - snapshot::SHRINKAGE.of(futile) && !self.has_disk_for_entries(0);
@@ -256,7 +254,7 @@ impl FreeSpace {
 
     /// Returns how full this member's disk is. If the log or the store has found no space, it counts
     /// as exhausted, whatever the file system reports.
-    pub(super) fn disk_level(&self) -> Level {
+    pub(crate) fn disk_level(&self) -> Level {
         if self.log.is_space_low() || self.store_waits.load(Relaxed) {
             Level::Exhausted
         } else {
@@ -355,7 +353,7 @@ impl FreeSpace {
     }
 
     /// Describes a disk that is full.
-    pub(super) fn full_disk(&self) -> Problem {
+    pub(crate) fn full_disk(&self) -> Problem {
         if self.log.is_space_low() {
             problems::log_waits(&self.disk)
         } else if self.store_waits.load(Relaxed) {
@@ -366,7 +364,7 @@ impl FreeSpace {
     }
 
     /// Updates the measurements before a decision.
-    pub(super) fn refresh(&self, store_waits: bool) {
+    pub(crate) fn refresh(&self, store_waits: bool) {
         self.store_waits.store(store_waits, Relaxed);
         if self.has_disk_for_entries(0) {
             self.futile_snapshot.store(u64::MAX, Relaxed);
@@ -375,7 +373,7 @@ impl FreeSpace {
     }
 
     /// Applies a decision to all later writes.
-    pub(super) fn publish(&self, next: Published) {
+    pub(crate) fn publish(&self, next: Published) {
         let mut published = self.published.lock();
         match (&published.problem, &next.problem) {
             (None, Some(problem)) => tracing::warn!(reason = problem.message, "taking no writes"),

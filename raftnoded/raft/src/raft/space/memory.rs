@@ -4,7 +4,7 @@
 //! while.
 //!
 //! The thresholds are in [`data`]. Caches and histories must fit into the *budget*, which is
-//! the `--max-memory` of the [smallest voter](super::voters).
+//! the `--max-memory` of the [smallest voter](crate::raft::housekeeping::voters).
 //!
 //! A full leader still accepts the writes whose [`Class`] has an overdraft. It starts where the data stood when
 //! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
@@ -174,17 +174,17 @@ impl MemorySpace {
     }
 
     /// Returns the size of the data and its limit, unless the data is on disk.
-    pub(super) fn usage(&self) -> Option<(u64, u64)> {
+    pub(crate) fn usage(&self) -> Option<(u64, u64)> {
         (!self.engine.may_block()).then(|| (self.used(), self.limit))
     }
 
     /// Returns the scale that this member can afford.
-    pub(super) fn scale(&self) -> Scale {
+    pub(crate) fn scale(&self) -> Scale {
         Scale::new(memory::factor(self.available, self.limit))
     }
 
     /// Returns the memory that a full process must free, if less data would help it.
-    pub(super) fn lacking(&self) -> Option<u64> {
+    pub(crate) fn lacking(&self) -> Option<u64> {
         let is_full = self.usage().is_some() && self.process_level() == Level::Full;
         is_full.then(|| {
             self.resident
@@ -193,7 +193,7 @@ impl MemorySpace {
         })
     }
 
-    pub(super) fn set_budget(&self, bytes: u64) {
+    pub(crate) fn set_budget(&self, bytes: u64) {
         self.budget.store(bytes.min(self.limit), Relaxed);
     }
 
@@ -367,7 +367,7 @@ impl MemorySpace {
     }
 
     /// Describes memory that is full.
-    pub(super) fn full(&self) -> Problem {
+    pub(crate) fn full(&self) -> Problem {
         let message = format!("memory is full: {}", self.figures());
         Problem::new(ProblemCode::MemoryFull, message)
     }
@@ -392,7 +392,7 @@ impl MemorySpace {
 }
 
 /// Returns what caches and histories should give up, if the data takes this much of a budget.
-pub(super) fn shortage(used: u64, budget: u64) -> Shortage {
+pub(crate) fn shortage(used: u64, budget: u64) -> Shortage {
     let above = |share: Share| used.checked_sub(share.of(budget));
     let is_urgent = above(data::CROWDED).is_some();
     Shortage {

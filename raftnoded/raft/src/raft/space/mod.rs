@@ -6,8 +6,5 @@
 
 pub(super) mod free;
 pub(super) mod memory;
-mod monitor;
-mod policy;
-mod problems;
-mod reclaim;
-pub(super) mod voters;
+pub(super) mod policy;
+pub(super) mod problems;

@@ -36,7 +36,7 @@ pub(super) fn disk_hangs(waiting: Duration) -> Problem {
     Problem::new(ProblemCode::DiskHangs, message)
 }
 
-pub(super) fn voters_full(names: &[String], voters: usize) -> Problem {
+pub(crate) fn voters_full(names: &[String], voters: usize) -> Problem {
     let message = format!(
         "the disk or memory of {} is full, and {} of {voters} voters must store each write",
         names.join(", "),

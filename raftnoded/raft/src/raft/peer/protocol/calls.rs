@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use super::{Hello, NodeInfo, Reply, Request};
 use crate::{
     limits::MAX_PEER_FRAME,
-    raft::{Timeouts, types::MemberInfo},
+    raft::{timing::Timeouts, types::MemberInfo},
     tls::Keys,
 };
 

@@ -1,4 +1,4 @@
-//! The messages by which members [compare](crate::raft::comparison) themselves.
+//! The messages by which members [compare](crate::raft::integrity::comparison) themselves.
 
 use std::time::Duration;
 

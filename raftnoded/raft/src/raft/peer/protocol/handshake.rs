@@ -13,9 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Question};
 use crate::{
     raft::{
-        codec::WireLogId,
-        space::voters::Capacity,
-        types::{MemberId, MemberInfo},
+        housekeeping::voters::Capacity,
+        types::{MemberId, MemberInfo, codec::WireLogId},
     },
     tls::ca::AuthorityFile,
 };
@@ -43,7 +42,7 @@ pub enum Channel {
     Watch,
     /// Another [`Hello`], at any later time. Only releases before 0.5 open it.
     Standby,
-    /// One snapshot for the caller, which [repairs](crate::raft::repair) its state. It must have the entry `index`.
+    /// One snapshot for the caller, which [repairs](crate::raft::integrity::repair) its state. It must have the entry `index`.
     State { index: u64 },
 }
 

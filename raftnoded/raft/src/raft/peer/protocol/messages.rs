@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::{transport::Connection, types::ProblemCode};
 use serde::{Deserialize, Serialize};
 
-use crate::raft::codec::{Append, AppendReply, WireLogId, WireVote};
+use crate::raft::types::codec::{Append, AppendReply, WireLogId, WireVote};
 
 /// A request on a control connection.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

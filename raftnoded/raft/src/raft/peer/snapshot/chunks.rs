@@ -1,4 +1,4 @@
-//! The data of a snapshot, from a view to a verified file. A [repair](crate::raft::repair) uses it, too.
+//! The data of a snapshot, from a view to a verified file. A [repair](crate::raft::integrity::repair) uses it, too.
 
 use std::{
     fs::File,
@@ -15,12 +15,12 @@ use tokio::time::timeout;
 use crate::{
     engine::View,
     raft::{
-        machine::files::Incoming,
         peer::{
             patience::on_slow_link,
             protocol::{SnapshotFrame, SnapshotReply},
         },
         run_blocking,
+        storage::machine::files::Incoming,
     },
     state_machine::{self, Header, SnapshotWriter, Summary},
 };
@@ -33,7 +33,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const CHECK_SPACE_EVERY: u64 = 8 << 20;
 
 /// Sends a view and the last frame. `admit` gets the size of each chunk before it is sent.
-pub(in crate::raft) async fn send(
+pub(crate) async fn send(
     frames: &mut (impl Sink<SnapshotFrame, Error = io::Error> + Unpin),
     view: View,
     cluster_id: u128,
@@ -58,7 +58,7 @@ async fn encode(mut writer: SnapshotWriter) -> io::Result<(SnapshotWriter, Optio
     run_blocking(encode).await?
 }
 
-pub(in crate::raft) async fn send_in_time(
+pub(crate) async fn send_in_time(
     frames: &mut (impl Sink<SnapshotFrame, Error = io::Error> + Unpin),
     frame: SnapshotFrame,
 ) -> io::Result<()> {
@@ -70,7 +70,7 @@ pub(in crate::raft) async fn send_in_time(
 }
 
 /// Why a snapshot has not arrived.
-pub(in crate::raft) enum Broken {
+pub(crate) enum Broken {
     Connection(io::Error),
     File(io::Error),
 }
@@ -78,7 +78,7 @@ pub(in crate::raft) enum Broken {
 /// Writes chunks to a synced file, each while the next one arrives. No thread waits for the network.
 ///
 /// Each chunk must arrive within `patience`, and `count` gets its size. `has_room` gets the bytes so far. It blocks.
-pub(in crate::raft) async fn receive(
+pub(crate) async fn receive(
     connection: &mut Connection<SnapshotFrame, SnapshotReply>,
     mut file: Incoming,
     patience: Duration,
@@ -128,6 +128,6 @@ async fn next_chunk(
 }
 
 /// Checks a file that has arrived. Blocks.
-pub(in crate::raft) fn verify(file: &TempPath) -> io::Result<(Header, Summary)> {
+pub(crate) fn verify(file: &TempPath) -> io::Result<(Header, Summary)> {
     state_machine::verify(BufReader::new(File::open(file)?)).map_err(io::Error::other)
 }

@@ -5,8 +5,5 @@
 //! nearly nothing, and the data follows as soon as there is room. [`catch_up`](super::catch_up) has the pauses after
 //! all other failures.
 
-pub(in crate::raft) mod chunks;
-mod receive;
+pub(crate) mod chunks;
 mod send;
-
-pub(crate) use receive::Refusal;

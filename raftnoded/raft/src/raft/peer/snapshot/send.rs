@@ -13,12 +13,12 @@ use super::chunks;
 use crate::{
     engine::View,
     raft::{
-        machine::SnapshotData,
         peer::{
             catch_up::{CatchUp, Obstacle},
             network::{Link, RaftSnapshot},
             protocol::{Channel, SnapshotFrame, SnapshotReply},
         },
+        storage::machine::SnapshotData,
         types::{LogId, Vote},
     },
 };
@@ -47,7 +47,7 @@ impl Link {
     ///
     /// It fails instead of waiting for its turn, and openraft soon calls it again. A view that waited would keep old
     /// values in memory, and be outdated.
-    pub(in crate::raft::peer) async fn send_snapshot(
+    pub(crate) async fn send_snapshot(
         &self,
         vote: Vote,
         snapshot: RaftSnapshot,

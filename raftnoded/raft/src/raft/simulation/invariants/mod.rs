@@ -12,9 +12,11 @@ use std::{
 use super::mirror::{self, Entry, Mirror, Voters};
 use crate::{
     raft::{
-        codec::{self, kind},
-        log::index::record,
-        types::Vote,
+        storage::log::index::record,
+        types::{
+            Vote,
+            codec::{self, kind},
+        },
     },
     state_machine::Position,
     wal::Record,

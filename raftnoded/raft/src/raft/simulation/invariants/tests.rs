@@ -2,9 +2,11 @@
 
 use super::*;
 use crate::raft::{
-    codec::{encode_membership, encode_vote},
     simulation::member::info,
-    types::{MemberInfo, Membership},
+    types::{
+        MemberInfo, Membership,
+        codec::{encode_membership, encode_vote},
+    },
 };
 
 fn written(kind: u8, term: u64, index: u64, payload: &[u8]) -> Record {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// A disk hangs if one write or sync takes this long.
-pub(super) const HANG_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a leader's memory must be full before another member should lead. With equal limits, the
 /// followers become full a moment later.
@@ -33,7 +33,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 
 /// The measurements for one decision.
 #[derive(Clone, Debug)]
-pub(super) struct Readings {
+pub(crate) struct Readings {
     pub now: Instant,
     pub leads: bool,
     /// A leader that is being removed is no voter.
@@ -50,7 +50,7 @@ pub(super) struct Readings {
 
 /// The state that is kept between decisions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Previous {
+pub(crate) struct Previous {
     /// When the memory was last seen not to be full.
     had_memory: Instant,
     /// The last attempt since this member was well.
@@ -58,7 +58,7 @@ pub(super) struct Previous {
 }
 
 impl Previous {
-    pub(super) fn at_start(now: Instant) -> Self {
+    pub(crate) fn at_start(now: Instant) -> Self {
         Self {
             had_memory: now,
             handover: None,
@@ -74,7 +74,7 @@ struct Handover {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Decision {
+pub(crate) struct Decision {
     pub accepts: Accepts,
     /// Why a handover should begin now, if one should.
     pub hand_over: Option<HandoverCause>,
@@ -83,7 +83,7 @@ pub(super) struct Decision {
 
 /// The writes that a leader accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Accepts {
+pub(crate) enum Accepts {
     #[default]
     All,
     /// Nothing until another member leads.
@@ -95,7 +95,7 @@ pub(super) enum Accepts {
 
 impl Accepts {
     /// Returns why writes are rejected, if they are.
-    pub(super) fn cause(self) -> Option<Full> {
+    pub(crate) fn cause(self) -> Option<Full> {
         match self {
             Self::All | Self::HandingOver => None,
             Self::Deletes(full) | Self::Nothing(full) => Some(full),
@@ -105,14 +105,14 @@ impl Accepts {
 
 /// The resource that is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Full {
+pub(crate) enum Full {
     Disk,
     Memory,
     OtherVoters,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HandoverCause {
+pub(crate) enum HandoverCause {
     DiskHangs,
     Full,
 }
@@ -127,7 +127,7 @@ pub(super) enum Verdict {
 }
 
 /// Decides for the time until the next readings.
-pub(super) fn decide(readings: &Readings, previous: &Previous) -> Decision {
+pub(crate) fn decide(readings: &Readings, previous: &Previous) -> Decision {
     let now = readings.now;
     let mut next = *previous;
     if readings.memory < Level::Full {

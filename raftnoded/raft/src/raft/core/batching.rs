@@ -1,0 +1,530 @@
+//! Batches the writes of clients in front of openraft.
+//!
+//! While a batch is replicated and synced, the next one fills: the higher the load, the larger the batches, and all
+//! writes in a batch share the cost of one sync. If the members are apart, several batches
+//! [overlap](crate::process::overlap). A rehearsal needs the state after all earlier writes, so it waits for them.
+//!
+//! A write can be withdrawn until it is part of a batch. Then it certainly has no effect. This
+//! matters for a leader without a majority: its batches never end, and what waits behind them
+//! must not be written long after the client has given up. So no batch starts while another one is overdue.
+
+use std::{
+    collections::VecDeque,
+    mem,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream::FuturesOrdered};
+use openraft::{
+    errors::ClientWriteError,
+    raft::{WriteOption, WriteResult},
+};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+
+use super::scripted::Rehearsals;
+use crate::{
+    engine::Engine,
+    limits::BATCH_BYTES,
+    process::{deadline, gather::gather, tasks},
+    raft::{
+        ProposeError, RaftHandle,
+        peer::{date::Date, leadership::Leadership},
+        space::free::FreeSpace,
+        storage::clock::Clock,
+        types::{Proposal, TypeConfig},
+    },
+    state_machine::{self, Class, Interpreter, Refusal, Reply},
+};
+
+/// The most writes in one batch.
+const MAX_BATCH: usize = 4096;
+
+/// Bytes that a waiting write takes besides its command, approximately.
+const OVERHEAD: usize = 256;
+
+/// A waiting command is in memory twice: as it was received, and encoded for the log.
+const COPIES: usize = 2;
+
+/// Smaller commands of a batch share one allocation in the log. Larger ones are not copied.
+const SHARED_BYTES: usize = 4 << 10;
+
+/// No further batch starts while this many bytes are in progress. The link is then the limit.
+pub(crate) const OVERLAP_BYTES: usize = 256 << 10;
+
+/// A batch is overdue if it takes this much longer than a round trip.
+const OVERDUE: Duration = Duration::from_millis(20);
+
+pub(crate) type Answer = Result<Reply, ProposeError>;
+
+struct Waiting {
+    command: Vec<u8>,
+    /// Present if the command needs a rehearsal.
+    interpreter: Option<Box<dyn Interpreter>>,
+    caller: Caller,
+}
+
+impl Waiting {
+    /// Returns an entry that the batch itself adds.
+    fn unanswered(command: Vec<u8>) -> Self {
+        Self {
+            command,
+            interpreter: None,
+            caller: Caller {
+                answer: oneshot::channel().0,
+                room: 0,
+            },
+        }
+    }
+}
+
+struct Caller {
+    answer: oneshot::Sender<Answer>,
+    /// Its part of [`Queue::bytes`].
+    room: usize,
+}
+
+/// The writes that are not part of a batch yet.
+#[derive(Default)]
+struct Writes {
+    /// The writes with their numbers, in ascending order. A withdrawn write leaves a gap, because a removal would move
+    /// the others.
+    places: VecDeque<(u64, Option<Waiting>)>,
+    gaps: usize,
+    last_number: u64,
+}
+
+/// The waiting writes, and the memory of all writes without an answer.
+#[derive(Default)]
+struct Queue {
+    writes: Mutex<Writes>,
+    bytes: AtomicUsize,
+}
+
+impl Queue {
+    /// Returns the number of the write, and whether the queue was empty.
+    fn push(&self, write: Waiting) -> (u64, bool) {
+        let writes = &mut *self.writes.lock();
+        writes.last_number += 1;
+        writes.places.push_back((writes.last_number, Some(write)));
+        (writes.last_number, writes.places.len() == 1)
+    }
+
+    /// Removes a write, unless it is part of a batch.
+    fn withdraw(&self, number: u64) -> bool {
+        let Writes { places, gaps, .. } = &mut *self.writes.lock();
+        let index = places.binary_search_by_key(&number, |(number, _)| *number);
+        let Some(write) = index.ok().and_then(|index| places[index].1.take()) else {
+            return false;
+        };
+        self.bytes.fetch_sub(write.caller.room, Relaxed);
+        *gaps += 1;
+        if *gaps > places.len() / 2 {
+            places.retain(|(_, write)| write.is_some());
+            *gaps = 0;
+        }
+        true
+    }
+
+    fn len(&self) -> usize {
+        let writes = self.writes.lock();
+        writes.places.len() - writes.gaps
+    }
+
+    /// Takes the next batch. One that `overlaps` others ends before the first rehearsal.
+    fn take(&self, overlaps: bool) -> Vec<Waiting> {
+        let Writes { places, gaps, .. } = &mut *self.writes.lock();
+        let (mut batch, mut bytes) = (Vec::with_capacity(places.len().min(MAX_BATCH)), 0);
+        let is_rehearsed =
+            |(_, it): &(_, Option<Waiting>)| it.as_ref().is_some_and(|it| it.interpreter.is_some());
+        while batch.len() < MAX_BATCH
+            && bytes < BATCH_BYTES
+            && !(overlaps && places.front().is_some_and(is_rehearsed))
+            && let Some((_, write)) = places.pop_front()
+        {
+            match write {
+                Some(write) => {
+                    bytes += write.command.len();
+                    batch.push(write);
+                }
+                None => *gaps -= 1,
+            }
+        }
+        places.shrink_to(MAX_BATCH.max(2 * places.len()));
+        batch
+    }
+
+    fn answer(&self, caller: Caller, answer: Answer) {
+        self.bytes.fetch_sub(caller.room, Relaxed);
+        let _ = caller.answer.send(answer);
+    }
+}
+
+/// The answer to a write whose caller no longer waits.
+pub type LateAnswer = oneshot::Receiver<Answer>;
+
+/// A write whose caller waits. Dropping it withdraws the write, or else passes its answer on.
+struct Queued<'a, F: FnOnce(LateAnswer)> {
+    /// The answer and who gets it, until it has arrived.
+    awaited: Option<(LateAnswer, F)>,
+    queue: &'a Queue,
+    number: u64,
+}
+
+impl<F: FnOnce(LateAnswer)> Queued<'_, F> {
+    /// Ends the wait. Returns whether the write was withdrawn.
+    fn give_up(&mut self) -> bool {
+        let Some((answer, late)) = self.awaited.take() else {
+            return false;
+        };
+        let is_withdrawn = self.queue.withdraw(self.number);
+        if !is_withdrawn {
+            late(answer);
+        }
+        is_withdrawn
+    }
+}
+
+impl<F: FnOnce(LateAnswer)> Drop for Queued<'_, F> {
+    fn drop(&mut self) {
+        self.give_up();
+    }
+}
+
+/// Takes writes, and proposes them in batches.
+#[derive(Clone)]
+pub(crate) struct Batcher {
+    queue: Arc<Queue>,
+    /// Tells the task that the queue is no longer empty.
+    bell: mpsc::Sender<()>,
+    /// The most bytes of waiting writes. Further writes are rejected.
+    max_bytes: usize,
+}
+
+impl Batcher {
+    /// Starts the task that proposes the writes. It ends when the last handle is dropped.
+    pub(crate) fn start(
+        raft: RaftHandle,
+        clock: Clock,
+        date: Date,
+        space: Arc<FreeSpace>,
+        engine: Arc<dyn Engine>,
+        leadership: Arc<Leadership>,
+    ) -> Self {
+        let (queue, (bell, rung)) = (Arc::<Queue>::default(), mpsc::channel(1));
+        let max_bytes = space.memory().pools().writes;
+        let proposer = Proposer {
+            raft,
+            clock,
+            date,
+            space,
+            leadership,
+            rehearsals: Rehearsals::new(engine),
+            queue: Arc::clone(&queue),
+        };
+        tasks::essential("writes", proposer.run(rung));
+        Self {
+            queue,
+            bell,
+            max_bytes,
+        }
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.queue.bytes.load(Relaxed)
+    }
+
+    /// Proposes a command and returns the result of applying it.
+    pub(crate) async fn propose(
+        &self,
+        command: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
+        until: Instant,
+    ) -> Answer {
+        self.propose_with(command, interpreter, until, drop).await
+    }
+
+    /// The same. If the wait ends while the command is in a batch, `late` gets its answer.
+    pub(crate) async fn propose_with(
+        &self,
+        command: Vec<u8>,
+        interpreter: Option<Box<dyn Interpreter>>,
+        until: Instant,
+        late: impl FnOnce(LateAnswer),
+    ) -> Answer {
+        if self.bell.is_closed() {
+            return Err(ProposeError::Stopped);
+        }
+        // A large value must not be rejected forever, although a busy queue is never empty.
+        let room = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
+        let add = |bytes| Some(bytes + room).filter(|sum| *sum <= self.max_bytes);
+        let reserved = self.queue.bytes.fetch_update(Relaxed, Relaxed, add);
+        reserved.map_err(|_| ProposeError::Overloaded)?;
+        let (answer, reply) = oneshot::channel();
+        let (number, is_first) = self.queue.push(Waiting {
+            command,
+            interpreter,
+            caller: Caller { answer, room },
+        });
+        if is_first {
+            let _ = self.bell.try_send(());
+        }
+        let mut queued = Queued {
+            awaited: None,
+            queue: &self.queue,
+            number,
+        };
+        let (reply, _) = queued.awaited.insert((reply, late));
+        tokio::select! {
+            biased;
+            answer = reply => {
+                queued.awaited = None;
+                answer.unwrap_or_else(|_| Err(stopped()))
+            }
+            () = deadline::passed(until) => Err(match queued.give_up() {
+                true => ProposeError::NoQuorum,
+                false => ProposeError::Unknown {
+                    reason: "no majority has confirmed it in time".to_owned(),
+                },
+            }),
+        }
+    }
+}
+
+fn stopped() -> ProposeError {
+    ProposeError::Unknown {
+        reason: "the member stopped".to_owned(),
+    }
+}
+
+/// The task that turns waiting writes into batches.
+struct Proposer {
+    raft: RaftHandle,
+    clock: Clock,
+    date: Date,
+    space: Arc<FreeSpace>,
+    leadership: Arc<Leadership>,
+    rehearsals: Rehearsals,
+    queue: Arc<Queue>,
+}
+
+/// The start and the size of each batch in progress, oldest first.
+type Started = VecDeque<(tokio::time::Instant, usize)>;
+
+impl Proposer {
+    async fn run(self, mut rung: mpsc::Receiver<()>) {
+        let (mut answers, mut started) = (FuturesOrdered::new(), Started::new());
+        let (mut last, mut may_have_more) = (0, false);
+        loop {
+            let has_room = self.has_room(&started);
+            tokio::select! {
+                biased;
+                Some(()) = answers.next() => drop(started.pop_front()),
+                () = async {}, if has_room && may_have_more => {}
+                rang = rung.recv(), if has_room => if rang.is_none() {
+                    return answers.collect().await;
+                },
+            }
+            let overlaps = !started.is_empty();
+            may_have_more = false;
+            if overlaps && (self.queue.len() == 0 || !self.has_room(&started)) {
+                continue;
+            }
+            self.date.known().await;
+            gather(last, || self.queue.len(), MAX_BATCH).await;
+            // The entry for a jump depends on the state.
+            if overlaps && self.date.has_jumped() {
+                continue;
+            }
+            let batch = self.queue.take(overlaps);
+            if batch.is_empty() {
+                continue;
+            }
+            (last, may_have_more) = (batch.len(), true);
+            let batch = self.prepare(batch, overlaps).await;
+            if !batch.is_empty() {
+                let bytes = batch.iter().map(|it| it.command.len()).sum();
+                started.push_back((tokio::time::Instant::now(), bytes));
+                answers.push_back(propose_batch(&self.raft, &self.queue, batch).await);
+            }
+        }
+    }
+
+    /// Whether another batch may start.
+    fn has_room(&self, started: &Started) -> bool {
+        started.front().is_none_or(|(oldest, _)| {
+            started.len() < self.leadership.overlap()
+                && oldest.elapsed() < self.leadership.round_trip() + OVERDUE
+                && started.iter().map(|(_, bytes)| bytes).sum::<usize>() < OVERLAP_BYTES
+                && self.date.is_known()
+        })
+    }
+
+    /// Stamps and rehearses a batch. The writes that are refused get their answers.
+    async fn prepare(&self, mut batch: Vec<Waiting>, overlaps: bool) -> Vec<Waiting> {
+        // The disk may have filled up while the writes waited.
+        let now = match self.space.accepts(Class::Control) {
+            Ok(()) => self
+                .clock
+                .stamp(&self.raft, overlaps)
+                .await
+                .ok_or(ProposeError::NotLeader),
+            Err(rejection) => Err(ProposeError::Rejected(rejection)),
+        };
+        let now = match now {
+            Ok(now) => now,
+            Err(error) => {
+                for write in batch {
+                    self.queue.answer(write.caller, Err(error.clone()));
+                }
+                return Vec::new();
+            }
+        };
+        let today = self.date.millis();
+        if self.date.has_jumped()
+            && let Some(jump) = self.clock.due_jump(now, today)
+        {
+            batch.insert(0, Waiting::unanswered(jump.encode()));
+        }
+        stamp(&mut batch, now, today);
+        rehearse(&self.rehearsals, &self.queue, &mut batch).await;
+        batch
+    }
+}
+
+fn stamp(batch: &mut [Waiting], now: u64, date: u64) {
+    for write in batch {
+        state_machine::stamp(&mut write.command, now, date);
+    }
+}
+
+/// Replaces scripts by their effects. A write that is refused or left out gets its answer, and leaves the batch.
+async fn rehearse(rehearsals: &Rehearsals, queue: &Queue, batch: &mut Vec<Waiting>) {
+    let Some(last) = batch.iter().rposition(|it| it.interpreter.is_some()) else {
+        return;
+    };
+    let scripted: Vec<bool> = batch.iter().map(|it| it.interpreter.is_some()).collect();
+    let drafts = batch[..=last]
+        .iter_mut()
+        .map(|it| (it.command.clone(), it.interpreter.take()));
+    let mut entries = rehearsals.run(drafts.collect()).await.map(Vec::into_iter);
+    for (mut write, has_scripts) in mem::take(batch).into_iter().zip(scripted) {
+        if has_scripts {
+            let next = entries.as_mut().map_err(|error| error.clone());
+            match next.map(|entries| entries.next().unwrap_or(Err(Refusal::Misplaced))) {
+                Ok(Ok(entry)) => write.command = entry,
+                Ok(Err(refusal)) => {
+                    queue.answer(write.caller, Ok(Err(refusal)));
+                    continue;
+                }
+                Err(error) => {
+                    queue.answer(write.caller, Err(error));
+                    continue;
+                }
+            }
+        }
+        batch.push(write);
+    }
+}
+
+/// Passes a batch to openraft, which keeps the order. Returns the work of answering its writes.
+async fn propose_batch(
+    raft: &RaftHandle,
+    queue: &Queue,
+    batch: Vec<Waiting>,
+) -> impl Future<Output = ()> {
+    let commands = batch.iter().map(|write| &write.command[..]);
+    let small: Vec<_> = commands.filter(|it| it.len() < SHARED_BYTES).collect();
+    let mut small = Bytes::from(small.concat());
+    let (commands, callers): (Vec<_>, Vec<_>) = batch
+        .into_iter()
+        .map(|write| {
+            let command = match write.command.len() {
+                length @ ..SHARED_BYTES => small.split_to(length),
+                _ => write.command.into(),
+            };
+            (Proposal(command), write.caller)
+        })
+        .unzip();
+    let proposed = raft
+        .client_write_many(commands, WriteOption::default())
+        .await;
+    async move {
+        match proposed {
+            Ok(results) => deliver(results, queue, callers).await,
+            Err(_) => {
+                for caller in callers {
+                    queue.answer(caller, Err(ProposeError::Stopped));
+                }
+            }
+        }
+    }
+}
+
+/// Sends each write its result. There are fewer results than writes if the member stops.
+async fn deliver<Fatal>(
+    results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal>> + Unpin,
+    queue: &Queue,
+    callers: Vec<Caller>,
+) {
+    // openraft's stream panics when it is polled after its end.
+    let mut results = results.fuse();
+    for caller in callers {
+        let result = match results.next().await {
+            Some(Ok(Ok(written))) => written.response.ok_or_else(|| ProposeError::Unknown {
+                reason: "the entry was applied without a reply".to_owned(),
+            }),
+            // openraft returns this before it appends: nothing was written.
+            Some(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Err(ProposeError::NotLeader),
+            Some(Ok(Err(error))) => Err(ProposeError::Unknown {
+                reason: error.to_string(),
+            }),
+            Some(Err(_)) | None => Err(stopped()),
+        };
+        queue.answer(caller, result);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn writes_without_a_result_learn_that_the_member_stopped() {
+        let queue = Queue::default();
+        queue.bytes.store(3, Relaxed);
+        let (callers, replies): (Vec<_>, Vec<_>) = (0..3)
+            .map(|_| {
+                let (answer, reply) = oneshot::channel();
+                (Caller { answer, room: 1 }, reply)
+            })
+            .unzip();
+        // Like openraft's stream, this one panics when it is polled after its end.
+        let results = stream::unfold(false, async |over| (!over).then_some((Err(()), true)));
+        deliver(Box::pin(results), &queue, callers).await;
+        for reply in replies {
+            let answer = reply.await.unwrap();
+            assert!(matches!(answer, Err(ProposeError::Unknown { .. })));
+        }
+        assert_eq!(queue.bytes.load(Relaxed), 0);
+    }
+
+    #[test]
+    fn a_write_can_be_withdrawn_until_it_is_part_of_a_batch() {
+        let queue = Queue::default();
+        let push = |bytes| queue.push(Waiting::unanswered(vec![0; bytes]));
+        let pushed = [BATCH_BYTES, 1, 2, 3].map(push);
+        assert_eq!(pushed, [(1, true), (2, false), (3, false), (4, false)]);
+        let take = || Vec::from_iter(queue.take(false).iter().map(|it| it.command.len()));
+        assert_eq!(take(), [BATCH_BYTES]);
+        assert_eq!([1, 3].map(|it| queue.withdraw(it)), [false, true]);
+        assert_eq!((queue.len(), take()), (2, vec![1, 3]));
+    }
+}

@@ -1,0 +1,237 @@
+//! Checks that each member can connect to each voter. A check also measures the [round trip](crate::raft::timing), and
+//! reads the voter's [date](crate::raft::peer::date) and [capacity](crate::raft::housekeeping::voters).
+//!
+//! Only the links of the leader are in use, and those only in one direction. A firewall that blocks another link would
+//! go unnoticed until the next election fails. A member needs both ports: it forwards requests to the client port.
+
+use std::{
+    collections::BTreeSet,
+    io,
+    time::{Duration, Instant},
+};
+
+use common::{
+    transport::names,
+    types::{Problem, ProblemCode},
+};
+use futures::future::join_all;
+
+use super::term_proof::is_majority;
+use crate::raft::{
+    Consensus,
+    peer::{
+        date::wall_clock,
+        protocol::{self, Expected, Reply, Request},
+    },
+    timing::Timeouts,
+    types::MemberInfo,
+};
+
+/// The pause between two checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// The pause after a failure, so that a report ends soon after its cause.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A link is broken after this many failures in a row.
+const FAILURES: u32 = 3;
+
+/// The results of the checks of the link to a voter.
+#[derive(Clone, Default)]
+pub(crate) struct Checks {
+    /// How many have failed in a row.
+    pub failures: u32,
+    /// The address at which the last one failed.
+    address: String,
+    /// Whether both of its ports refuse connections, so that its process has probably ended.
+    is_down: bool,
+    /// The voters to which that voter could not connect.
+    reported: Vec<u64>,
+    /// Whether that voter has another CA than this member.
+    has_other_ca: bool,
+}
+
+impl Checks {
+    fn failed_at(address: &str, is_down: bool) -> Self {
+        Self {
+            address: address.to_owned(),
+            is_down,
+            ..Self::default()
+        }
+    }
+}
+
+fn is_refusal(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::ConnectionRefused
+}
+
+impl Consensus {
+    /// Checks the links to the other voters. Ends with consensus.
+    pub(crate) async fn check_links(self) {
+        let mut metrics = self.server_metrics.clone();
+        let stopped = async { while metrics.changed().await.is_ok() {} };
+        let checking = async {
+            loop {
+                let is_well = self.check_all_links().await && self.date.is_known();
+                let pause = if is_well { INTERVAL } else { RETRY_INTERVAL };
+                let _ = tokio::time::timeout(pause, self.date.wanted()).await;
+            }
+        };
+        tokio::select! {
+            () = stopped => {}
+            () = checking => {}
+        }
+    }
+
+    /// Returns whether all links work, also those that the voters report on.
+    async fn check_all_links(&self) -> bool {
+        let membership = self.server_state().membership_config;
+        let voters = Vec::from_iter(membership.voter_ids());
+        self.date.set_voters(&voters, self.id.node);
+        // Only the leader connects to learners, and the next one may have no name server.
+        for (_, learner) in membership.nodes().filter(|(id, _)| !voters.contains(id)) {
+            names::refresh(&learner.peer_address);
+        }
+        let others = membership
+            .nodes()
+            .filter(|(id, _)| voters.contains(id) && **id != self.id.node);
+        let checks = others.map(|(id, info)| self.check_link(*id, info));
+        !join_all(Vec::from_iter(checks)).await.contains(&false)
+    }
+
+    async fn check_link(&self, id: u64, info: &MemberInfo) -> bool {
+        let checks = self
+            .try_ports(id, info)
+            .await
+            .unwrap_or_else(|failed| Checks {
+                failures: self.peers.checks(id).failures.saturating_add(1),
+                ..failed
+            });
+        let is_well = checks.failures == 0 && checks.reported.is_empty();
+        self.peers.set_checks(id, checks);
+        is_well
+    }
+
+    /// Checks both ports of a voter once.
+    async fn try_ports(&self, to: u64, info: &MemberInfo) -> Result<Checks, Checks> {
+        let address = self
+            .peers
+            .address(to)
+            .unwrap_or_else(|| info.peer_address.clone());
+        let (cluster, mut asked) = (self.id.cluster, Instant::now());
+        let call = async |request| {
+            let called = protocol::call(
+                self.keys(),
+                &address,
+                Expected::member(info),
+                request,
+                Timeouts::CALL,
+            )
+            .await;
+            called.map(|(connection, reply)| (connection.get_ref().peer(), reply))
+        };
+        let mut called = call(Request::Measure { cluster, to }).await;
+        if called.is_ok() {
+            // The handshakes of TCP and TLS take a round trip each.
+            let trips = 2 + u32::from(self.keys().is_some());
+            self.timing.replied(to, asked, trips);
+        }
+        // An earlier release refuses what it does not know.
+        if let Ok((_, Reply::Refused { .. })) = called {
+            asked = Instant::now();
+            called = call(Request::Check { cluster, to }).await;
+        }
+        let (peer, date, reported, capacity) = match called {
+            Ok((
+                peer,
+                Reply::Measured {
+                    date,
+                    unreachable,
+                    capacity,
+                },
+            )) => (peer, Some(date), unreachable, Some(capacity)),
+            Ok((peer, Reply::Checked { date, unreachable })) => {
+                (peer, Some(date), unreachable, None)
+            }
+            Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new(), None),
+            Err(error) if is_refusal(&error) => {
+                let other_port = protocol::connect(&info.client_address).await;
+                let is_down = other_port.is_err_and(|error| is_refusal(&error));
+                return Err(Checks::failed_at(&address, is_down));
+            }
+            Ok(_) | Err(_) => return Err(Checks::failed_at(&address, false)),
+        };
+        self.peers.set_capacity(to, capacity);
+        let has_other_ca = peer
+            .zip(self.keys())
+            .is_some_and(|(peer, keys)| peer.ca_certificate(keys.ca()).is_none());
+        self.date.note(to, asked, date);
+        match protocol::connect(&info.client_address).await {
+            Ok(_) => Ok(Checks {
+                reported,
+                has_other_ca,
+                ..Checks::default()
+            }),
+            Err(_) => Err(Checks::failed_at(&info.client_address, false)),
+        }
+    }
+
+    pub(crate) fn answer_check(&self, request: &Request) -> Reply {
+        let (date, unreachable) = (
+            wall_clock(),
+            self.unreachable_voters().iter().map(|it| it.0).collect(),
+        );
+        match request {
+            Request::Measure { .. } => Reply::Measured {
+                date,
+                unreachable,
+                capacity: self.capacity(),
+            },
+            _ => Reply::Checked { date, unreachable },
+        }
+    }
+
+    /// Returns the voters to which this member cannot connect, each with the address that fails. They may also be down.
+    pub fn unreachable_voters(&self) -> Vec<(u64, String)> {
+        let membership = self.server_state().membership_config;
+        let all = membership.voter_ids().map(|id| (id, self.peers.checks(id)));
+        let broken = all.filter(|(_, checks)| checks.failures >= FAILURES);
+        broken.map(|(id, checks)| (id, checks.address)).collect()
+    }
+
+    /// Returns whether this member hears a leader, but its last attempt to connect to it has failed.
+    pub fn doubts_link_to_leader(&self) -> bool {
+        self.leadership
+            .leader()
+            .is_some_and(|id| !self.peers.is_measured(id))
+    }
+
+    /// Returns whether so many processes have ended that no member can have a majority.
+    pub fn is_majority_down(&self) -> bool {
+        let membership = self.server_state().membership_config;
+        let others = membership
+            .voter_ids()
+            .filter(|id| !self.peers.checks(*id).is_down);
+        !is_majority(&membership, &Vec::from_iter(others))
+    }
+
+    /// Reports that the replacement of the CA is not complete.
+    pub(crate) fn authority_problem(&self) -> Option<Problem> {
+        let membership = self.server_state().membership_config;
+        let voters = membership.voter_ids();
+        let others = voters.filter(|id| self.peers.checks(*id).has_other_ca);
+        let names = Vec::from_iter(others.filter_map(|id| Some(&*membership.get_node(&id)?.name)));
+        (!names.is_empty()).then(|| {
+            let names = names.join(", ");
+            let message =
+                format!("has another CA than {names}, so each client can use only some members");
+            Problem::new(ProblemCode::CaDiffers, message)
+        })
+    }
+
+    /// Returns whether one of these voters cannot connect to another one.
+    pub(crate) fn has_broken_link(&self, voters: &BTreeSet<u64>) -> bool {
+        let mut all = voters.iter().map(|id| self.peers.checks(*id));
+        all.any(|it| it.failures >= FAILURES || it.reported.iter().any(|to| voters.contains(to)))
+    }
+}

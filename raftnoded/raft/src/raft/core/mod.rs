@@ -1,0 +1,10 @@
+//! Writes, reads and elections.
+
+pub(crate) mod batching;
+pub(crate) mod consensus;
+pub(crate) mod failover;
+pub(crate) mod freshness;
+pub(crate) mod links;
+pub(crate) mod reads;
+pub(crate) mod scripted;
+pub(crate) mod term_proof;

@@ -1,0 +1,119 @@
+//! Prepares a batch of writes that has scripts, or transactions for a full cluster. See [`Rehearsal`].
+//!
+//! Scripts block other writes, so a batch has a time budget. Scripts stop themselves at their limits. One that
+//! is stuck in a library function is abandoned with its thread.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use common::Error;
+use tokio::sync::Semaphore;
+
+use crate::{
+    engine::{Engine, EngineError, Reader},
+    limits::Scale,
+    raft::{ProposeError, run_blocking},
+    state_machine::{Interpreter, Refusal, Rehearsal},
+};
+
+/// After this time, the other scripts of a batch wait for the next one.
+const BATCH_TIME: Duration = Duration::from_millis(50);
+
+/// After this time times its scale, a transaction starts no further script, and fails.
+const TRANSACTION_TIME: Duration = Duration::from_secs(1);
+
+/// After this many bytes, the other scripts of a batch wait for the next one.
+const BATCH_BYTES: usize = 2 << 20;
+
+/// After this time times its scale, a rehearsal is abandoned. It is longer than a transaction and its last script may take.
+const STUCK: Duration = Duration::from_secs(4);
+
+/// The maximum number of rehearsals. All but the latest one are abandoned.
+const THREADS: usize = 2;
+
+/// A stamped log entry, with an interpreter if it needs a rehearsal.
+pub(crate) type Draft = (Vec<u8>, Option<Box<dyn Interpreter>>);
+
+/// The final entry for a draft. [`Refusal::Misplaced`] says that it must wait for the next batch.
+type Rehearsed = Result<Vec<u8>, Refusal>;
+
+/// Runs the scripts of one batch at a time.
+pub(crate) struct Rehearsals {
+    engine: Arc<dyn Engine>,
+    threads: Arc<Semaphore>,
+}
+
+impl Rehearsals {
+    pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
+        Self {
+            engine,
+            threads: Arc::new(Semaphore::new(THREADS)),
+        }
+    }
+
+    /// Returns a result for each draft with an interpreter.
+    pub(crate) async fn run(&self, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, ProposeError> {
+        // A retry of an applied write must not be reported as failed, so both errors are retryable.
+        let overloaded = |reason: &str| {
+            ProposeError::Rejected(Error::Overloaded {
+                reason: reason.to_owned(),
+                retry_after: STUCK,
+            })
+        };
+        let thread = Arc::clone(&self.threads).try_acquire_owned();
+        let thread = thread.map_err(|_| overloaded("earlier scripts have not ended"))?;
+        let scales = drafts
+            .iter()
+            .filter_map(|(_, it)| Some(it.as_ref()?.scale()));
+        let patience = STUCK * scales.max().unwrap_or_default().get() as u32;
+        let state = self.engine.snapshot();
+        let running = run_blocking(move || {
+            let _thread = thread;
+            rehearse(&*state, drafts)
+        });
+        let failed = |message: String| ProposeError::Rejected(Error::Internal { message });
+        match tokio::time::timeout(patience, running).await {
+            Ok(Ok(entries)) => entries.map_err(|error| ProposeError::Rejected(error.into())),
+            Ok(Err(error)) => Err(failed(format!("a script crashed: {error}"))),
+            Err(_) => {
+                tracing::warn!("a script does not stop, and is abandoned");
+                Err(overloaded("a script does not stop"))
+            }
+        }
+    }
+}
+
+fn rehearse(state: &dyn Reader, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, EngineError> {
+    let (began, mut rehearsal) = (Instant::now(), Rehearsal::new(state)?);
+    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let mut drafts = drafts.into_iter().peekable();
+    while let Some((entry, interpreter)) = drafts.next() {
+        let mut entry = Some(entry);
+        if let (Some(draft), Some(mut interpreter)) = (&entry, interpreter) {
+            let started = Instant::now();
+            let has_time = |atomic: Option<Scale>| match atomic {
+                Some(scale) => started.elapsed() < TRANSACTION_TIME * scale.get() as u32,
+                None => began.elapsed() < BATCH_TIME,
+            };
+            let rehearsed = match rehearsal.rehearse(draft, &mut *interpreter, has_time) {
+                Err(locked @ EngineError::Locked { .. }) => Err(locked.into()),
+                rehearsed => rehearsed?,
+            };
+            entry = rehearsed.as_ref().ok().cloned();
+            bytes += entry.as_ref().map_or(0, Vec::len);
+            entries.push(rehearsed.map_err(Refusal::from));
+        }
+        let is_over = began.elapsed() >= BATCH_TIME || bytes > BATCH_BYTES;
+        if drafts.peek().is_none() || (is_over && !entries.is_empty()) {
+            break;
+        }
+        if let Some(entry) = entry {
+            rehearsal.pass(&entry)?;
+        }
+    }
+    let left_out = drafts.filter(|(_, interpreter)| interpreter.is_some());
+    entries.extend(left_out.map(|_| Err(Refusal::Misplaced)));
+    Ok(entries)
+}

@@ -1,4 +1,0 @@
-//! The current leader, and its replacement if it dies.
-
-pub(super) mod failover;
-pub(super) mod leader;

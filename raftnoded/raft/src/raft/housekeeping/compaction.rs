@@ -1,0 +1,191 @@
+//! Limits the log in bytes: takes a snapshot when enough log has been written since the last one,
+//! and purges the entries that it covers, except some for members that lag a little, and those that a member
+//! needs [after its snapshot](super::retention).
+//!
+//! openraft's own policies count entries, and an entry has between 60 bytes and some megabytes.
+//!
+//! The memory engine writes its whole state for a snapshot. It takes the next one when the log
+//! since the last one is at least as large, so snapshots cost at most as much as the log. RocksDB
+//! writes only what changed. A small database is flushed often, so that a restart replays little log. A large one is
+//! flushed less often, because merging a few small tables into it would rewrite far more than they hold.
+
+use std::{
+    sync::atomic::Ordering,
+    time::{Duration, Instant},
+};
+
+use common::{Error, types::Lag};
+use openraft::async_runtime::WatchReceiver;
+
+use super::retention::Retention;
+use crate::{
+    process::disk::Level,
+    raft::{Consensus, peer::catch_up::CatchUp},
+};
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// openraft silently drops a request for a snapshot while it builds another one. It is repeated
+/// after this time, or after the shorter one if a client waits.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often a waiting client's snapshot is checked.
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// RocksDB is flushed when the log has grown by the size of the database divided by this.
+const FLUSH_FRACTION: u64 = 8;
+
+/// The least and the most log between two flushes. The most fills a memtable, and takes seconds to replay.
+const MIN_FLUSH_BYTES: u64 = 4 << 20;
+const MAX_FLUSH_BYTES: u64 = 32 << 20;
+
+/// When to take a snapshot, and what to keep of the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Compaction {
+    /// Whether a snapshot writes only what changed since the last one.
+    pub incremental: bool,
+    /// Bytes of log after which a snapshot is taken.
+    pub snapshot_every: u64,
+    /// Bytes of log kept although a snapshot covers them.
+    pub retain: u64,
+}
+
+impl Compaction {
+    /// Returns the bytes of log after which the next snapshot is due; `size` is that of the last
+    /// one.
+    fn due(&self, size: u64) -> u64 {
+        if self.incremental {
+            let bytes = (size / FLUSH_FRACTION).clamp(MIN_FLUSH_BYTES, MAX_FLUSH_BYTES);
+            self.snapshot_every.min(bytes)
+        } else {
+            self.snapshot_every.max(size)
+        }
+    }
+}
+
+impl Consensus {
+    /// [Compacts](Self::compact) for an operator. Members whose last snapshot has failed get another one at once.
+    pub async fn trigger_snapshot(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+        self.peers.all_catch_ups(|it| it.resume(Instant::now()));
+        self.compact(until).await
+    }
+
+    /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last
+    /// one purged.
+    pub(crate) async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+        let (began, goal) = (Instant::now(), self.applied());
+        let durable = || self.progress.durable.load(Ordering::Acquire);
+        while durable() <= goal {
+            let asked = self.raft.trigger().snapshot().await;
+            asked.map_err(|_| Error::ShuttingDown)?;
+            let again = Instant::now() + FAST_RETRY_INTERVAL;
+            while durable() <= goal && Instant::now() < again {
+                if Instant::now() >= until {
+                    let timeout = began.elapsed();
+                    return Err(Error::DeadlineExceeded { timeout });
+                }
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        }
+        // A member that has no room for the log may have room for the snapshot, if keys were deleted since.
+        let is_stuck =
+            |lag: &Lag| lag.matched < Some(goal) && self.peers.disk(lag.id) >= Level::Full;
+        // One that is only slow catches up in this time.
+        let patience = until.min(began + Lag::MAX_BEHIND);
+        while self.lags().iter().any(is_stuck) && Instant::now() < patience {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
+        let mut retain = self.settings.compaction.retain;
+        for lag in self.lags().into_iter().filter(is_stuck) {
+            self.peers.catch_up(lag.id, CatchUp::release_log);
+            retain = 0;
+        }
+        let upto = || self.spare_needed(self.purgeable(retain));
+        while self.purge(upto()).await? && Instant::now() < wait_until {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Ok((durable().saturating_sub(1), self.purged()))
+    }
+
+    pub(crate) fn purged(&self) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let purged = metrics.borrow_watched().purged;
+        purged.map(|id| id.index())
+    }
+
+    /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
+    fn purgeable(&self, retain: u64) -> Option<u64> {
+        let durable = self.progress.durable.load(Ordering::Acquire);
+        self.log.purgeable(retain).min(durable.checked_sub(1))
+    }
+
+    /// Requests a purge up to an index. Returns whether there was anything.
+    async fn purge(&self, upto: Option<u64>) -> Result<bool, Error> {
+        let Some(upto) = upto else {
+            return Ok(false);
+        };
+        if self.purged() >= Some(upto) {
+            return Ok(false);
+        }
+        let asked = self.raft.trigger().purge_log(upto).await;
+        asked.map_err(|_| Error::ShuttingDown)?;
+        Ok(true)
+    }
+
+    /// Compacts the log whenever it is due, until consensus stops.
+    pub(crate) async fn compact_regularly(self) {
+        let compaction = self.settings.compaction;
+        let mut asked: Option<Instant> = None;
+        let mut before = 0;
+        let mut retention = Retention::default();
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let durable = self.progress.durable.load(Ordering::Acquire);
+            if durable > before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
+                asked = None;
+            }
+            before = durable;
+            let size = self.state_bytes();
+            let behind = self.log.bytes_from(durable);
+            let is_due =
+                asked.is_none() && self.applied() >= durable && behind >= compaction.due(size);
+            let fits = is_due && self.space.has(self.engine.persist_bytes());
+            self.space.set_snapshot_postponed(is_due && !fits);
+            if fits && self.raft.trigger().snapshot().await.is_ok() {
+                asked = Some(Instant::now());
+            }
+            let upto = self.retain(&mut retention, self.purgeable(compaction.retain));
+            if !self.is_running() || self.purge(upto).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_full_snapshot_waits_for_as_much_log() {
+        let full = Compaction {
+            incremental: false,
+            snapshot_every: 64 << 20,
+            retain: 0,
+        };
+        assert_eq!(
+            [0, 10 << 30].map(|size| full.due(size)),
+            [64 << 20, 10 << 30]
+        );
+        let incremental = Compaction {
+            incremental: true,
+            ..full
+        };
+        assert_eq!(
+            [0, 80 << 20, 10 << 30].map(|size| incremental.due(size)),
+            [4 << 20, 10 << 20, 32 << 20]
+        );
+    }
+}

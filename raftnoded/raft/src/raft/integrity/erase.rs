@@ -1,0 +1,285 @@
+//! Removes erased values from the files of this member.
+//!
+//! The state says which revision is [clean](Erasure::clean), and a file says which one this member has scrubbed. It
+//! works whenever the two differ. So a member that was down or has crashed needs no further request, and one pass
+//! serves all requests before it.
+//!
+//! 1. The log continues in a new file that is not a recycled one.
+//! 2. A snapshot covers the entries in the older files. For the memory store, it replaces the old snapshot.
+//! 3. Those entries are purged, and their files are deleted.
+//! 4. The engine rewrites its files, and those that a repair has set aside are deleted.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use common::types::{Lag, ScrubStatus, TransferDirection};
+use tokio::time::sleep;
+
+use crate::{
+    engine::Rewritten,
+    raft::{Consensus, ProposeError, run_blocking},
+    state_machine::{self, Erasure},
+};
+
+/// How often the state is checked for work, and how often a step that waits is checked.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+const POLL_EVERY: Duration = Duration::from_millis(20);
+
+/// A leader waits this long before a sweep, so that the retries that are on their way still get their replies.
+const SWEEP_GRACE: Duration = Duration::from_secs(2);
+
+/// The pause after a pass, as a multiple of its work. So no user can keep the disk busy.
+const PAUSE: u32 = 3;
+
+/// The shortest pause after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+
+/// A step that waits fails after this time. An unused listing or backup ends much earlier.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+/// The timeout of a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1800);
+
+/// The free space that a rewrite of a large store needs, because it works on a few tables at a time.
+const REWRITE_BYTES: u64 = 2 << 30;
+
+/// The progress of this member.
+#[derive(Default)]
+pub(crate) struct Progress {
+    scrubbed: u64,
+    stage: Option<String>,
+    /// Why the last pass failed, until one succeeds.
+    failure: Option<String>,
+    /// Why this leader cannot sweep.
+    sweep_failure: Option<String>,
+    /// The time that the current pass has only waited.
+    waited: Duration,
+}
+
+impl Consensus {
+    /// Returns how far this member has scrubbed its files, without its name.
+    pub fn scrub_status(&self) -> ScrubStatus {
+        let erasure = Erasure::of(&*self.engine).unwrap_or_default();
+        let progress = self.scrub.lock();
+        let mut status = ScrubStatus::default();
+        status.scrubbed = progress.scrubbed;
+        if erasure.requested > progress.scrubbed {
+            let waiting = match erasure.clean > progress.scrubbed {
+                true => "waiting to start",
+                false => "clearing kept replies and deleted keys",
+            };
+            status.stage = progress.stage.clone().or_else(|| Some(waiting.to_owned()));
+            status.problem = progress
+                .failure
+                .as_ref()
+                .or(progress.sweep_failure.as_ref())
+                .cloned();
+        }
+        status
+    }
+
+    /// Proposes the steps of sweeps while this member leads.
+    pub async fn sweep_regularly(self) {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let due = || {
+            self.leads()
+                .then(|| state_machine::due_sweep(&*self.engine).ok()?)?
+        };
+        loop {
+            sleep(CHECK_EVERY).await;
+            let Some(step) = due() else { continue };
+            sleep(SWEEP_GRACE).await;
+            while due().as_ref() == Some(&step) {
+                let result = self.propose_step(step.clone()).await;
+                let has_failed = result.is_err();
+                self.scrub.lock().sweep_failure = result.err().map(|error| match error {
+                    ProposeError::Rejected(error) => error.to_string(),
+                    error => error.to_string(),
+                });
+                if has_failed {
+                    sleep(CHECK_EVERY).await;
+                }
+            }
+            self.scrub.lock().sweep_failure = None;
+        }
+    }
+
+    /// Scrubs the files whenever the state asks for it. `set_aside` is the directory for damaged files.
+    pub async fn scrub_regularly(self, set_aside: PathBuf) {
+        let mut scrubbed = self.files.scrubbed(self.id.cluster);
+        self.scrub.lock().scrubbed = scrubbed;
+        loop {
+            sleep(CHECK_EVERY).await;
+            let revision = Erasure::of(&*self.engine).map_or(0, |it| it.clean);
+            if revision <= scrubbed {
+                continue;
+            }
+            let began = Instant::now();
+            let result = self.scrub_files(revision, &set_aside).await;
+            let mut pause = began.elapsed().saturating_sub(self.scrub.lock().waited) * PAUSE;
+            match &result {
+                Ok(()) => {
+                    let elapsed_ms = began.elapsed().as_millis() as u64;
+                    tracing::info!(revision, elapsed_ms, "erased values removed from the files");
+                    scrubbed = revision;
+                }
+                Err(_) if !self.is_running() => return,
+                Err(error) => {
+                    if self.scrub.lock().failure.is_none() {
+                        tracing::warn!(revision, %error, "cannot remove erased values from the files");
+                    }
+                    pause = pause.max(RETRY_AFTER);
+                }
+            }
+            *self.scrub.lock() = Progress {
+                scrubbed,
+                failure: result.err().map(|error| error.to_string()),
+                ..Progress::default()
+            };
+            sleep(pause).await;
+        }
+    }
+
+    async fn scrub_files(&self, revision: u64, set_aside: &Path) -> io::Result<()> {
+        let needed = self.log.segment_bytes()
+            + match self.settings.compaction.incremental {
+                true => self.state_bytes().min(REWRITE_BYTES),
+                false => self.engine.memory_bytes(),
+            };
+        if !self.space.has(needed) {
+            let size = needed.div_ceil(1 << 20);
+            return Err(io::Error::other(format!(
+                "its disk has no room for {size} MiB of new files; free some space"
+            )));
+        }
+        // A member stops if it cannot write a snapshot. A scrub would repeat that after each start.
+        let files = self.files.clone();
+        run_blocking(move || files.incoming().map(drop)).await??;
+        self.scrub_log().await?;
+        self.scrub_engine().await?;
+        let set_aside = set_aside.to_owned();
+        run_blocking(move || remove_durably(&set_aside)).await??;
+        // An older snapshot may be arriving in a temporary file.
+        let since = Instant::now();
+        while self
+            .transfers()
+            .iter()
+            .any(|it| it.direction == TransferDirection::Receiving)
+        {
+            self.wait_for("a snapshot from the leader", since).await?;
+        }
+        let (files, cluster) = (self.files.clone(), self.id.cluster);
+        run_blocking(move || files.set_scrubbed(cluster, revision)).await?
+    }
+
+    /// Replaces all files of the log, without reading them.
+    pub(crate) async fn renew_log(&self) -> io::Result<()> {
+        let renewed = self.scrub_log().await;
+        self.scrub.lock().stage = None;
+        renewed
+    }
+
+    async fn scrub_log(&self) -> io::Result<()> {
+        // The engine shows a received snapshot before its installation is complete.
+        let (shown, since) = (
+            state_machine::applied(&*self.engine).map_err(io::Error::other)?,
+            Instant::now(),
+        );
+        while shown.is_some_and(|it| self.applied() < it.index) {
+            self.wait_for("a snapshot from the leader", since).await?;
+        }
+        let log = self.log.clone();
+        let segment = run_blocking(move || log.retire_files()).await??;
+        let (last, since) = (self.log.last_index(), Instant::now());
+        // A new leader may drop the last entries.
+        while self.applied() < last.min(self.log.last_index()) {
+            self.wait_for("the leader", since).await?;
+        }
+        let last = last.min(self.applied());
+        self.set_stage("taking a snapshot".to_owned());
+        self.compact(Instant::now() + SNAPSHOT_TIMEOUT)
+            .await
+            .map_err(|error| {
+                io::Error::other(format!(
+                    "it took no snapshot ({}); see its log",
+                    error.code()
+                ))
+            })?;
+        // A follower that lacks a purged entry needs a whole snapshot.
+        let is_close = |lag: &Lag| lag.matched < Some(last) && self.timeouts().keeps_up(lag);
+        let since = Instant::now();
+        while self.lags().iter().any(is_close) || self.spare_needed(Some(last)) < Some(last) {
+            self.wait_for("the followers", since).await?;
+        }
+        while !self.log.release_retired(last, segment)? {
+            self.raft
+                .trigger()
+                .purge_log(last)
+                .await
+                .map_err(io::Error::other)?;
+            self.wait_for("the readers of its log", since).await?;
+        }
+        loop {
+            let log = self.log.clone();
+            if run_blocking(move || log.has_deleted(segment)).await?? {
+                return Ok(());
+            }
+            self.wait_for("the deletion of its old log", since).await?;
+        }
+    }
+
+    async fn scrub_engine(&self) -> io::Result<()> {
+        let (mut next, mut since) = (self.engine.rewrite(), Instant::now());
+        while let Some(mut rewrite) = next {
+            let step;
+            (step, next) = run_blocking(move || (rewrite.step(), Some(rewrite))).await?;
+            match step.map_err(io::Error::other)? {
+                Rewritten::Blocked => {
+                    self.wait_for("an older listing, backup or snapshot transfer", since)
+                        .await?
+                }
+                Rewritten::Percent(percent) => {
+                    self.set_stage(format!("rewriting its store, {percent} %"));
+                    since = Instant::now();
+                }
+                Rewritten::Replaced => {
+                    // The last user of a store deletes its files.
+                    run_blocking(move || drop(next)).await?;
+                    next = self.engine.rewrite();
+                }
+                Rewritten::All => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn set_stage(&self, stage: String) {
+        self.scrub.lock().stage = Some(stage);
+    }
+
+    /// Pauses before the next check, or fails if the wait has taken too long.
+    async fn wait_for(&self, what: &str, since: Instant) -> io::Result<()> {
+        if since.elapsed() > PATIENCE {
+            let minutes = PATIENCE.as_secs() / 60;
+            return Err(io::Error::other(format!(
+                "it has waited more than {minutes} minutes for {what}"
+            )));
+        }
+        self.set_stage(format!("waiting for {what}"));
+        let began = Instant::now();
+        sleep(POLL_EVERY).await;
+        self.scrub.lock().waited += began.elapsed();
+        Ok(())
+    }
+}
+
+/// Removes a directory, if it exists.
+fn remove_durably(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.and_then(|()| fs::File::open(directory.with_file_name("."))?.sync_all()),
+    }
+}

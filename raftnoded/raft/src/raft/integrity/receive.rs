@@ -1,0 +1,275 @@
+//! Receives a snapshot from the leader, or refuses it.
+
+use std::{io, sync::Arc, time::Duration};
+
+use bytesize::ByteSize;
+use common::{
+    protocol::Feature,
+    transport::Connection,
+    types::{Problem, ProblemCode, TransferDirection},
+};
+use futures::{SinkExt, StreamExt};
+use openraft::storage::Snapshot;
+use tempfile::TempPath;
+
+use crate::{
+    process::disk::is_disk_full,
+    raft::{
+        Consensus,
+        peer::{
+            protocol::{SnapshotFrame, SnapshotReply},
+            snapshot::chunks::{self, Broken},
+        },
+        run_blocking,
+        storage::machine::{SnapshotData, files::Incoming},
+        types::{SnapshotMeta, Vote, codec::decode_applied_members, log_id},
+    },
+};
+
+/// How long the connection stays open after a refusal. Closing it with unread data could discard the reply.
+const LINGER: Duration = Duration::from_secs(1);
+
+type SnapshotConnection = Connection<SnapshotFrame, SnapshotReply>;
+
+/// Why this member has refused the last snapshot.
+pub(crate) struct Refusal {
+    problem: Problem,
+    /// The end of the log at that time. A member whose log moves needs no snapshot.
+    last_log: u64,
+    shortfall: Option<Shortfall>,
+}
+
+/// The disk space that a snapshot has turned out to need. An offer may be far lower, because RocksDB compresses.
+#[derive(Clone, Copy)]
+struct Shortfall {
+    offered: u64,
+    needed: u64,
+}
+
+impl Shortfall {
+    /// Returns the space for another offer. It is less if the leader's data has shrunk.
+    fn space_for(self, offered: u64) -> u64 {
+        let share = match offered < self.offered {
+            true => offered as f64 / self.offered as f64,
+            false => 1.0,
+        };
+        offered.max((self.needed as f64 * share) as u64)
+    }
+}
+
+/// Why a snapshot was not installed.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    /// It is no refusal.
+    #[error("{0}")]
+    Connection(io::Error),
+    #[error(
+        "the disk has no space for the snapshot of the leader, which needs about {}",
+        ByteSize(*.0)
+    )]
+    NoSpace(u64),
+    #[error("{0}")]
+    NoMemory(String),
+    #[error("its log contradicts that of the others, so it keeps its files")]
+    Differs,
+    #[error("the leader's snapshot is not installed: {0}")]
+    Other(#[from] io::Error),
+}
+
+impl Failure {
+    fn code(&self) -> ProblemCode {
+        match self {
+            Self::NoSpace(_) => ProblemCode::SnapshotNoSpace,
+            Self::NoMemory(_) => ProblemCode::SnapshotTooLarge,
+            Self::Connection(_) | Self::Differs | Self::Other(_) => ProblemCode::SnapshotRefused,
+        }
+    }
+}
+
+/// A snapshot that is arriving.
+struct Arrival {
+    from: u64,
+    vote: Vote,
+    offered: u64,
+    received: u64,
+}
+
+impl Arrival {
+    /// Returns the failure for a disk that is full before the end. The next attempt needs notably more room.
+    fn overflow(&self) -> Failure {
+        Failure::NoSpace(self.offered.max(self.received + self.received / 4))
+    }
+}
+
+impl Consensus {
+    /// Returns why this member cannot take the snapshot that it needs.
+    pub(crate) fn refusal_problem(&self) -> Option<Problem> {
+        let last_log = self.log.last_index();
+        let refusal = self.refusal.lock();
+        let refusal = refusal.as_ref().filter(|it| it.last_log == last_log)?;
+        Some(refusal.problem.clone())
+    }
+
+    pub(crate) async fn serve_snapshot(
+        &self,
+        from: u64,
+        mut connection: SnapshotConnection,
+    ) -> io::Result<()> {
+        let Some(SnapshotFrame::Begin { vote, bytes }) = connection.next().await.transpose()?
+        else {
+            return Err(io::Error::other("the first frame is not a header"));
+        };
+        let mut arrival = Arrival {
+            from,
+            vote: vote.into(),
+            offered: bytes,
+            received: 0,
+        };
+        let failure = match self.receive_snapshot(&mut arrival, &mut connection).await {
+            Ok(vote) => {
+                *self.refusal.lock() = None;
+                self.space.note_snapshot(arrival.offered);
+                return connection.send(SnapshotReply::Installed(vote.into())).await;
+            }
+            Err(Failure::Connection(error)) => {
+                tracing::warn!(%error, "snapshot not installed");
+                return Ok(());
+            }
+            Err(Failure::Other(error)) if is_disk_full(&error) => arrival.overflow(),
+            Err(failure) => failure,
+        };
+        self.note_refusal(&arrival, &failure);
+        let message = failure.to_string();
+        let reply = if self.has(Feature::RefusalCodes) {
+            let code = failure.code();
+            SnapshotReply::Refused { code, message }
+        } else {
+            SnapshotReply::Failed { message }
+        };
+        connection.send(reply).await?;
+        tokio::time::sleep(LINGER).await;
+        Ok(())
+    }
+
+    fn note_refusal(&self, arrival: &Arrival, failure: &Failure) {
+        let last_log = self.log.last_index();
+        let mut refusal = self.refusal.lock();
+        let before = refusal.take().filter(|it| it.last_log == last_log);
+        if before.is_none() || arrival.received > 0 {
+            tracing::warn!(error = %failure, "snapshot not installed");
+        }
+        let shortfall = match *failure {
+            _ if arrival.received == 0 => before.and_then(|it| it.shortfall),
+            Failure::NoSpace(needed) => Some(Shortfall {
+                offered: arrival.offered,
+                needed,
+            }),
+            _ => None,
+        };
+        *refusal = Some(Refusal {
+            problem: Problem::new(failure.code(), format!("cannot catch up: {failure}")),
+            last_log,
+            shortfall,
+        });
+    }
+
+    /// Receives a snapshot into a file, verifies and installs it.
+    async fn receive_snapshot(
+        &self,
+        arrival: &mut Arrival,
+        connection: &mut SnapshotConnection,
+    ) -> Result<Vote, Failure> {
+        let bytes = arrival.offered;
+        let shortfall = self.refusal.lock().as_ref().and_then(|it| it.shortfall);
+        let needed = shortfall.map_or(bytes, |it| it.space_for(bytes));
+        if !self.has_space(needed).await? {
+            return Err(Failure::NoSpace(needed));
+        }
+        if let Some(needed) = self.space.lacks_for_snapshot(bytes) {
+            return Err(Failure::NoSpace(needed));
+        }
+        if self.would_lose_writes(arrival.from).await {
+            return Err(Failure::Differs);
+        }
+        let files = self.files.clone();
+        let file = run_blocking(move || files.incoming()).await??;
+        tracing::info!(bytes, "receiving a snapshot");
+        let path = self.receive_chunks(arrival, connection, file).await?;
+        let (path, meta) = self.verify(path).await?;
+        // A store on disk is built while the file exists. It may compress as well as that of the leader.
+        let store = arrival.received.min(bytes);
+        if self.engine.may_block() && !self.has_space(store).await? {
+            return Err(Failure::NoSpace(arrival.received + store));
+        }
+        let snapshot = Snapshot {
+            meta,
+            snapshot: SnapshotData::File(path),
+        };
+        let installed = self.raft.install_full_snapshot(arrival.vote, snapshot);
+        Ok(installed.await.map_err(io::Error::other)?.vote)
+    }
+
+    async fn has_space(&self, bytes: u64) -> io::Result<bool> {
+        let space = Arc::clone(&self.space);
+        run_blocking(move || space.has(bytes)).await
+    }
+
+    async fn receive_chunks(
+        &self,
+        arrival: &mut Arrival,
+        connection: &mut SnapshotConnection,
+        file: Incoming,
+    ) -> Result<TempPath, Failure> {
+        let (from, direction) = (arrival.from, TransferDirection::Receiving);
+        let transfer = self.peers.begin_transfer(from, direction, arrival.offered);
+        let count = |bytes: usize| {
+            arrival.received += bytes as u64;
+            transfer.add(bytes);
+        };
+        let space = Arc::clone(&self.space);
+        // The leader decides when a transfer takes too long.
+        let has_room = move |_: u64| space.has(0);
+        let received = chunks::receive(connection, file, Duration::MAX, has_room, count).await;
+        received.map_err(|broken| match broken {
+            Broken::Connection(error) => Failure::Connection(error),
+            Broken::File(error) => Failure::Other(error),
+        })
+    }
+
+    /// Checks a snapshot before openraft sees it, which trusts it.
+    async fn verify(&self, path: TempPath) -> Result<(TempPath, SnapshotMeta), Failure> {
+        let (cluster_id, space) = (self.id.cluster, Arc::clone(&self.space));
+        let verify = move || -> Result<_, Failure> {
+            let (header, size) = chunks::verify(&path)?;
+            let admitted = space.memory().admit_snapshot(size.records, size.bytes);
+            admitted.map_err(Failure::NoMemory)?;
+            let Some(membership) = header
+                .membership
+                .filter(|_| header.cluster_id == cluster_id)
+            else {
+                return Err(io::Error::other("it is of another cluster").into());
+            };
+            let meta = SnapshotMeta {
+                last_log_id: header.applied.map(|at| log_id(at.term, at.index)),
+                last_membership: decode_applied_members(&membership)?.membership,
+            };
+            Ok((path, meta))
+        };
+        run_blocking(verify).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shortfall_counts_until_the_data_shrinks() {
+        let shortfall = Shortfall {
+            offered: 100,
+            needed: 800,
+        };
+        let spaces = [0, 50, 100, 200, 900].map(|it| shortfall.space_for(it));
+        assert_eq!(spaces, [0, 400, 800, 800, 900]);
+    }
+}

@@ -1,0 +1,212 @@
+//! Both sides of [`Channel::State`].
+
+use std::{io, sync::Arc, time::Duration};
+
+use common::transport::{Connection, describe_io_error};
+use futures::StreamExt;
+use tempfile::TempPath;
+use tokio::time::timeout;
+
+use crate::{
+    process::disk::Disk,
+    raft::{
+        Consensus,
+        peer::{
+            protocol::{
+                self, Answer, Channel, Expected, NodeInfo, Question, Reply, Request, SnapshotFrame,
+                SnapshotReply,
+            },
+            snapshot::chunks::{self, Broken},
+        },
+        run_blocking,
+        space::memory::MemorySpace,
+        storage::{log::LogStore, machine::files::SnapshotFiles},
+        types::{MemberId, Vote},
+    },
+    state_machine::Position,
+    tls::Keys,
+};
+
+/// How long the sender may take to answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a frame may take. It may have a large value, and the link may be slow.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A member that needs the state of another one.
+pub struct Fetch<'a> {
+    pub member: MemberId,
+    pub keys: Option<&'a Keys>,
+    pub log: &'a LogStore,
+    pub files: &'a SnapshotFiles,
+    pub disk: &'a Arc<Disk>,
+    /// Its memory, if that must hold the state.
+    pub memory: Option<MemorySpace>,
+}
+
+/// A verified snapshot in a synced file.
+pub struct Fetched {
+    pub file: TempPath,
+    pub applied: Position,
+    pub bytes: u64,
+    /// The term of the sender.
+    pub term: u64,
+}
+
+/// Why the state of a member was not fetched.
+#[derive(Clone)]
+pub struct Obstacle {
+    pub reason: String,
+    /// Whether only an operator can remove it.
+    pub is_lasting: bool,
+}
+
+impl Obstacle {
+    fn lasting(reason: String) -> Self {
+        let is_lasting = true;
+        Self { reason, is_lasting }
+    }
+
+    fn passing(reason: impl Into<String>) -> Self {
+        let (reason, is_lasting) = (reason.into(), false);
+        Self { reason, is_lasting }
+    }
+}
+
+impl From<io::Error> for Obstacle {
+    fn from(error: io::Error) -> Self {
+        Self::passing(describe_io_error(&error))
+    }
+}
+
+impl From<Broken> for Obstacle {
+    fn from(broken: Broken) -> Self {
+        match broken {
+            Broken::Connection(error) => error.into(),
+            Broken::File(error) => {
+                Self::passing(format!("this member cannot store the snapshot: {error}"))
+            }
+        }
+    }
+}
+
+impl Fetch<'_> {
+    /// Returns why no member's state may be fetched now, if the member `to` knows a reason.
+    ///
+    /// A copy would make a majority for one side of a dispute. And it would replace a log that may have the only copy
+    /// of acknowledged writes.
+    pub async fn objection(&self, to: u64, address: &str, node: &NodeInfo) -> Option<Obstacle> {
+        let to = MemberId {
+            cluster: self.member.cluster,
+            node: to,
+            incarnation: node.incarnation,
+        };
+        let ask = |question| {
+            let expected = node.key.map_or(Expected::Certified, Expected::Key);
+            let request = Request::Compare { to, question };
+            protocol::ask(self.keys, address, expected, request, ANSWER_TIMEOUT)
+        };
+        if let Ok(Reply::Compared(Answer::Disputes(true))) = ask(Question::Disputes).await {
+            return Some(Obstacle::passing("the members differ in their data"));
+        }
+        let committed = self.log.committed().map(|it| it.index);
+        let index = committed.max(self.log.purged().map(|it| it.index))?;
+        let mark = self.log.mark(index).await.ok()??;
+        let Ok(Reply::Compared(Answer::Lacks { leads, applied })) =
+            ask(Question::Entry(mark)).await
+        else {
+            return None;
+        };
+        let reason =
+            "its log contradicts that of this member, which may have the only copy of some writes";
+        (leads || self.log.contradicts(applied).await).then(|| Obstacle::lasting(reason.to_owned()))
+    }
+
+    /// Fetches the state of the member `to`. `report` gets the bytes received so far.
+    pub async fn ask(
+        &self,
+        to: u64,
+        address: &str,
+        node: &NodeInfo,
+        report: impl Fn(u64),
+    ) -> Result<Fetched, Obstacle> {
+        let (from, index) = (self.member, self.log.purged().map_or(0, |it| it.index));
+        let channel = Channel::State { index };
+        let request = Request::Open { from, to, channel };
+        let expected = node.key.map_or(Expected::Certified, Expected::Key);
+        let called = protocol::call(self.keys, address, expected, request, ANSWER_TIMEOUT);
+        let mut connection: Connection<SnapshotFrame, SnapshotReply> = match called.await? {
+            (connection, Reply::Welcome { .. }) => protocol::open(connection),
+            (_, Reply::Refused { message }) => return Err(Obstacle::lasting(message)),
+            (_, Reply::Later { message }) => return Err(Obstacle::passing(message)),
+            _ => return Err(Obstacle::passing("it is not ready")),
+        };
+        let first = timeout(FRAME_TIMEOUT, connection.next()).await;
+        let first = first.map_err(io::Error::from)?.transpose()?;
+        let Some(SnapshotFrame::Begin { vote, bytes }) = first else {
+            return Err(Obstacle::passing("it has sent no header"));
+        };
+        let (files, disk, mut received) = (self.files.clone(), Arc::clone(self.disk), 0);
+        let file = run_blocking(move || files.incoming()).await??;
+        let has_room = move |written: u64| disk.has_room(bytes.saturating_sub(written));
+        let count = |chunk: usize| {
+            received += chunk as u64;
+            report(received);
+        };
+        let file = chunks::receive(&mut connection, file, FRAME_TIMEOUT, has_room, count).await?;
+        let verify = move || chunks::verify(&file).map(|verified| (file, verified));
+        let (file, (header, size)) = run_blocking(verify).await??;
+        let is_usable = |it: &Position| header.cluster_id == from.cluster && it.index >= index;
+        let Some(applied) = header.applied.filter(is_usable) else {
+            return Err(Obstacle::passing(
+                "it has sent another state than requested",
+            ));
+        };
+        if let Some(memory) = &self.memory {
+            let admitted = memory.admit_snapshot(size.records, size.bytes);
+            admitted.map_err(Obstacle::lasting)?;
+        }
+        Ok(Fetched {
+            file,
+            applied,
+            bytes: size.bytes,
+            term: Vote::from(vote).leader_id.term.max(applied.term),
+        })
+    }
+}
+
+impl Consensus {
+    /// Returns a refusal if a channel asks for a state that this member cannot give.
+    pub(crate) fn lacks_state(&self, channel: Channel) -> Option<Reply> {
+        let Channel::State { index } = channel else {
+            return None;
+        };
+        if self.is_contradicted() || !self.disputing().is_empty() || self.stop.borrow().is_some() {
+            let message = "its data may differ from that of the others".to_owned();
+            return Some(Reply::Later { message });
+        }
+        if self.must_compare_first() {
+            let message = "it first compares its data with the others".to_owned();
+            return Some(Reply::Later { message });
+        }
+        let applied = self.applied();
+        (applied < index).then(|| Reply::Later {
+            message: format!("it has applied only entry {applied}, and entry {index} is needed"),
+        })
+    }
+
+    /// Sends the state to a member.
+    pub(crate) async fn serve_state(
+        &self,
+        to: u64,
+        mut connection: Connection<SnapshotReply, SnapshotFrame>,
+    ) -> io::Result<()> {
+        tracing::info!(peer = to, "sending the state to a damaged member");
+        let (view, cluster_id) = (self.engine.bulk_snapshot(), self.id.cluster);
+        // After the view, so that its term is at least that of the leader that committed the state.
+        let vote = self.log.vote().ok_or(io::ErrorKind::NotFound)?.into();
+        let bytes = self.state_bytes();
+        chunks::send_in_time(&mut connection, SnapshotFrame::Begin { vote, bytes }).await?;
+        chunks::send(&mut connection, view, cluster_id, |_| Ok(())).await
+    }
+}

@@ -1,0 +1,4 @@
+//! Starts a member, and answers other nodes.
+
+pub mod formation;
+pub(crate) mod server;
