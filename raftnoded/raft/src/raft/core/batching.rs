@@ -33,11 +33,10 @@ use crate::{
     limits::BATCH_BYTES,
     process::{deadline, gather::gather, tasks},
     raft::{
-        ProposeError, RaftHandle,
-        peer::{date::Date, leadership::Leadership},
+        peer::{date::Date, leadership::Leadership, pipeline::OVERLAP_BYTES},
         space::free::FreeSpace,
-        storage::clock::Clock,
-        types::{Proposal, TypeConfig},
+        storage::{clock::Clock, machine::RaftHandle},
+        types::{Proposal, TypeConfig, errors::ProposeError},
     },
     state_machine::{self, Class, Interpreter, Refusal, Reply},
 };
@@ -53,9 +52,6 @@ const COPIES: usize = 2;
 
 /// Smaller commands of a batch share one allocation in the log. Larger ones are not copied.
 const SHARED_BYTES: usize = 4 << 10;
-
-/// No further batch starts while this many bytes are in progress. The link is then the limit.
-pub(crate) const OVERLAP_BYTES: usize = 256 << 10;
 
 /// A batch is overdue if it takes this much longer than a round trip.
 const OVERDUE: Duration = Duration::from_millis(20);

@@ -1,29 +1,41 @@
 //! The consensus status of a member.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::atomic::Ordering,
+    collections::BTreeMap,
+    io,
+    sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
 
-use common::types::{
-    Election, Lag, Latencies, Leader, Member, Problem, ProblemCode, Role, SnapshotTransfer,
+use common::{
+    Error,
+    protocol::{Feature, Witness},
+    types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer},
 };
-use openraft::{ServerState, async_runtime::WatchReceiver};
+use openraft::{
+    ServerState, async_runtime::WatchReceiver, metrics::RaftServerMetrics, raft::ReadPolicy,
+};
 
-use super::term_proof::is_majority;
 use crate::{
-    process::disk::Level,
+    process::failure::Failure,
     raft::{
         Consensus,
-        membership::quorum,
         peer::{
             date::Date,
             leadership::{ElectionTotals, quorum_age},
         },
-        types::{AppliedMembers, LogId},
+        space::{free::FreeSpace, policy::HANG_TIMEOUT},
+        storage::log::LogStore,
+        timing::timeouts::Timeouts,
+        types::{
+            AppliedMembers, LogId, MemberInfo, StoredMembership, TypeConfig,
+            blocking::run_blocking,
+            errors::{ReadError, StopReason},
+            majority::is_majority,
+        },
     },
     state_machine,
+    tls::Keys,
 };
 
 /// The state of consensus on this member.
@@ -100,116 +112,6 @@ impl Consensus {
         }
     }
 
-    /// Returns the time since a majority replied to this member.
-    pub(crate) fn since_quorum(&self) -> Option<Duration> {
-        quorum_age(self.id.node, &self.raft.metrics().borrow_watched())
-    }
-
-    /// Returns the time since this member last heard from a leader, or for a leader, since a
-    /// majority replied.
-    pub fn since_leader(&self) -> Option<Duration> {
-        if self.leads() {
-            self.since_quorum()
-        } else {
-            self.peers.since_leader()
-        }
-    }
-
-    /// Returns the time since the state had everything that was committed, if it ever had. See
-    /// [`freshness`](super::freshness).
-    pub fn state_age(&self) -> Option<Duration> {
-        // A new leader may still apply what its predecessor has committed.
-        let has_taken_over = || {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.last_applied.map(|id| id.committed_leader_id().term)
-                == Some(metrics.current_term)
-        };
-        match self.leads() && has_taken_over() {
-            true => self.since_quorum(),
-            false => self.freshness.age(self.applied(), Instant::now()),
-        }
-    }
-
-    /// Returns whether this member has long known of an entry that it has not applied or stored.
-    pub fn is_behind(&self) -> bool {
-        // A follower whose disk hangs still applies entries, but only each time that the leader reconnects.
-        self.freshness.behind(self.applied(), Instant::now()) > Some(self.timeouts().commit())
-            || (self.disk_hangs() && !self.leads())
-    }
-
-    /// Returns whether several heartbeats are overdue. This is known long before an election.
-    pub fn misses_heartbeats(&self) -> bool {
-        let Some(age) = self.since_leader() else {
-            return true;
-        };
-        let limit = 3 * self.settings.heartbeat;
-        if !self.leads() {
-            // The leader sends a heartbeat only after the reply to the previous one.
-            return age > limit && age > limit + self.timeouts().round_trip();
-        }
-        if age <= limit || self.has_lost_quorum() {
-            return age > limit;
-        }
-        // A leader counts from when it sent the request, so on a slow link even a new reply exceeds the limit. The next
-        // heartbeat leaves after that reply, and is overdue only after another round trip.
-        let is_in_time = |since_reply: Duration| {
-            let round_trip = age.saturating_sub(since_reply);
-            since_reply <= round_trip + limit
-        };
-        let membership = self.server_state().membership_config;
-        let mut heard = Vec::from_iter(membership.voter_ids());
-        heard.retain(|&id| self.peers.since_reply(id).is_some_and(is_in_time));
-        heard.push(self.id.node);
-        !is_majority(&membership, &heard)
-    }
-
-    /// Returns how far the other members lag behind, ordered by id; empty unless this member leads.
-    pub fn lags(&self) -> Vec<Lag> {
-        if !self.leads() {
-            return Vec::new();
-        }
-        let term = self.view().term;
-        let members = self.effective_members();
-        let others = members.keys().filter(|id| **id != self.id.node);
-        others
-            .map(|&id| {
-                let matched = self.peers.matched(id, term).map(|last| last.index());
-                Lag {
-                    id,
-                    matched,
-                    behind: self.samples.age_after(matched.unwrap_or(0)),
-                    last_contact: self.peers.since_reply(id),
-                }
-            })
-            .collect()
-    }
-
-    /// Returns the members that can acknowledge an entry of this leader in time, and whose disks are
-    /// no fuller than `fullest`.
-    pub(crate) fn acknowledging(&self, fullest: Level) -> BTreeSet<u64> {
-        let lags = self.lags().into_iter();
-        let others = lags.filter(|lag| self.timeouts().keeps_up(lag));
-        let others = others.map(|lag| (lag.id, self.peers.disk(lag.id)));
-        let own =
-            (self.log.waiting() <= Lag::MAX_BEHIND).then(|| (self.id.node, self.space.level()));
-        let all = others.chain(own).filter(|(_, level)| *level <= fullest);
-        all.map(|(id, _)| id).collect()
-    }
-
-    /// Returns how many more voters can fail before this leader accepts no writes.
-    pub fn failures_tolerated(&self) -> usize {
-        let able = self.acknowledging(Level::Low);
-        let mut voters = self.members();
-        voters.retain(|member| member.voter);
-        let able = &able & &voters.iter().map(|it| it.id).collect();
-        // The members that remain may be unable to elect a leader.
-        match self.has_broken_link(&able) {
-            true => 0,
-            false => able.len().saturating_sub(quorum(voters.len())),
-        }
-    }
-
     /// Returns the snapshots in transfer.
     pub fn transfers(&self) -> Vec<SnapshotTransfer> {
         self.peers.transfers()
@@ -233,37 +135,6 @@ impl Consensus {
     /// Returns the leader changes since the start of this member.
     pub fn election_totals(&self) -> ElectionTotals {
         self.leadership.election_totals()
-    }
-
-    /// Returns the problems of all parts of consensus.
-    pub fn problems(&self) -> Vec<Problem> {
-        let mut problems = self.space.problems();
-        problems.extend(self.file_problem());
-        problems.extend(self.lost_logs());
-        problems.extend(self.catch_up_problems());
-        problems.extend(self.refusal_problem());
-        problems.extend(self.date.problem());
-        problems.extend(self.upgrade_problem());
-        problems.extend(self.stranger_problem());
-        problems.extend(self.comparison_problems());
-        problems.extend(self.authority_problem());
-        problems
-    }
-
-    /// Reports the followers that no longer have entries which they have acknowledged.
-    fn lost_logs(&self) -> impl Iterator<Item = Problem> {
-        let term = self.view().term;
-        let mut members = self.members();
-        members.retain(|member| self.leads() && self.peers.has_lost_log(member.id, term));
-        members.into_iter().map(move |member| {
-            let last = self.peers.matched(member.id, term);
-            let message = format!(
-                "{} has lost acknowledged log entries, up to index {}",
-                member.name,
-                last.map_or(0, |last| last.index())
-            );
-            Problem::new(ProblemCode::LogLost, message)
-        })
     }
 
     /// Waits until the state contains an index. Returns whether it does.
@@ -342,4 +213,216 @@ impl Consensus {
     pub(crate) fn applied_members(&self) -> AppliedMembers {
         self.progress.members.lock().clone()
     }
+
+    /// Writes the first log entry of a new cluster, whose members have the ids 1, 2, ... All
+    /// founders write the same.
+    pub async fn initialize(&self, founders: Vec<MemberInfo>) -> Result<(), Failure> {
+        let founders: BTreeMap<u64, MemberInfo> = (1..).zip(founders).collect();
+        self.raft.initialize(founders).await.map_err(start_failure)
+    }
+
+    /// Returns the current vote, leader and memberships.
+    pub(crate) fn server_state(&self) -> RaftServerMetrics<TypeConfig> {
+        self.server_metrics.borrow_watched().clone()
+    }
+
+    /// Returns whether consensus runs and has not stopped because of a fault.
+    pub(crate) fn is_running(&self) -> bool {
+        self.raft.metrics().borrow_watched().running_state.is_ok()
+    }
+
+    /// Returns the keys of this member, if the cluster is closed.
+    pub(crate) fn keys(&self) -> Option<&Keys> {
+        self.settings.keys.as_deref()
+    }
+
+    /// Returns the access revision of the state, or a later one that is being applied.
+    pub fn access_revision(&self) -> u64 {
+        self.progress.access.load(Ordering::Acquire)
+    }
+
+    pub fn node_id(&self) -> u64 {
+        self.id.node
+    }
+
+    /// Waits until a read of the engine is linearizable.
+    pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.read_index.wait().await
+    }
+
+    /// Returns the timeouts that suit the current conditions.
+    pub fn timeouts(&self) -> Timeouts {
+        self.timing.timeouts()
+    }
+
+    /// Returns [`Timeouts::allowance`] without a lock.
+    pub fn allowance(&self) -> Duration {
+        self.timing.allowance()
+    }
+
+    /// Returns how many batches of requests should be in progress at a time.
+    pub fn overlap(&self) -> usize {
+        self.leadership.overlap()
+    }
+
+    /// Notes that another member has answered a request, to learn its distance.
+    pub fn note_answer(&self, id: u64, sent: Instant) {
+        self.peers.answered(id, sent);
+    }
+
+    /// Returns whether this member was elected and knows of no later leader.
+    pub fn leads(&self) -> bool {
+        self.server_metrics.borrow_watched().current_leader == Some(self.id.node)
+    }
+
+    /// Returns whether this member leads, but no majority has replied for longer than an election
+    /// takes. A write would only time out.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.leadership.has_lost_quorum()
+    }
+
+    pub fn log(&self) -> &LogStore {
+        &self.log
+    }
+
+    pub fn free_space(&self) -> &Arc<FreeSpace> {
+        &self.space
+    }
+
+    /// Waits until consensus has stopped because of a fault, and returns the reason.
+    pub async fn stopped(&self) -> Failure {
+        let mut metrics = self.server_metrics.clone();
+        while metrics.changed().await.is_ok() {}
+        let reason = match &self.raft.metrics().borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "the consensus task ended".to_owned(),
+        };
+        Failure::new(1, format!("consensus stopped: {reason}"))
+            .for_lack_of_space(self.progress.ran_out_of_space())
+    }
+
+    /// Waits until other members have a reason for this one to stop.
+    pub async fn must_stop(&self) -> StopReason {
+        let mut reason = self.stop.subscribe();
+        let reason = reason.wait_for(Option::is_some).await.ok();
+        match reason.and_then(|reason| reason.clone()) {
+            Some(reason) => reason,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Stops consensus and closes the log.
+    pub async fn shutdown(&self) -> io::Result<()> {
+        // An earlier fault was reported by `stopped`.
+        let _ = self.raft.shutdown().await;
+        let log = self.log.clone();
+        run_blocking(move || log.close()).await?
+    }
+
+    /// Returns this member with its latest term. The log has each vote before another member learns of it.
+    pub fn witness(&self) -> Option<Witness> {
+        Some(Witness {
+            cluster: self.id.cluster,
+            id: self.id.node,
+            term: self.log.vote()?.leader_id.term,
+        })
+    }
+
+    /// Returns an index that includes everything that was acknowledged or read before `witness` was created.
+    pub async fn read_index(&self, witness: Witness) -> Result<u64, ReadError> {
+        if witness.cluster != self.id.cluster {
+            return Err(ReadError::NotLeader);
+        }
+        let is_majority = || {
+            is_majority(
+                &self.server_state().membership_config,
+                &[self.id.node, witness.id],
+            )
+        };
+        // The lease proves nothing here. It only is the way to get the commit index without a round.
+        if is_majority()
+            && let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
+            && committed.committed_leader_id().term == witness.term
+            && is_majority()
+        {
+            return Ok(committed.index());
+        }
+        self.read_barrier().await?;
+        Ok(self.applied())
+    }
+
+    /// Returns the members of the latest membership, which may not be committed yet, with the
+    /// addresses where this member reaches them.
+    pub(crate) fn effective_members(&self) -> BTreeMap<u64, MemberInfo> {
+        self.reachable_members(&self.server_state().membership_config)
+    }
+
+    /// Returns the members of a membership with the addresses where this member reaches them.
+    pub(crate) fn reachable_members(
+        &self,
+        membership: &StoredMembership,
+    ) -> BTreeMap<u64, MemberInfo> {
+        let members = membership.nodes().map(|(id, info)| {
+            let mut info = info.clone();
+            if let Some(address) = self.peers.address(*id) {
+                info.peer_address = address;
+            }
+            if *id == self.id.node {
+                // The membership may not have it yet.
+                info.key = self.keys().map(Keys::key);
+            }
+            (*id, info)
+        });
+        members.collect()
+    }
+
+    pub(crate) fn not_leader(&self) -> Error {
+        let leader = self.leader().filter(|leader| leader.id != self.id.node);
+        Error::NotLeader { leader }
+    }
+
+    /// Waits until a majority confirms that this member leads, and until it has applied everything that
+    /// was committed before.
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
+        match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),
+            Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
+            Ok(Err(ReadError::NoQuorum)) | Err(_) => Err(Error::NoLeader {
+                reason: "no majority confirms that this member leads".to_owned(),
+            }),
+        }
+    }
+
+    /// Returns the feature level of the state.
+    pub fn level(&self) -> FeatureLevel {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let level = state_machine::level(&*self.engine).unwrap_or(0);
+        level.max(self.levels.known.fetch_max(level, Ordering::Relaxed))
+    }
+
+    /// Returns whether the state has a feature level. It reads the state only until it does.
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
+        level <= self.levels.known.load(Ordering::Relaxed) || level <= self.level()
+    }
+
+    /// Returns whether the level of the state has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.has_level(feature.level())
+    }
+
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.log.waiting() >= HANG_TIMEOUT
+    }
+
+    pub(crate) fn purged(&self) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let purged = metrics.borrow_watched().purged;
+        purged.map(|id| id.index())
+    }
+}
+
+pub(crate) fn start_failure(error: impl std::fmt::Display) -> Failure {
+    let message = format!("cannot start from the log and state on disk: {error}");
+    Failure::new(1, message)
 }

@@ -16,15 +16,15 @@ use common::{
 };
 use futures::future::join_all;
 
-use super::term_proof::is_majority;
 use crate::raft::{
     Consensus,
     peer::{
         date::wall_clock,
         protocol::{self, Expected, Reply, Request},
+        table::Checks,
     },
     timing::Timeouts,
-    types::MemberInfo,
+    types::{MemberInfo, majority::is_majority},
 };
 
 /// The pause between two checks.
@@ -35,31 +35,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A link is broken after this many failures in a row.
 const FAILURES: u32 = 3;
-
-/// The results of the checks of the link to a voter.
-#[derive(Clone, Default)]
-pub(crate) struct Checks {
-    /// How many have failed in a row.
-    pub failures: u32,
-    /// The address at which the last one failed.
-    address: String,
-    /// Whether both of its ports refuse connections, so that its process has probably ended.
-    is_down: bool,
-    /// The voters to which that voter could not connect.
-    reported: Vec<u64>,
-    /// Whether that voter has another CA than this member.
-    has_other_ca: bool,
-}
-
-impl Checks {
-    fn failed_at(address: &str, is_down: bool) -> Self {
-        Self {
-            address: address.to_owned(),
-            is_down,
-            ..Self::default()
-        }
-    }
-}
 
 fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::ConnectionRefused

@@ -14,10 +14,14 @@ use openraft::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::term_proof::{AskTerm, Witnesses};
+use super::term_proof::Witnesses;
 use crate::{
     process::{overlap::serve_rounds, patience::Patience, tasks},
-    raft::{RaftHandle, ReadError, peer::leadership::Leadership},
+    raft::{
+        peer::{leadership::Leadership, terms::AskTerm},
+        storage::machine::RaftHandle,
+        types::errors::ReadError,
+    },
 };
 
 /// The minimum time that the witnesses get before all members are asked.

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use crate::{
     engine::{Engine, EngineError, Reader},
     limits::Scale,
-    raft::{ProposeError, run_blocking},
+    raft::types::{blocking::run_blocking, errors::ProposeError},
     state_machine::{Interpreter, Refusal, Rehearsal},
 };
 

@@ -8,57 +8,19 @@
 //! the leader serves, it asks as few [`Witnesses`] as it needs. They answer without openraft, whose heartbeats
 //! are most of the work of a single read.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
-use common::protocol::Witness;
 use futures::future::join_all;
-use openraft::{async_runtime::WatchReceiver, raft::ReadPolicy};
+use openraft::async_runtime::WatchReceiver;
 
 use crate::raft::{
-    Consensus, RaftHandle, ReadError,
-    storage::{log::LogStore, machine::Progress},
-    types::{MemberInfo, StoredMembership},
+    peer::terms::AskTerm,
+    storage::{
+        log::LogStore,
+        machine::{Progress, RaftHandle},
+    },
+    types::{MemberInfo, StoredMembership, majority::is_majority},
 };
-
-impl Consensus {
-    /// Returns this member with its latest term. The log has each vote before another member learns of it.
-    pub fn witness(&self) -> Option<Witness> {
-        Some(Witness {
-            cluster: self.id.cluster,
-            id: self.id.node,
-            term: self.log.vote()?.leader_id.term,
-        })
-    }
-
-    /// Returns an index that includes everything that was acknowledged or read before `witness` was created.
-    pub async fn read_index(&self, witness: Witness) -> Result<u64, ReadError> {
-        if witness.cluster != self.id.cluster {
-            return Err(ReadError::NotLeader);
-        }
-        let is_majority = || {
-            is_majority(
-                &self.server_state().membership_config,
-                &[self.id.node, witness.id],
-            )
-        };
-        // The lease proves nothing here. It only is the way to get the commit index without a round.
-        if is_majority()
-            && let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
-            && committed.committed_leader_id().term == witness.term
-            && is_majority()
-        {
-            return Ok(committed.index());
-        }
-        self.read_barrier().await?;
-        Ok(self.applied())
-    }
-}
-
-/// A client that asks one member for its term.
-pub(crate) trait AskTerm: Send + 'static {
-    /// Returns the term of the member at a moment after this call. It is safe to cancel, and needs no timeout.
-    fn term(&mut self) -> impl Future<Output = io::Result<u64>> + Send;
-}
 
 /// Creates the client for a member.
 type NewClient<C> = Box<dyn Fn(u64, &MemberInfo) -> C + Send>;
@@ -193,45 +155,4 @@ fn leading(raft: &RaftHandle) -> Option<(u64, Arc<StoredMembership>)> {
         && metrics.current_leader == Some(metrics.id)
         && metrics.current_term == term;
     leads.then(|| (term, Arc::clone(&metrics.membership_config)))
-}
-
-/// Returns whether every election needs the vote of one of these members.
-pub(crate) fn is_majority(membership: &StoredMembership, members: &[u64]) -> bool {
-    let configs = membership.membership().get_joint_config();
-    configs.iter().all(|voters| {
-        let present = voters.iter().filter(|id| members.contains(id));
-        2 * present.count() > voters.len()
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use openraft::Membership;
-
-    use super::*;
-
-    #[test]
-    fn only_a_voter_among_few_completes_a_majority() {
-        for (configs, witness, expected) in [
-            (&[&[1, 2, 3][..]][..], 2, true),
-            (&[&[1, 2, 3]], 1, false),
-            (&[&[1, 2, 3]], 4, false),
-            (&[&[1, 2, 3, 4]], 2, false),
-            (&[&[1, 2, 3], &[1, 3, 4]], 2, false),
-            (&[&[1, 2, 3], &[1, 3, 4]], 3, true),
-        ] {
-            let sets = configs
-                .iter()
-                .map(|it| BTreeSet::from_iter(it.iter().copied()));
-            let membership = Membership::new_with_defaults(sets.collect(), []);
-            let membership = StoredMembership::new(None, membership);
-            assert_eq!(
-                is_majority(&membership, &[1, witness]),
-                expected,
-                "{configs:?} {witness}"
-            );
-        }
-    }
 }

@@ -15,7 +15,6 @@ use std::{
 };
 
 use common::{Error, types::Lag};
-use openraft::async_runtime::WatchReceiver;
 
 use super::retention::Retention;
 use crate::{
@@ -32,37 +31,6 @@ const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How often a waiting client's snapshot is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
-
-/// RocksDB is flushed when the log has grown by the size of the database divided by this.
-const FLUSH_FRACTION: u64 = 8;
-
-/// The least and the most log between two flushes. The most fills a memtable, and takes seconds to replay.
-const MIN_FLUSH_BYTES: u64 = 4 << 20;
-const MAX_FLUSH_BYTES: u64 = 32 << 20;
-
-/// When to take a snapshot, and what to keep of the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Compaction {
-    /// Whether a snapshot writes only what changed since the last one.
-    pub incremental: bool,
-    /// Bytes of log after which a snapshot is taken.
-    pub snapshot_every: u64,
-    /// Bytes of log kept although a snapshot covers them.
-    pub retain: u64,
-}
-
-impl Compaction {
-    /// Returns the bytes of log after which the next snapshot is due; `size` is that of the last
-    /// one.
-    fn due(&self, size: u64) -> u64 {
-        if self.incremental {
-            let bytes = (size / FLUSH_FRACTION).clamp(MIN_FLUSH_BYTES, MAX_FLUSH_BYTES);
-            self.snapshot_every.min(bytes)
-        } else {
-            self.snapshot_every.max(size)
-        }
-    }
-}
 
 impl Consensus {
     /// [Compacts](Self::compact) for an operator. Members whose last snapshot has failed get another one at once.
@@ -107,12 +75,6 @@ impl Consensus {
             tokio::time::sleep(POLL_EVERY).await;
         }
         Ok((durable().saturating_sub(1), self.purged()))
-    }
-
-    pub(crate) fn purged(&self) -> Option<u64> {
-        let metrics = self.raft.metrics();
-        let purged = metrics.borrow_watched().purged;
-        purged.map(|id| id.index())
     }
 
     /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
@@ -161,31 +123,5 @@ impl Consensus {
                 return;
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_full_snapshot_waits_for_as_much_log() {
-        let full = Compaction {
-            incremental: false,
-            snapshot_every: 64 << 20,
-            retain: 0,
-        };
-        assert_eq!(
-            [0, 10 << 30].map(|size| full.due(size)),
-            [64 << 20, 10 << 30]
-        );
-        let incremental = Compaction {
-            incremental: true,
-            ..full
-        };
-        assert_eq!(
-            [0, 80 << 20, 10 << 30].map(|size| incremental.due(size)),
-            [4 << 20, 10 << 20, 32 << 20]
-        );
     }
 }

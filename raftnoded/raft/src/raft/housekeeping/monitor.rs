@@ -13,9 +13,10 @@ use crate::{
         Consensus,
         space::{
             free::Published,
-            policy::{self, Full, HANG_TIMEOUT, HandoverCause, Previous, Readings},
+            policy::{self, Full, HandoverCause, Previous, Readings},
             problems,
         },
+        types::majority::is_majority,
     },
 };
 
@@ -30,27 +31,12 @@ struct Voter {
 }
 
 impl Consensus {
-    pub(crate) fn disk_hangs(&self) -> bool {
-        self.log.waiting() >= HANG_TIMEOUT
-    }
-
     /// Returns whether a majority has stored what the disk of this leader still syncs.
     fn have_others_faster_disks(&self) -> bool {
         let lags = self.lags().into_iter();
         let faster = lags.filter(|lag| lag.behind < self.log.waiting() / 2);
         let faster = Vec::from_iter(faster.map(|lag| lag.id));
-        crate::raft::core::term_proof::is_majority(&self.server_state().membership_config, &faster)
-    }
-
-    /// Returns whether a follower lacks room for the data, so that deletes can help it. One that stays exhausted cannot
-    /// store even the smallest snapshot.
-    pub(crate) fn lacks_room(&self, lag: &Lag) -> bool {
-        let silence = self.timeouts().silence();
-        lag.last_contact.is_some_and(|since| since < silence)
-            && match self.peers.disk(lag.id) {
-                Level::Ok | Level::Low => self.peers.catch_up(lag.id, |it| it.has_declined()),
-                Level::Full | Level::Exhausted => self.peers.is_full_with_reserve(lag.id),
-            }
+        is_majority(&self.server_state().membership_config, &faster)
     }
 
     /// Decides regularly what this member accepts, until consensus stops.

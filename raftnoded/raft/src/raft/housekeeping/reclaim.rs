@@ -22,7 +22,7 @@ use crate::{
         disk::Level,
         thresholds::{reserve, snapshot},
     },
-    raft::{Consensus, run_blocking},
+    raft::{Consensus, types::blocking::run_blocking},
 };
 
 /// The pause after a measurement, as a multiple of its duration.

@@ -8,8 +8,8 @@ use crate::{
     process::disk::Level,
     raft::{
         Consensus,
-        membership::quorum,
         peer::catch_up::{CatchUp, Outlook, WINDOW, per_second},
+        types::majority::quorum,
     },
 };
 

@@ -6,12 +6,7 @@
 //! with the smallest limit, and sees the effect of each step at once. All other shortages are measured late, and are
 //! called a [`Lack`]. The leader acts once on each measurement, or it would free the same space again and again.
 
-use std::{
-    sync::atomic::Ordering::Relaxed,
-    time::{Duration, Instant},
-};
-
-use serde::{Deserialize, Serialize};
+use std::{sync::atomic::Ordering::Relaxed, time::Instant};
 
 use crate::{
     engine::EngineError,
@@ -19,74 +14,15 @@ use crate::{
         disk::Level,
         thresholds::{data, reserve, snapshot},
     },
-    raft::{Consensus, space::memory},
+    raft::{
+        Consensus,
+        space::{
+            capacity::{Capacity, GRACE, Lack},
+            memory,
+        },
+    },
     state_machine::{self, Shortage},
 };
-
-/// How long a disk or a process must be short before a history shrinks. Another program may need the space only for a
-/// moment.
-pub(crate) const GRACE: Duration = Duration::from_secs(5);
-
-/// The memory and disk capacity that a member reports to the others.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Capacity {
-    scale: u64,
-    /// The size of its data and its `--max-memory`, unless the data is on disk.
-    memory: Option<(u64, u64)>,
-    applied: u64,
-    lack: Option<Lack>,
-}
-
-/// Space that a member lacks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lack {
-    /// Whether it is on the disk, and not in memory.
-    pub is_disk: bool,
-    pub bytes: u64,
-    /// Whether writes fail, or are about to.
-    is_urgent: bool,
-    /// Whether histories must yield, too.
-    has_lasted: bool,
-    /// The extra bytes that caches free, because they soon grow again.
-    headroom: u64,
-    /// The size of the data in the largest snapshot that it could install.
-    snapshot_room: u64,
-    /// The measurement has the effect of all entries up to this index.
-    index: u64,
-}
-
-impl Lack {
-    fn of_memory(bytes: u64, is_urgent: bool, snapshot_room: u64, index: u64) -> Self {
-        Self {
-            is_disk: false,
-            bytes,
-            is_urgent,
-            has_lasted: true,
-            headroom: 0,
-            snapshot_room,
-            index,
-        }
-    }
-
-    /// Returns what caches and histories must free.
-    pub fn shortage(&self) -> Shortage {
-        Shortage {
-            cache_bytes: self.bytes.saturating_add(self.headroom),
-            ..Shortage::new(if self.has_lasted { self.bytes } else { 0 }, self.is_urgent)
-        }
-    }
-}
-
-/// How long this member has been short of space.
-#[derive(Default)]
-pub(crate) struct Pressure {
-    disk_since: Option<Instant>,
-    process_since: Option<Instant>,
-    /// Since when this member leads, and a voter is full.
-    pub full_since: Option<Instant>,
-    /// The disk has got back all space that the entries up to this index have freed.
-    pub reclaimed: Option<u64>,
-}
 
 impl Consensus {
     /// Updates what follows from the space of the voters. It is called regularly.

@@ -20,7 +20,10 @@ use tokio::time::sleep;
 
 use crate::{
     engine::Rewritten,
-    raft::{Consensus, ProposeError, run_blocking},
+    raft::{
+        Consensus,
+        types::{blocking::run_blocking, errors::ProposeError},
+    },
     state_machine::{self, Erasure},
 };
 

@@ -20,9 +20,10 @@ use crate::{
             protocol::{SnapshotFrame, SnapshotReply},
             snapshot::chunks::{self, Broken},
         },
-        run_blocking,
         storage::machine::{SnapshotData, files::Incoming},
-        types::{SnapshotMeta, Vote, codec::decode_applied_members, log_id},
+        types::{
+            SnapshotMeta, Vote, blocking::run_blocking, codec::decode_applied_members, log_id,
+        },
     },
 };
 

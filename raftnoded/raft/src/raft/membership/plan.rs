@@ -12,7 +12,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::raft::types::{LogId, MemberInfo, TargetRole};
+use common::Error;
+
+use crate::raft::types::{LogId, MemberInfo, TargetRole, majority::quorum};
 
 /// The leader's view of the members.
 #[derive(Clone, Debug)]
@@ -41,11 +43,6 @@ pub(super) enum MembershipStep {
     Replace { of: u64, by: u64 },
     /// Hands leadership over, because the next step removes the leader.
     HandOver,
-}
-
-/// Returns how many of `voters` are a majority.
-pub(crate) fn quorum(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 impl ClusterView {
@@ -107,6 +104,10 @@ impl ClusterView {
             };
             self.majority_acknowledges(&after).then_some(step)
         })
+    }
+
+    pub(super) fn member(&self, id: u64) -> Result<&MemberInfo, Error> {
+        self.members.get(&id).ok_or(Error::MemberNotFound { id })
     }
 }
 

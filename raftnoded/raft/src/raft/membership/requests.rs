@@ -1,21 +1,21 @@
 //! Requests to change the membership: by an operator, or by a node itself.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
 
 use common::{
     Client, ClientConfig, Error,
     token::{Token, TokenKind},
-    types::{AddMemberRequest, Leader, Member, SetMemberRequest},
+    types::{AddMemberRequest, Member, SetMemberRequest},
 };
 use openraft::ChangeMembers;
 
-use super::{invalid, removal, set, unknown};
+use super::{
+    changes::{removal, set},
+    invalid, unavailable, unknown,
+};
 use crate::{
     raft::{
-        Consensus, ReadError,
+        Consensus,
         peer::protocol::{
             AddressUpdate, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, identify,
         },
@@ -24,11 +24,6 @@ use crate::{
     },
     tls::Keys,
 };
-
-fn unavailable<T>(address: &str, reason: String) -> Result<T, Error> {
-    let address = address.to_owned();
-    Err(Error::NodeUnavailable { address, reason })
-}
 
 impl Consensus {
     /// Adds the node that waits at an address, as a learner. It becomes a voter when it has caught
@@ -384,100 +379,6 @@ impl Consensus {
         self.admit(id, &info).await;
         self.changes.wake.notify_one();
         Ok(id)
-    }
-
-    /// Waits until a majority confirms that this member leads, and until it has applied everything that
-    /// was committed before.
-    pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
-        match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),
-            Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
-            Ok(Err(ReadError::NoQuorum)) | Err(_) => Err(Error::NoLeader {
-                reason: "no majority confirms that this member leads".to_owned(),
-            }),
-        }
-    }
-
-    /// Hands leadership to a voter, or to the best one, and returns the new leader.
-    pub async fn transfer_leader(
-        &self,
-        to: Option<u64>,
-        timeout: Duration,
-    ) -> Result<Leader, Error> {
-        if !self.leads() {
-            return Err(self.not_leader());
-        }
-        let situation = self.situation();
-        let voters = situation.voters();
-        if let Some(id) = to {
-            let info = situation.member(id)?;
-            if id == self.id.node {
-                return Ok(info.to_leader(id));
-            }
-            if !voters.contains(&id) {
-                return Err(invalid(format!(
-                    "{} is a learner, and only a voter can lead; promote it first",
-                    info.name
-                )));
-            }
-            if self.count_replying(|| BTreeSet::from([id]), 1).await == 0 {
-                return unavailable(&info.peer_address, format!("{} does not answer", info.name));
-            }
-        } else if self.count_replying(|| voters.clone(), 2).await < 2 {
-            return Err(invalid("no other voter is reachable"));
-        }
-        let until = Instant::now() + timeout;
-        self.hand_over_to(to, timeout).await;
-        loop {
-            // This member knows that it does not lead a moment before it knows the new leader.
-            let leader = self.leader();
-            let before = leader.as_ref().map(|leader| leader.id);
-            if let Some(leader) = leader.filter(|leader| leader.id != self.id.node && !self.leads())
-            {
-                return Ok(leader);
-            }
-            let left = until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(unknown("no other member took leadership in time"));
-            }
-            self.leader_changed(before, left).await;
-        }
-    }
-
-    /// If this member leads, hands leadership to the voter with the longest log, and waits until that one takes over.
-    pub async fn hand_over(&self) {
-        self.hand_over_to(None, self.timeouts().handover()).await;
-    }
-
-    async fn hand_over_to(&self, to: Option<u64>, timeout: Duration) {
-        let until = Instant::now() + timeout;
-        let mut tried = Vec::new();
-        while self.leads() && Instant::now() < until {
-            let Some(next) = to.or_else(|| self.next_leader(&tried)) else {
-                return;
-            };
-            tried.push(next);
-            tracing::info!(to = next, "handing leadership over");
-            if self.raft.trigger().transfer_leader(next).await.is_err() {
-                return;
-            }
-            let timeout = self.timeouts().succession();
-            self.leader_changed(Some(self.id.node), timeout).await;
-        }
-    }
-
-    fn next_leader(&self, tried: &[u64]) -> Option<u64> {
-        let situation = self.situation();
-        let term = self.view().term;
-        let voters = situation.voters().into_iter().filter(|id| {
-            *id != self.id.node && situation.alive.contains(id) && !tried.contains(id)
-        });
-        voters.max_by_key(|id| {
-            // One with a full disk would hand leadership over at once.
-            let has_space = self.peers.disk(*id) < crate::process::disk::Level::Full;
-            (has_space, self.peers.matched(*id, term))
-        })
     }
 }
 

@@ -20,7 +20,7 @@ use common::types::{Problem, ProblemCode};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use crate::{limits::MAX_CLOCK_SKEW, raft::membership::quorum};
+use crate::{limits::MAX_CLOCK_SKEW, raft::types::majority::quorum};
 
 /// How long the first requests after a start wait for the clocks of a majority.
 const START_TIMEOUT: Duration = Duration::from_secs(3);

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use super::table::Peers;
 use crate::raft::{
-    RaftHandle,
+    storage::machine::RaftHandle,
     timing::Timing,
     types::{TypeConfig, Vote, server_metrics::ServerMetrics},
 };

@@ -9,7 +9,7 @@ pub(crate) mod leadership;
 pub(super) mod network;
 mod pace;
 mod patience;
-mod pipeline;
+pub(super) mod pipeline;
 pub(super) mod protocol;
 pub(super) mod snapshot;
 pub(super) mod standby;

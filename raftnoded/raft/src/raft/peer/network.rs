@@ -20,7 +20,6 @@ use openraft::{
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
-    discovery::{StopReason, StopSender},
     hedge::hedged,
     leadership::{LeaderTerm, Leadership},
     patience::Patience,
@@ -39,6 +38,7 @@ use crate::{
         types::{
             LogId, MemberId, MemberInfo, TypeConfig, Vote,
             codec::{AppendReply, AppendResult},
+            errors::{StopReason, StopSender},
         },
     },
     tls::Keys,

@@ -12,15 +12,17 @@ use super::{
     patience::Patience,
     protocol::{AppendConnection, Channel},
 };
-use crate::raft::{
-    core::batching::OVERLAP_BYTES,
-    storage::log::size_of,
-    types::{TypeConfig, codec::Append},
+use crate::raft::types::{
+    TypeConfig,
+    codec::{Append, size_of},
 };
 
 fn bytes_of(request: &AppendEntriesRequest<TypeConfig>) -> usize {
     request.entries.iter().map(size_of).sum()
 }
+
+/// No further batch starts while this many bytes are in progress. The link is then the limit.
+pub(crate) const OVERLAP_BYTES: usize = 256 << 10;
 
 /// The append requests for a follower.
 struct Requests<S> {

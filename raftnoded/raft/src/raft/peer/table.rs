@@ -18,9 +18,8 @@ use super::catch_up::{CatchUp, Obstacle};
 use crate::{
     process::{connections::LogLimit, disk::Level, overlap::RoundTrip},
     raft::{
-        RaftHandle,
-        core::links::Checks,
-        housekeeping::voters::Capacity,
+        space::capacity::Capacity,
+        storage::machine::RaftHandle,
         types::{LogId, StoredMembership},
     },
 };
@@ -404,6 +403,31 @@ impl LogSamples {
         let oldest = self.0.lock().front().copied();
         // Entries of the first sample may have any age.
         oldest.is_some_and(|(_, end)| matched >= end) && self.age_after(matched) < round
+    }
+}
+
+/// The results of the checks of the link to a voter.
+#[derive(Clone, Default)]
+pub(crate) struct Checks {
+    /// How many have failed in a row.
+    pub failures: u32,
+    /// The address at which the last one failed.
+    pub address: String,
+    /// Whether both of its ports refuse connections, so that its process has probably ended.
+    pub is_down: bool,
+    /// The voters to which that voter could not connect.
+    pub reported: Vec<u64>,
+    /// Whether that voter has another CA than this member.
+    pub has_other_ca: bool,
+}
+
+impl Checks {
+    pub(crate) fn failed_at(address: &str, is_down: bool) -> Self {
+        Self {
+            address: address.to_owned(),
+            is_down,
+            ..Self::default()
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
     network::{Context, Link},
     protocol::{Channel, ControlConnection, ControlReply, ControlRequest},
 };
-use crate::raft::{core::term_proof::AskTerm, types::MemberInfo};
+use crate::raft::types::MemberInfo;
 
 /// A connection with this many questions without an answer is replaced.
 const MAX_UNANSWERED: usize = 16;
@@ -63,6 +63,12 @@ async fn ask(connection: &mut ControlConnection, unanswered: &mut usize) -> io::
             return Ok(term);
         }
     }
+}
+
+/// A client that asks one member for its term.
+pub(crate) trait AskTerm: Send + 'static {
+    /// Returns the term of the member at a moment after this call. It is safe to cancel, and needs no timeout.
+    fn term(&mut self) -> impl Future<Output = io::Result<u64>> + Send;
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ use super::{
     world::{Event, World},
 };
 use crate::{
-    raft::{ProposeError, ReadError},
+    raft::types::errors::{ProposeError, ReadError},
     state_machine::{self, Author, DEFAULT_NAMESPACE, Outcome, Policy, Reply},
 };
 

@@ -15,7 +15,7 @@ use super::{
     run::{Run, Slot},
     world::Event,
 };
-use crate::raft::{RaftHandle, membership::joint, types::MemberInfo};
+use crate::raft::{membership::joint, storage::machine::RaftHandle, types::MemberInfo};
 
 /// The most members that a run adds.
 const MOST_MEMBERS: u64 = 9;

@@ -27,15 +27,18 @@ use crate::{
     hub::Hub,
     process::disk,
     raft::{
-        RaftHandle, Settings,
-        core::{batching::Batcher, reads::ReadIndex, term_proof::Witnesses},
-        housekeeping::compaction::Compaction,
+        core::{
+            batching::Batcher,
+            reads::ReadIndex,
+            settings::{Compaction, Settings},
+            term_proof::Witnesses,
+        },
         peer::{date::Date, leadership::Leadership},
         space::free::FreeSpace,
         storage::{
             clock::{self, Clock},
             log::LogStore,
-            machine::{Machine, Progress, files::SnapshotFiles},
+            machine::{Machine, Progress, RaftHandle, files::SnapshotFiles},
         },
         types::{MemberId, MemberInfo, TypeConfig},
     },

@@ -33,7 +33,7 @@ use super::{
     world::{Event, Inner, World},
 };
 use crate::raft::{
-    core::term_proof::AskTerm,
+    peer::terms::AskTerm,
     storage::machine::{Progress, SnapshotData},
     types::{MemberInfo, Payload, Proposal, TypeConfig, Vote},
 };

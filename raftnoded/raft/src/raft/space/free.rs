@@ -24,6 +24,7 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 
 use super::{
+    capacity::{GRACE, Pressure},
     memory::{MemorySpace, Reservation},
     policy::{self, Accepts, Full, HANG_TIMEOUT, Verdict},
     problems,
@@ -35,7 +36,6 @@ use crate::{
         thresholds::{reserve, snapshot},
     },
     raft::{
-        housekeeping::voters::{GRACE, Pressure},
         storage::log::LogStore,
         types::{Entry, Proposal},
     },

@@ -4,6 +4,7 @@
 //! it. The numbers are in [`thresholds`](crate::process::thresholds), and the words in [`problems`]. [`voters`] and
 //! [`reclaim`] win space back.
 
+pub(crate) mod capacity;
 pub(super) mod free;
 pub(super) mod memory;
 pub(super) mod policy;

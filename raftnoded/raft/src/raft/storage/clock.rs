@@ -31,9 +31,9 @@ use std::{
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 
+use super::machine::RaftHandle;
 use crate::{
     engine::{Engine, EngineError},
-    raft::RaftHandle,
     state_machine,
 };
 

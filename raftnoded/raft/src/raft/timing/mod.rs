@@ -8,7 +8,7 @@
 
 mod estimate;
 pub(super) mod stretch;
-mod timeouts;
+pub(super) mod timeouts;
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},

@@ -218,13 +218,7 @@ impl Wire for Append {
             entries: u32::try_from(request.entries.len()).map_err(io::Error::other)?,
         };
         write_postcard(&head, buffer)?;
-        buffer.reserve(
-            request
-                .entries
-                .iter()
-                .map(crate::raft::storage::log::size_of)
-                .sum(),
-        );
+        buffer.reserve(request.entries.iter().map(size_of).sum());
         for entry in &request.entries {
             let (kind, payload) = payload_of(entry);
             let length = u32::try_from(payload.len()).map_err(io::Error::other)?;
@@ -294,6 +288,14 @@ impl From<raft::AppendResult<TypeConfig>> for AppendResult {
             Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
             Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
+    }
+}
+
+/// Returns the bytes that an entry takes in memory, approximately.
+pub(crate) fn size_of(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(proposal) => ENTRY_HEAD + proposal.0.len(),
+        _ => ENTRY_HEAD,
     }
 }
 

@@ -1,9 +1,13 @@
 //! The types openraft is configured with, and short names for them.
 
+pub(crate) mod blocking;
 pub(crate) mod codec;
+pub(crate) mod errors;
+pub(crate) mod majority;
 #[cfg(not(test))]
 mod runtime;
 pub(crate) mod server_metrics;
+pub(crate) mod step;
 pub(crate) mod watch_channel;
 
 use std::fmt;
@@ -114,7 +118,7 @@ openraft::declare_raft_types!(
         Node = MemberInfo,
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
-        MembershipEdit = super::membership::joint::Step,
+        MembershipEdit = step::Step,
         AsyncRuntime = Runtime,
 );
 

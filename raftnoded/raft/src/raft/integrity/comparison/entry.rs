@@ -6,19 +6,15 @@
 
 use std::{collections::BTreeSet, io, time::Duration};
 
-use openraft::{EntryPayload, async_runtime::WatchReceiver, raft::VoteRequest};
+use openraft::{async_runtime::WatchReceiver, raft::VoteRequest};
 use tokio::time::sleep;
 
-use super::Contradiction;
-use crate::{
-    raft::{
-        Consensus,
-        peer::protocol::{Answer, Mark, Question},
-        storage::log::LogStore,
-        timing::Timeouts,
-        types::{Vote, position},
-    },
-    state_machine,
+use crate::raft::{
+    Consensus,
+    peer::protocol::{Answer, Question},
+    storage::log::marks::{Contradiction, Mark, matches},
+    timing::Timeouts,
+    types::Vote,
 };
 
 /// The pause between two checks.
@@ -29,12 +25,6 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// No member has this id, because ids begin at 1.
 const NOBODY: u64 = 0;
-
-/// Returns whether two marks of one index may stand for the same entry.
-fn matches(one: Mark, other: Mark) -> bool {
-    let agree = |a: Option<u64>, b: Option<u64>| a.zip(b).is_none_or(|(a, b)| a == b);
-    one.term == other.term && agree(one.hash, other.hash) && agree(one.origin, other.origin)
-}
 
 impl Consensus {
     /// Checks once, before the leader can send anything. Returns whether this member may take part.
@@ -186,37 +176,5 @@ impl Consensus {
                 }
             }
         }
-    }
-}
-
-impl LogStore {
-    /// Returns whether another member has applied another entry than this one. Both have applied that index.
-    pub(crate) async fn contradicts(&self, theirs: Option<Mark>) -> bool {
-        let Some(theirs) = theirs else { return false };
-        matches!(self.mark(theirs.index).await, Ok(Some(own)) if !matches(own, theirs))
-    }
-
-    /// Returns the mark of an entry, if the log has or remembers it. Index 0 also stands for no entry.
-    pub(crate) async fn mark(&self, index: u64) -> io::Result<Option<Mark>> {
-        if index == 0 {
-            return Ok(None);
-        }
-        let entry = self.read(index, index.saturating_add(1), 0).await?.pop();
-        let (found, hash) = match entry.map(|it| (position(it.log_id), it.payload)) {
-            Some((at, EntryPayload::Normal(command))) => {
-                (Some(at), Some(state_machine::hash_bytes(&command.0)))
-            }
-            Some((at, _)) => (Some(at), None),
-            None => (self.purged(), None),
-        };
-        let term = found.filter(|it| it.index == index).map(|it| it.term);
-        let lineage = self.lineage_of(index);
-        Ok(term.or(lineage.map(|it| it.0)).map(|term| Mark {
-            index,
-            term,
-            hash,
-            // The entry may have been replaced since it was read.
-            origin: lineage.filter(|it| it.0 == term).and_then(|it| it.1),
-        }))
     }
 }

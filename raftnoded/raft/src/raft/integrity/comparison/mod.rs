@@ -36,14 +36,12 @@ use tokio::{sync::watch, time::sleep};
 use crate::{
     raft::{
         Consensus,
-        core::term_proof,
-        peer::{
-            discovery::StopReason,
-            protocol::{self, Answer, Expected, Question, Reply, Request},
-        },
-        run_blocking,
+        peer::protocol::{self, Answer, Expected, Question, Reply, Request},
+        storage::log::marks::Contradiction,
         timing::Timeouts,
-        types::{MemberId, MemberInfo},
+        types::{
+            MemberId, MemberInfo, blocking::run_blocking, errors::StopReason, majority::is_majority,
+        },
     },
     tls::Keys,
 };
@@ -61,16 +59,6 @@ pub(crate) struct Comparisons {
     state: watch::Sender<State>,
     /// Held while a digest is computed, so that all scans together take one thread.
     turn: Arc<tokio::sync::Mutex<()>>,
-}
-
-/// A request of a leader that Raft rules out, unless disks have lost data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Contradiction {
-    /// The leader has other entries in the place of committed ones. openraft would take them for equal.
-    Entries,
-    /// This member has followed another leader in the same term, so openraft would reject this one forever. The first
-    /// leader may have acknowledged the log up to its `last` index.
-    SecondLeader { term: u64, last: u64 },
 }
 
 #[derive(Default)]
@@ -211,7 +199,7 @@ impl Consensus {
     /// Returns whether these members include a majority of the voters.
     fn are_majority(&self, ids: &[u64]) -> bool {
         let membership = self.applied_members().membership;
-        membership.voter_ids().next().is_some() && term_proof::is_majority(&membership, ids)
+        membership.voter_ids().next().is_some() && is_majority(&membership, ids)
     }
 
     fn member_id(&self, node: u64, info: &MemberInfo) -> MemberId {

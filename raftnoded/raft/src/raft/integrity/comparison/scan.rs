@@ -20,7 +20,7 @@ use crate::{
     raft::{
         Consensus,
         peer::protocol::{Answer, Question},
-        run_blocking,
+        types::blocking::run_blocking,
     },
     state_machine::{self, Digest},
 };

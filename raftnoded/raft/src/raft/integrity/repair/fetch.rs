@@ -10,7 +10,6 @@ use tokio::time::timeout;
 use crate::{
     process::disk::Disk,
     raft::{
-        Consensus,
         peer::{
             protocol::{
                 self, Answer, Channel, Expected, NodeInfo, Question, Reply, Request, SnapshotFrame,
@@ -18,10 +17,9 @@ use crate::{
             },
             snapshot::chunks::{self, Broken},
         },
-        run_blocking,
         space::memory::MemorySpace,
         storage::{log::LogStore, machine::files::SnapshotFiles},
-        types::{MemberId, Vote},
+        types::{MemberId, Vote, blocking::run_blocking},
     },
     state_machine::Position,
     tls::Keys,
@@ -172,41 +170,5 @@ impl Fetch<'_> {
             bytes: size.bytes,
             term: Vote::from(vote).leader_id.term.max(applied.term),
         })
-    }
-}
-
-impl Consensus {
-    /// Returns a refusal if a channel asks for a state that this member cannot give.
-    pub(crate) fn lacks_state(&self, channel: Channel) -> Option<Reply> {
-        let Channel::State { index } = channel else {
-            return None;
-        };
-        if self.is_contradicted() || !self.disputing().is_empty() || self.stop.borrow().is_some() {
-            let message = "its data may differ from that of the others".to_owned();
-            return Some(Reply::Later { message });
-        }
-        if self.must_compare_first() {
-            let message = "it first compares its data with the others".to_owned();
-            return Some(Reply::Later { message });
-        }
-        let applied = self.applied();
-        (applied < index).then(|| Reply::Later {
-            message: format!("it has applied only entry {applied}, and entry {index} is needed"),
-        })
-    }
-
-    /// Sends the state to a member.
-    pub(crate) async fn serve_state(
-        &self,
-        to: u64,
-        mut connection: Connection<SnapshotReply, SnapshotFrame>,
-    ) -> io::Result<()> {
-        tracing::info!(peer = to, "sending the state to a damaged member");
-        let (view, cluster_id) = (self.engine.bulk_snapshot(), self.id.cluster);
-        // After the view, so that its term is at least that of the leader that committed the state.
-        let vote = self.log.vote().ok_or(io::ErrorKind::NotFound)?.into();
-        let bytes = self.state_bytes();
-        chunks::send_in_time(&mut connection, SnapshotFrame::Begin { vote, bytes }).await?;
-        chunks::send(&mut connection, view, cluster_id, |_| Ok(())).await
     }
 }

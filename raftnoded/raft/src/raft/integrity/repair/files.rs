@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{
     process::page_cache::Uncached,
-    raft::{Consensus, run_blocking},
+    raft::{Consensus, types::blocking::run_blocking},
     state_machine,
 };
 

@@ -11,6 +11,7 @@
 //!   acknowledged.
 //! - The term of its vote is then at least that of the sender. It has voted for nobody else by that.
 
+pub(crate) mod donor;
 mod fetch;
 mod files;
 

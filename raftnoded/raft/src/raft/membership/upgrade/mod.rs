@@ -14,19 +14,16 @@
 //! resumes an interrupted upgrade. It also starts a new cluster at the latest level, because the
 //! directories of its founders require it.
 
-mod nodes;
+pub(super) mod nodes;
 
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU8, Ordering},
-    },
+    sync::{Arc, atomic::AtomicU8},
     time::{Duration, Instant},
 };
 
 use common::{
     Error,
-    protocol::{Command, Feature},
+    protocol::Command,
     types::{FeatureLevel, Problem, ProblemCode},
 };
 use parking_lot::Mutex;
@@ -35,7 +32,11 @@ use tokio::sync::MutexGuard;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    raft::{Consensus, ProposeError, core::batching::Answer, types::MemberInfo},
+    raft::{
+        Consensus,
+        core::batching::Answer,
+        types::{MemberInfo, errors::ProposeError},
+    },
     state_machine::{self, Action, Author, Policy, Proposal, SUPPORTED_LEVEL},
 };
 use nodes::Obstacle;
@@ -57,9 +58,9 @@ pub enum UpgradeStep {
 
 /// The upgrade state of this member.
 pub(crate) struct Levels {
-    required: Arc<dyn RequiredLevel>,
+    pub(crate) required: Arc<dyn RequiredLevel>,
     /// The level of the state when it was last read. It never falls.
-    known: AtomicU8,
+    pub(crate) known: AtomicU8,
     /// The result of this leader's last probe.
     step: Mutex<Option<UpgradeStep>>,
     /// Why this member last failed to resume an upgrade.
@@ -81,23 +82,6 @@ impl Levels {
 }
 
 impl Consensus {
-    /// Returns the feature level of the state.
-    pub fn level(&self) -> FeatureLevel {
-        // If the state cannot be read, the member stops when it applies the next entry.
-        let level = state_machine::level(&*self.engine).unwrap_or(0);
-        level.max(self.levels.known.fetch_max(level, Ordering::Relaxed))
-    }
-
-    /// Returns whether the state has a feature level. It reads the state only until it does.
-    pub fn has_level(&self, level: FeatureLevel) -> bool {
-        level <= self.levels.known.load(Ordering::Relaxed) || level <= self.level()
-    }
-
-    /// Returns whether the level of the state has a feature.
-    pub fn has(&self, feature: Feature) -> bool {
-        self.has_level(feature.level())
-    }
-
     /// Returns whether the cluster has a level, and no upgrade waits to be resumed.
     pub(crate) fn is_at_level(&self, level: FeatureLevel) -> bool {
         self.has_level(level.max(self.levels.required.get()))
@@ -170,22 +154,6 @@ impl Consensus {
             true => Ok(turn),
             false => Err(Error::ChangeInProgress { what }),
         }
-    }
-
-    /// Takes the first two steps for a node that joins.
-    pub(crate) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
-        let level = self.levels.required.get().max(self.level());
-        if !Feature::Levels.at_level(level) {
-            return Ok(());
-        }
-        let required = nodes::require(self.keys(), std::slice::from_ref(node), level).await;
-        required.map_err(|obstacle| match obstacle {
-            Obstacle::Outdated { .. } => obstacle.into(),
-            Obstacle::Unavailable { reason, .. } => {
-                let address = node.peer_address.clone();
-                Error::NodeUnavailable { address, reason }
-            }
-        })
     }
 
     fn other_members(&self) -> Vec<MemberInfo> {

@@ -10,9 +10,8 @@ use crate::{
     raft::{
         member::server::PeerServer,
         peer::protocol::{self, Expected, LevelRequest, Reply, Request},
-        run_blocking,
         timing::Timeouts,
-        types::MemberInfo,
+        types::{MemberInfo, blocking::run_blocking},
     },
     state_machine::SUPPORTED_LEVEL,
     tls::Keys,
@@ -43,7 +42,7 @@ pub(super) async fn require_here(
 
 /// Why a node did not confirm a level.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(super) enum Obstacle {
+pub(crate) enum Obstacle {
     #[error("{name} runs a release without feature level {level}; upgrade it first")]
     Outdated { name: String, level: FeatureLevel },
     #[error(
@@ -73,7 +72,7 @@ pub(super) async fn probe(
 }
 
 /// Makes the data directories of all nodes require a level, if all support it.
-pub(super) async fn require(
+pub(crate) async fn require(
     keys: Option<&Keys>,
     nodes: &[MemberInfo],
     level: FeatureLevel,

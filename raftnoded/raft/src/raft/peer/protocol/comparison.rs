@@ -4,18 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state_machine::Digest;
-
-/// Identifies a log entry by its content, too.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mark {
-    pub index: u64,
-    pub term: u64,
-    /// The hash of its command, unless it has none or was purged.
-    pub hash: Option<u64>,
-    /// A hash of how its term began, if that is known. It outlasts a purge.
-    pub origin: Option<u64>,
-}
+use crate::{raft::storage::log::marks::Mark, state_machine::Digest};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {

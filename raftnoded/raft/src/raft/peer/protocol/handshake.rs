@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Answer, Question};
 use crate::{
     raft::{
-        housekeeping::voters::Capacity,
+        space::capacity::Capacity,
         types::{MemberId, MemberInfo, codec::WireLogId},
     },
     tls::ca::AuthorityFile,

@@ -17,7 +17,7 @@ mod messages;
 mod redirect;
 
 pub(crate) use calls::{Expected, Found, ask, call, connect, identify, no_peer_port, open};
-pub(crate) use comparison::{Answer, Mark, Question};
+pub(crate) use comparison::{Answer, Question};
 pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request};
 pub use handshake::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{

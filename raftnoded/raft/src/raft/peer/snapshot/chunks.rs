@@ -19,8 +19,8 @@ use crate::{
             patience::on_slow_link,
             protocol::{SnapshotFrame, SnapshotReply},
         },
-        run_blocking,
         storage::machine::files::Incoming,
+        types::blocking::run_blocking,
     },
     state_machine::{self, Header, SnapshotWriter, Summary},
 };

@@ -17,12 +17,14 @@
 mod fuzz;
 pub(crate) mod index;
 mod lineage;
+pub(crate) mod marks;
 mod read;
 #[cfg(test)]
 mod tests;
 
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io,
@@ -35,7 +37,6 @@ use std::{
 use common::types::Latencies;
 use openraft::{
     EntryPayload, LogState, OptionalSend,
-    raft::AppendEntriesRequest,
     storage::{IOFlushed, RaftLogStorage},
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -44,11 +45,10 @@ use tokio::sync::watch;
 use crate::{
     process::failure::{DATA, Failure},
     raft::{
-        integrity::comparison::Contradiction,
         timing::Timing,
         types::{
             Entry, LogId, MemberId, MemberInfo, Membership, TypeConfig, Vote,
-            codec::{self, ENTRY_HEAD},
+            codec::{self, size_of},
             log_id, position,
         },
     },
@@ -83,14 +83,6 @@ struct Shared {
     segment_bytes: u64,
     state: Mutex<State>,
     timing: OnceLock<Arc<Timing>>,
-}
-
-/// Returns the bytes that an entry takes in memory, approximately.
-pub(crate) fn size_of(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(proposal) => ENTRY_HEAD + proposal.0.len(),
-        _ => ENTRY_HEAD,
-    }
 }
 
 impl LogStore {
@@ -287,34 +279,6 @@ impl LogStore {
         let purged = index.purged.map(|purged| purged.index());
         purged >= Some(entry.index)
             || index.id(entry.index) == Some(log_id(entry.term, entry.index))
-    }
-
-    /// Returns the term of an entry that may be purged, and a hash of how that term began. See [`lineage`].
-    pub(crate) fn lineage_of(&self, index: u64) -> Option<(u64, Option<u64>)> {
-        self.state().index.lineage.find(index)
-    }
-
-    /// Returns how the request of a current leader contradicts this log, if it does.
-    pub(crate) fn contradiction(
-        &self,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Option<Contradiction> {
-        let (index, term) = (&self.state().index, request.vote.leader_id.term);
-        if let Some(own) = index.vote {
-            if term < own.leader_id.term {
-                return None;
-            }
-            if term == own.leader_id.term && own.committed && own != request.vote {
-                let last = index.last().map_or(0, |id| id.index());
-                return Some(Contradiction::SecondLeader { term, last });
-            }
-        }
-        let committed = index.committed.max(index.purged)?;
-        let entries = request.entries.iter().map(|entry| entry.log_id);
-        let ids = request.prev_log_id.into_iter().chain(entries);
-        ids.take_while(|id| id.index() <= committed.index())
-            .any(|id| id > committed || index.id(id.index()).is_some_and(|own| own != id))
-            .then_some(Contradiction::Entries)
     }
 
     /// Returns the last entry that is known to be committed.

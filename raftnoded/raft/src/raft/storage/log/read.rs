@@ -11,12 +11,13 @@ use futures::Stream;
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use tokio::sync::watch;
 
-use super::{LogStore, size_of};
+use super::LogStore;
 use crate::{
     limits::BATCH_BYTES,
-    raft::{
-        run_blocking,
-        types::{Entry, LogId, TypeConfig, Vote, codec},
+    raft::types::{
+        Entry, LogId, TypeConfig, Vote,
+        blocking::run_blocking,
+        codec::{self, size_of},
     },
     wal::encoded_size,
 };

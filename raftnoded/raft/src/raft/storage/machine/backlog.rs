@@ -59,11 +59,9 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
+    use crate::raft::types::codec::size_of;
     use crate::{
-        raft::{
-            log::size_of,
-            types::{Proposal, log_id},
-        },
+        raft::types::{Proposal, log_id},
         wal::Options,
     };
 

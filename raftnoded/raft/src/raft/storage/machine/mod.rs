@@ -31,7 +31,7 @@ use std::{
 use common::protocol::{Bookmark, Message};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::{
-    EntryPayload, OptionalSend, RaftSnapshotBuilder,
+    EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine, Snapshot},
 };
 use parking_lot::Mutex;
@@ -40,18 +40,17 @@ use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::{
     clock::{self, Clock},
-    log::{LogStore, size_of},
+    log::LogStore,
 };
 use crate::{
     engine::{Engine, EngineError, Reader, View},
     hub::Hub,
     process::{metrics::Durations, page_cache::Uncached},
-    raft::{
-        run_blocking,
-        types::{
-            AppliedMembers, Entry, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig, codec,
-            log_id, position,
-        },
+    raft::types::{
+        AppliedMembers, Entry, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig,
+        blocking::run_blocking,
+        codec::{self, size_of},
+        log_id, position,
     },
     state_machine::{
         self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge,
@@ -92,6 +91,7 @@ pub enum SnapshotData {
     File(TempPath),
 }
 
+pub(crate) type RaftHandle = Raft<TypeConfig, Machine>;
 type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// The progress of the state machine, for other tasks.

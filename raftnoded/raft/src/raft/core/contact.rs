@@ -1,0 +1,76 @@
+//! How well this member is in contact with its cluster.
+//!
+//! A leader is in contact while a majority replies. A follower must hear the leader, and must also
+//! [apply what it hears](super::freshness). Stale reads and waiting clients depend on both.
+
+use std::time::{Duration, Instant};
+
+use openraft::async_runtime::WatchReceiver;
+
+use crate::raft::{Consensus, peer::leadership::quorum_age, types::majority::is_majority};
+
+impl Consensus {
+    /// Returns the time since a majority replied to this member.
+    pub(crate) fn since_quorum(&self) -> Option<Duration> {
+        quorum_age(self.id.node, &self.raft.metrics().borrow_watched())
+    }
+
+    /// Returns the time since this member last heard from a leader, or for a leader, since a
+    /// majority replied.
+    pub fn since_leader(&self) -> Option<Duration> {
+        if self.leads() {
+            self.since_quorum()
+        } else {
+            self.peers.since_leader()
+        }
+    }
+
+    /// Returns the time since the state had everything that was committed, if it ever had. See
+    /// [`freshness`](super::freshness).
+    pub fn state_age(&self) -> Option<Duration> {
+        // A new leader may still apply what its predecessor has committed.
+        let has_taken_over = || {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            metrics.last_applied.map(|id| id.committed_leader_id().term)
+                == Some(metrics.current_term)
+        };
+        match self.leads() && has_taken_over() {
+            true => self.since_quorum(),
+            false => self.freshness.age(self.applied(), Instant::now()),
+        }
+    }
+
+    /// Returns whether this member has long known of an entry that it has not applied or stored.
+    pub fn is_behind(&self) -> bool {
+        // A follower whose disk hangs still applies entries, but only each time that the leader reconnects.
+        self.freshness.behind(self.applied(), Instant::now()) > Some(self.timeouts().commit())
+            || (self.disk_hangs() && !self.leads())
+    }
+
+    /// Returns whether several heartbeats are overdue. This is known long before an election.
+    pub fn misses_heartbeats(&self) -> bool {
+        let Some(age) = self.since_leader() else {
+            return true;
+        };
+        let limit = 3 * self.settings.heartbeat;
+        if !self.leads() {
+            // The leader sends a heartbeat only after the reply to the previous one.
+            return age > limit && age > limit + self.timeouts().round_trip();
+        }
+        if age <= limit || self.has_lost_quorum() {
+            return age > limit;
+        }
+        // A leader counts from when it sent the request, so on a slow link even a new reply exceeds the limit. The next
+        // heartbeat leaves after that reply, and is overdue only after another round trip.
+        let is_in_time = |since_reply: Duration| {
+            let round_trip = age.saturating_sub(since_reply);
+            since_reply <= round_trip + limit
+        };
+        let membership = self.server_state().membership_config;
+        let mut heard = Vec::from_iter(membership.voter_ids());
+        heard.retain(|&id| self.peers.since_reply(id).is_some_and(is_in_time));
+        heard.push(self.id.node);
+        !is_majority(&membership, &heard)
+    }
+}

@@ -1,0 +1,86 @@
+//! Checks what another node claims: its cluster, its id, its data directory and its key.
+
+use common::transport::Peer;
+
+use crate::raft::{
+    Consensus,
+    peer::protocol::{NodeState, Reply},
+    types::{AppliedMembers, LogId, MemberId, StoredMembership, errors::StopReason, position},
+};
+
+impl Consensus {
+    /// Describes this member, with the members that it knows and where it reaches them.
+    pub(super) fn node_state(&self) -> NodeState {
+        let AppliedMembers {
+            mut membership,
+            highest_id,
+        } = self.applied_members();
+        if membership.nodes().next().is_none() {
+            // The first entry cannot be committed before another founder joins.
+            membership = StoredMembership::clone(&self.server_state().membership_config);
+        }
+        NodeState::Member {
+            cluster_id: self.id.cluster,
+            id: self.id.node,
+            members: self.reachable_members(&membership).into_iter().collect(),
+            highest_id,
+        }
+    }
+
+    /// Returns why a caller may not open a channel to member `to`.
+    pub(super) fn rejection(
+        &self,
+        from: MemberId,
+        peer: Option<&Peer>,
+        to: u64,
+        own_name: &str,
+    ) -> Option<Reply> {
+        let own = self.id;
+        let message = if from.cluster != own.cluster {
+            format!(
+                "the caller belongs to cluster {:032x}, this member to {:032x}: check the addresses in \
+                 the settings of both",
+                from.cluster, own.cluster
+            )
+        } else if self.applied_members().removed(from.node) {
+            return Some(Reply::Removed {
+                by: own_name.to_owned(),
+            });
+        } else if to != own.node {
+            format!(
+                "the caller expects member {to}, but this is member {}; correct the addresses",
+                own.node
+            )
+        } else {
+            match self.server_state().membership_config.get_node(&from.node) {
+                Some(known) if known.incarnation != from.incarnation => format!(
+                    "member {} ({}) joined with another data directory; one that was emptied or \
+                     copied must not come back under the old id: replace the member",
+                    from.node, known.name
+                ),
+                _ if peer.is_some_and(|peer| !self.has_key_of(peer, from.node)) => format!(
+                    "this member does not know the key of member {}: it joined a moment ago, or it is \
+                     another node",
+                    from.node
+                ),
+                _ => return None,
+            }
+        };
+        tracing::warn!(from = from.node, message, "refused a member");
+        Some(Reply::Refused { message })
+    }
+
+    /// Checks the report of a leader that this member lacks an entry that it has acknowledged. A
+    /// later leader may have truncated the log.
+    pub(super) fn check_lost_log(&self, leader: u64, term: u64, acknowledged: LogId) {
+        let metrics = self.server_state();
+        let acknowledged = position(acknowledged);
+        if term < metrics.vote.leader_id.term || self.log.holds(acknowledged) {
+            return;
+        }
+        let by = metrics.membership_config.get_node(&leader);
+        let by = by.map_or_else(|| format!("member {leader}"), |info| info.name.clone());
+        let reason = StopReason::LogLost { by, acknowledged };
+        self.stop.send_replace(Some(reason));
+    }
+}

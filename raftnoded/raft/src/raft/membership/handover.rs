@@ -1,0 +1,107 @@
+//! Passes leadership on without waiting for an election timeout.
+//!
+//! The leader names a successor, which runs for leader at once. If that one does not take over in time, the next is tried.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use common::{Error, types::Leader};
+
+use super::{invalid, unavailable, unknown};
+use crate::raft::Consensus;
+
+impl Consensus {
+    /// Hands leadership to a voter, or to the best one, and returns the new leader.
+    pub async fn transfer_leader(
+        &self,
+        to: Option<u64>,
+        timeout: Duration,
+    ) -> Result<Leader, Error> {
+        if !self.leads() {
+            return Err(self.not_leader());
+        }
+        let situation = self.situation();
+        let voters = situation.voters();
+        if let Some(id) = to {
+            let info = situation.member(id)?;
+            if id == self.id.node {
+                return Ok(info.to_leader(id));
+            }
+            if !voters.contains(&id) {
+                return Err(invalid(format!(
+                    "{} is a learner, and only a voter can lead; promote it first",
+                    info.name
+                )));
+            }
+            if self.count_replying(|| BTreeSet::from([id]), 1).await == 0 {
+                return unavailable(&info.peer_address, format!("{} does not answer", info.name));
+            }
+        } else if self.count_replying(|| voters.clone(), 2).await < 2 {
+            return Err(invalid("no other voter is reachable"));
+        }
+        let until = Instant::now() + timeout;
+        self.hand_over_to(to, timeout).await;
+        loop {
+            // This member knows that it does not lead a moment before it knows the new leader.
+            let leader = self.leader();
+            let before = leader.as_ref().map(|leader| leader.id);
+            if let Some(leader) = leader.filter(|leader| leader.id != self.id.node && !self.leads())
+            {
+                return Ok(leader);
+            }
+            let left = until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(unknown("no other member took leadership in time"));
+            }
+            self.leader_changed(before, left).await;
+        }
+    }
+
+    /// If this member leads, hands leadership to the voter with the longest log, and waits until that one takes over.
+    pub async fn hand_over(&self) {
+        self.hand_over_to(None, self.timeouts().handover()).await;
+    }
+
+    async fn hand_over_to(&self, to: Option<u64>, timeout: Duration) {
+        let until = Instant::now() + timeout;
+        let mut tried = Vec::new();
+        while self.leads() && Instant::now() < until {
+            let Some(next) = to.or_else(|| self.next_leader(&tried)) else {
+                return;
+            };
+            tried.push(next);
+            tracing::info!(to = next, "handing leadership over");
+            if self.raft.trigger().transfer_leader(next).await.is_err() {
+                return;
+            }
+            let timeout = self.timeouts().succession();
+            self.leader_changed(Some(self.id.node), timeout).await;
+        }
+    }
+
+    fn next_leader(&self, tried: &[u64]) -> Option<u64> {
+        let situation = self.situation();
+        let term = self.view().term;
+        let voters = situation.voters().into_iter().filter(|id| {
+            *id != self.id.node && situation.alive.contains(id) && !tried.contains(id)
+        });
+        voters.max_by_key(|id| {
+            // One with a full disk would hand leadership over at once.
+            let has_space = self.peers.disk(*id) < crate::process::disk::Level::Full;
+            (has_space, self.peers.matched(*id, term))
+        })
+    }
+
+    /// Transfers leadership, because another member must make a change that takes the vote of this
+    /// leader. Returns an error that names the new leader.
+    pub(super) async fn step_down(&self) -> Error {
+        match self.transfer_leader(None, self.timeouts().handover()).await {
+            Ok(next) => Error::NotLeader { leader: Some(next) },
+            // Nothing was changed, so the client may retry.
+            Err(Error::OutcomeUnknown { reason }) => Error::NoLeader { reason },
+            Err(error) => error,
+        }
+    }
+}

@@ -1,0 +1,199 @@
+//! Looks for news about the membership that the log does not bring.
+//!
+//! A member that was removed, or whose peers have moved, only notices silence. So it
+//! [asks the other nodes](crate::raft::peer::discovery) while it hears no leader. A member whose own addresses have changed
+//! tells the others until the membership has them.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use common::types::{Problem, ProblemCode};
+use futures::future::join_all;
+use tokio::time::Instant;
+
+use crate::{
+    raft::{
+        Consensus,
+        peer::{
+            discovery::{find_stranger, stop_reason, survey},
+            protocol::{self, AddressUpdate, Expected, NodeState, Reply, Request},
+        },
+        timing::Timeouts,
+    },
+    tls::Keys,
+};
+
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// After this long without a leader, a member asks the others.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// How long nodes are asked that have never answered, as long as there is a leader.
+const ASK_FOR: Duration = Duration::from_secs(60);
+
+/// How often a cluster of one looks for other clusters.
+const SEARCH_EVERY: Duration = Duration::from_secs(2);
+
+/// The pause after the leader rejected new addresses.
+const REJECTED_PAUSE: Duration = Duration::from_secs(5);
+
+impl Consensus {
+    /// Looks for other clusters until this one gets a second member, or consensus stops.
+    pub(crate) async fn watch_strangers(self) {
+        let mut others = self.settings.hints.clone();
+        others.retain(|address| *address != self.settings.peer_address);
+        while self.is_running() && !others.is_empty() && self.applied_members().highest_id <= 1 {
+            if self.effective_members().len() == 1 {
+                let found = find_stranger(self.keys(), self.id.cluster, &others).await;
+                *self.stranger.lock() = found;
+            }
+            tokio::time::sleep(SEARCH_EVERY).await;
+        }
+        *self.stranger.lock() = None;
+    }
+
+    /// Reports that clients may find two clusters.
+    pub(crate) fn stranger_problem(&self) -> Option<Problem> {
+        let stranger = self.stranger.lock().clone()?;
+        let message =
+            format!("this cluster has one member, and {stranger}: clients may write to both");
+        Some(Problem::new(ProblemCode::SecondCluster, message))
+    }
+
+    /// Asks other nodes and keeps the addresses in the membership up to date, until this member
+    /// must stop or consensus does.
+    pub(crate) async fn watch_membership(self) {
+        let started = Instant::now();
+        let mut unanswered: BTreeSet<String> = self.settings.hints.iter().cloned().collect();
+        let mut foreign = BTreeSet::new();
+        let mut update_at = started;
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            if !self.is_running() || self.stop.borrow().is_some() {
+                return;
+            }
+            let members = self.effective_members();
+            let silent = if self.leads() {
+                // A leader that finished its own removal leads nobody.
+                !members.contains_key(&self.id.node)
+                    || self.since_quorum().unwrap_or(self.leadership.led_for()) >= SILENCE
+            } else {
+                let since = self.peers.since_leader();
+                since.is_none_or(|since| since >= SILENCE)
+            };
+            if started.elapsed() > ASK_FOR {
+                unanswered.clear();
+            }
+            let mut addresses = unanswered.clone();
+            if silent {
+                addresses.extend(self.settings.hints.iter().cloned());
+                addresses.extend(members.values().map(|info| info.peer_address.clone()));
+            }
+            if !addresses.is_empty() {
+                let is_member = |key| self.is_member_key(key);
+                let (keys, cluster) = (self.keys(), self.id.cluster);
+                let nodes = survey(keys, is_member, cluster, addresses, Timeouts::CALL).await;
+                let reason = stop_reason(self.id, self.settings.boot, &nodes);
+                if reason.is_some() {
+                    self.stop.send_replace(reason);
+                    return;
+                }
+                for (address, node) in nodes {
+                    let NodeState::Member {
+                        cluster_id,
+                        id,
+                        members: theirs,
+                        ..
+                    } = node.state
+                    else {
+                        continue;
+                    };
+                    if !theirs.is_empty() {
+                        unanswered.remove(&address);
+                    }
+                    if cluster_id != self.id.cluster {
+                        if foreign.insert(address.clone()) {
+                            tracing::warn!(
+                                name = node.name,
+                                address,
+                                cluster = format!("{cluster_id:032x}"),
+                                own = format!("{:032x}", self.id.cluster),
+                                "a member in --peers or --join belongs to another cluster: check \
+                                 these settings and --data-dir"
+                            );
+                        }
+                        continue;
+                    }
+                    let named = theirs
+                        .iter()
+                        .filter_map(|(id, info)| Some((*id, info.key?)));
+                    self.new_keys.lock().extend(named);
+                    let known = members.get(&id).filter(|_| id != self.id.node);
+                    if silent && known.is_some_and(|info| info.incarnation == node.incarnation) {
+                        self.peers.found(id, &address);
+                    }
+                }
+            }
+            if update_at <= Instant::now() && !self.update_own_addresses().await {
+                update_at = Instant::now() + REJECTED_PAUSE;
+            }
+        }
+    }
+
+    /// Tells the others this member's addresses, if the membership has different ones. Returns
+    /// false if the leader rejects them.
+    async fn update_own_addresses(&self) -> bool {
+        let members = self.effective_members();
+        let (client, peer) = (&self.settings.client_address, &self.settings.peer_address);
+        let outdated = members.get(&self.id.node).is_some_and(|known| {
+            known.incarnation == self.id.incarnation
+                && ((&known.client_address, &known.peer_address) != (client, peer)
+                    || known.key != self.keys().map(Keys::key))
+        });
+        if !outdated {
+            return true;
+        }
+        let update = AddressUpdate {
+            member: self.id,
+            client_address: client.clone(),
+            peer_address: peer.clone(),
+        };
+        let replies = if self.leads() {
+            vec![Ok(self.update_addresses(&update).await)]
+        } else {
+            let others = members.iter().filter(|(id, _)| **id != self.id.node);
+            join_all(others.map(|(_, info)| {
+                let request = Request::UpdateAddresses(update.clone());
+                let expected = Expected::member(info);
+                protocol::ask(
+                    self.keys(),
+                    &info.peer_address,
+                    expected,
+                    request,
+                    2 * Timeouts::CALL + self.timeouts().change(),
+                )
+            }))
+            .await
+        };
+        let mut rejected = None;
+        for reply in replies.into_iter().flatten() {
+            match reply {
+                Reply::Done => {
+                    tracing::info!(client, peer, "the cluster has this member's new addresses");
+                    return true;
+                }
+                Reply::Later { message } | Reply::Refused { message } => rejected = Some(message),
+                // That member does not lead.
+                _ => {}
+            }
+        }
+        if let Some(message) = &rejected {
+            tracing::warn!(
+                client,
+                peer,
+                message,
+                "the cluster rejected this member's new addresses"
+            );
+        }
+        rejected.is_none()
+    }
+}

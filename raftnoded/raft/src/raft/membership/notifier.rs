@@ -1,0 +1,135 @@
+//! Tells nodes that they were added or removed.
+//!
+//! The log cannot tell them: a new node takes no entries before it knows its id, and a removed one gets no more. The
+//! leader changes the membership first, and calls the node afterwards. A call may be lost, so it is repeated.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use common::{Error, protocol::Feature};
+
+use super::{
+    plan::ClusterView,
+    upgrade::nodes::{self, Obstacle},
+};
+use crate::{
+    raft::{
+        Consensus,
+        peer::protocol::{self, Expected, JoinGrant, NodeState, Reply, Request, identify},
+        timing::Timeouts,
+        types::{MemberId, MemberInfo},
+    },
+    tls::Keys,
+};
+
+/// How often the leader asks whether a member that does not reply waits to be admitted.
+const ADMIT_EVERY: Duration = Duration::from_millis(1500);
+
+/// How long and how often a removed member is notified.
+const DISMISS_FOR: Duration = Duration::from_secs(10);
+
+const DISMISS_EVERY: Duration = Duration::from_millis(500);
+
+impl Consensus {
+    /// Looks at the addresses of members that do not reply: a node may have missed that it was
+    /// added.
+    pub(super) fn admit_missing(
+        &self,
+        situation: &ClusterView,
+        asked: &mut BTreeMap<u64, Instant>,
+    ) {
+        asked.retain(|id, _| situation.members.contains_key(id));
+        for (id, info) in &situation.members {
+            let last = asked.get(id);
+            if situation.alive.contains(id) || last.is_some_and(|at| at.elapsed() < ADMIT_EVERY) {
+                continue;
+            }
+            asked.insert(*id, Instant::now());
+            let (consensus, id, info) = (self.clone(), *id, info.clone());
+            tokio::spawn(async move { consensus.admit(id, &info).await });
+        }
+    }
+
+    /// Tells a waiting node that it is a member.
+    pub(super) async fn admit(&self, id: u64, info: &MemberInfo) {
+        let address = &info.peer_address;
+        let (keys, expected) = (self.keys(), Expected::member(info));
+        let found = identify(keys, address, expected, Timeouts::CALL);
+        let found = found.await.node();
+        if !found.is_ok_and(|node| {
+            node.state == NodeState::Waiting && node.incarnation == info.incarnation
+        }) {
+            return;
+        }
+        // The node may have restarted since it was added, even with another release.
+        if let Err(error) = self.check_new_member(info).await {
+            return tracing::warn!(id, name = info.name, %error, "node not admitted");
+        }
+        let request = Request::Admit(self.join_grant(id, info.incarnation));
+        match protocol::ask(keys, address, expected, request, Timeouts::CALL).await {
+            Ok(Reply::Done) => tracing::info!(id, name = info.name, "node admitted"),
+            Ok(reply) => tracing::warn!(id, name = info.name, ?reply, "node not admitted"),
+            Err(error) => tracing::warn!(id, name = info.name, %error, "node not admitted"),
+        }
+    }
+
+    fn join_grant(&self, node: u64, incarnation: u64) -> JoinGrant {
+        let mut others = self.effective_members();
+        others.remove(&node);
+        JoinGrant {
+            member: MemberId {
+                cluster: self.id.cluster,
+                node,
+                incarnation,
+            },
+            keys: others
+                .iter()
+                .filter_map(|(id, info)| Some((*id, info.key?)))
+                .collect(),
+            peers: others.into_values().map(|info| info.peer_address).collect(),
+            authority: self.keys().and_then(Keys::authority),
+        }
+    }
+
+    /// Tells members that they were removed. One that misses it asks when it hears no leader.
+    pub(super) fn dismiss(&self, before: &ClusterView, gone: impl IntoIterator<Item = u64>) {
+        for id in gone {
+            let Some(info) = before.members.get(&id).filter(|_| id != self.id.node) else {
+                continue;
+            };
+            tracing::info!(id, name = info.name, "member removed");
+            let (address, expected) = (info.peer_address.clone(), Expected::member(info));
+            let keys = self.settings.keys.clone();
+            let request = Request::Dismiss(self.join_grant(id, info.incarnation).member);
+            tokio::spawn(async move {
+                let until = Instant::now() + DISMISS_FOR;
+                while Instant::now() < until {
+                    let (keys, request) = (keys.as_deref(), request.clone());
+                    let asked = protocol::ask(keys, &address, expected, request, Timeouts::CALL);
+                    if asked.await.is_ok() {
+                        return;
+                    }
+                    tokio::time::sleep(DISMISS_EVERY).await;
+                }
+            });
+        }
+    }
+
+    /// Takes the first two steps for a node that joins.
+    pub(crate) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
+        let level = self.levels.required.get().max(self.level());
+        if !Feature::Levels.at_level(level) {
+            return Ok(());
+        }
+        let required = nodes::require(self.keys(), std::slice::from_ref(node), level).await;
+        required.map_err(|obstacle| match obstacle {
+            Obstacle::Outdated { .. } => obstacle.into(),
+            Obstacle::Unavailable { reason, .. } => {
+                let address = node.peer_address.clone();
+                Error::NodeUnavailable { address, reason }
+            }
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! The reasons why a request fails, or why a member must stop.
+
+use common::Error;
+use tokio::sync::watch;
+
+use crate::state_machine::Position;
+
+/// Why a command was not applied, or may not have been. Only [`Unknown`](Self::Unknown) leaves it
+/// open.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    #[error("this member does not lead")]
+    NotLeader,
+    #[error("too many writes are waiting")]
+    Overloaded,
+    /// No majority confirmed the writes before this one in time.
+    #[error("no majority has acknowledged the earlier writes")]
+    NoQuorum,
+    #[error("the leader rejected the write")]
+    Rejected(Error),
+    #[error("this member is stopping")]
+    Stopped,
+    /// The command may have been written.
+    #[error("{reason}")]
+    Unknown { reason: String },
+}
+
+/// Why a read would not be linearizable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    #[error("this member does not lead")]
+    NotLeader,
+    #[error("no majority answered")]
+    NoQuorum,
+    #[error("this member is stopping")]
+    Stopped,
+}
+
+/// Why a member must stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    /// It was removed from the cluster.
+    Removed { by: Option<String> },
+    /// Its log lacks an entry that it has acknowledged.
+    LogLost { by: String, acknowledged: Position },
+    /// Its data differs from that of a majority.
+    Differs,
+    /// Another process uses a copy of its data directory.
+    Copied {
+        client_address: String,
+        peer_address: String,
+    },
+    /// `raftnoded recover` replaced its cluster by that of the member `name`.
+    Replaced {
+        name: String,
+        address: String,
+        cluster_id: u128,
+    },
+}
+
+pub(crate) type StopSender = watch::Sender<Option<StopReason>>;
