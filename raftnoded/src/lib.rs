@@ -130,7 +130,8 @@ mod tests {
             };
             let docs = fs::read_to_string(&file).unwrap_or_default();
             let layers = layers(&docs);
-            if layers.is_empty() || ["tests", "fuzz"].contains(own) {
+            let is_for_tests = |name: &str| docs.contains(&format!("#[cfg(test)]\nmod {name};"));
+            if layers.is_empty() || ["tests", "fuzz"].contains(own) || is_for_tests(own) {
                 continue;
             }
             let position = layers.iter().position(|layer| layer == own);
@@ -139,6 +140,7 @@ mod tests {
                 // An item of the parent, such as a re-export, would hide its layer.
                 if let Some(&[name, ..]) = target.strip_prefix(parent)
                     && !layers[position..].contains(&name)
+                    && !is_for_tests(name)
                     && (depth > 0 || layers.contains(&name))
                 {
                     found.push(name);
@@ -160,9 +162,12 @@ mod tests {
 
     /// A method in another file would be a dependency that no import shows.
     #[test]
-    fn the_state_machine_has_the_methods_of_a_type_in_its_file() {
+    fn the_methods_of_a_type_are_in_its_file() {
         let mut files = sources(Path::new("state/src/state_machine"));
         files.retain(|file| !file.starts_with("state/src/state_machine/tests"));
+        for layer in ["core", "membership", "housekeeping", "integrity", "member"] {
+            files.extend(sources(&Path::new("raft/src/raft").join(layer)));
+        }
         for file in files {
             let code = fs::read_to_string(&file).unwrap();
             let words = tokens(&code);

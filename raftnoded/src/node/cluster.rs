@@ -21,7 +21,7 @@ use crate::{
         failure::{DATA, Failure, REMOVED},
     },
     raft::{
-        Consensus, JoinGrant, JoinRequest, RequiredLevel, StopReason, Timeouts,
+        JoinGrant, JoinRequest, RaftMember, RequiredLevel, StopReason, Timeouts,
         announce_difference,
         formation::{self, FormationError},
         log::LogStore,
@@ -268,12 +268,13 @@ impl Node {
     }
 
     /// Keeps the addresses and keys in the identity file up to date, so that a restart finds the others.
-    pub(super) async fn note_members(&mut self, consensus: &Consensus) -> Infallible {
+    pub(super) async fn note_members(&mut self, raft: &RaftMember) -> Infallible {
+        let consensus = raft.consensus();
         loop {
             let members = consensus.members().into_iter();
             let addresses: Vec<String> = members.map(|member| member.peer_address).collect();
             if !addresses.is_empty() {
-                let keys = consensus.member_keys();
+                let keys = raft.keyring().member_keys();
                 if let Some(own) = &self.keys {
                     own.credentials().set_members(keys.iter().map(|it| it.1));
                 }

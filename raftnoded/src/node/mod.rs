@@ -117,8 +117,8 @@ impl Node {
         };
         let engine = self.engine.clone();
         let damage = || engine.as_ref()?.damage();
-        let consensus = match started {
-            Ok(consensus) => consensus,
+        let raft = match started {
+            Ok(raft) => raft,
             Err(failure) => {
                 // openraft passes on only the text of an error of the log.
                 let failure = log_failed.borrow().clone().unwrap_or(failure);
@@ -128,7 +128,8 @@ impl Node {
         };
         let ready = self.ready.clone();
         let observing = move |member| observe(member, ready.clone());
-        let observer = restarting("logging elections", &consensus, observing);
+        let consensus = raft.consensus();
+        let observer = restarting("logging elections", consensus, observing);
         let measured = restarting("quotas", &self.service, Service::measure_quotas);
         // Until the end: a backup that is interrupted removes what it has uploaded.
         let _backups = restarting("backups", &self.service, Service::make_backups);
@@ -136,11 +137,11 @@ impl Node {
         let failure = tokio::select! {
             () = stop => None,
             reason = consensus.must_stop() => Some(self.stopped_by(reason)),
-            never = self.note_members(&consensus) => match never {},
+            never = self.note_members(&raft) => match never {},
             failure = consensus.stopped() => damage().is_none().then_some(failure),
             () = repair::damage_found(engine.as_deref()) => None,
-            () = consensus.resume_store() => {
-                consensus.hand_over().await;
+            () = raft.reclaimer().resume_store() => {
+                raft.handover().hand_over().await;
                 Some(Failure::new(1, "RocksDB has stopped: disk quota exceeded").for_lack_of_space(true))
             }
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
@@ -162,7 +163,7 @@ impl Node {
         }
         let draining = self.service.drain(DRAIN_TIMEOUT);
         let handing_over = async {
-            consensus.hand_over().await;
+            raft.handover().hand_over().await;
             // The damage may have stopped consensus. The others elect a leader as soon as this port is closed.
             if damage.is_some() {
                 self.peers.shutdown().await;
@@ -189,7 +190,7 @@ impl Node {
 }
 
 /// Logs every new leader, and tells the service manager the state.
-async fn observe(consensus: Consensus, ready: watch::Sender<bool>) {
+async fn observe(consensus: Arc<Consensus>, ready: watch::Sender<bool>) {
     let (mut last, mut told) = ((None, 0), String::new());
     loop {
         let state = systemd::describe(&consensus);

@@ -17,7 +17,7 @@ use crate::{
         tasks::restarting,
     },
     raft::{
-        Compaction, Consensus, FreeSpace, MemorySpace, Settings, clock,
+        Compaction, FreeSpace, MemorySpace, RaftMember, Settings, clock,
         log::LogStore,
         machine::{Machine, files::SnapshotFiles},
     },
@@ -35,7 +35,7 @@ impl Node {
     pub(super) async fn start(
         &mut self,
         log_failure: watch::Sender<Option<Failure>>,
-    ) -> Result<Consensus, Failure> {
+    ) -> Result<Arc<RaftMember>, Failure> {
         let membership = self.find_cluster().await?;
         let open::Opened { log, engine, files } = self.open(&membership, log_failure).await?;
         if membership.alone {
@@ -63,7 +63,8 @@ impl Node {
         )?;
         let space = FreeSpace::new(Arc::clone(&self.disk), log.clone(), memory, adds_data);
         let settings = self.raft_settings(&membership);
-        let consensus = Consensus::start(settings, log, machine, files, space, &self.peers).await?;
+        let raft = RaftMember::start(settings, log, machine, files, space, &self.peers).await?;
+        let consensus = raft.consensus();
         if let Some(reason) = consensus.must_stop().now_or_never() {
             return Err(self.stopped_by(reason));
         }
@@ -74,24 +75,18 @@ impl Node {
         if pristine && !founders.is_empty() {
             consensus.initialize(founders).await?;
         }
-        compat::sweep(self.directory.path(), consensus.clone());
-        let (member, damaged) = (&consensus, self.damage_files());
-        let aside = damaged.aside();
-        let scrub = move |member: Consensus| member.scrub_regularly(aside.clone());
+        compat::sweep(self.directory.path(), Arc::clone(&raft));
+        let damaged = self.damage_files();
+        self.tasks.extend(upkeep::start(&raft, &engine));
+        self.tasks
+            .extend(raft.spawn_background_tasks(damaged.aside()));
         let discard = move |disk| repair::discard_later(damaged.clone(), disk);
-        self.tasks.extend(upkeep::start(member, &engine));
-        self.tasks.extend([
-            restarting("sweeping replies", member, Consensus::sweep_regularly),
-            restarting("scrubbing files", member, scrub),
-            restarting("deleting damaged files", &self.disk, discard),
-            restarting("checking files", member, Consensus::check_files_regularly),
-            restarting("measuring the store", member, Consensus::measure_regularly),
-            restarting("freeing disk space", member, Consensus::reclaim_regularly),
-            restarting("comparing data", member, Consensus::compare_regularly),
-        ]);
+        self.tasks
+            .push(restarting("deleting damaged files", &self.disk, discard));
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
-            consensus: consensus.clone(),
+            raft: Arc::clone(&raft),
+            consensus: Arc::clone(consensus),
             dead_tokens: tokens::dead(self.directory.path(), &*engine, self.has_new_ca)?,
             engine,
             hub,
@@ -107,9 +102,9 @@ impl Node {
             restarting("resuming watches", &self.service, Service::sift_histories),
             restarting("judging fitness", &self.service, Service::judge_regularly),
         ]);
-        systemd::status(&systemd::describe(&consensus));
+        systemd::status(&systemd::describe(consensus));
         self.service.set_ready();
-        Ok(consensus)
+        Ok(raft)
     }
 
     fn raft_settings(&self, membership: &Membership) -> Settings {

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     engine::{Engine, EngineError},
     process::{connections::LogLimit, tasks::restarting},
-    raft::Consensus,
+    raft::RaftMember,
     state_machine::{self, Upkeep},
 };
 
@@ -59,8 +59,11 @@ enum Pause {
 }
 
 /// Starts a task for each duty.
-pub(super) fn start(consensus: &Consensus, engine: &Arc<dyn Engine>) -> [AbortOnDropHandle<()>; 4] {
-    let member = (consensus.clone(), Arc::clone(engine));
+pub(super) fn start(
+    raft: &Arc<RaftMember>,
+    engine: &Arc<dyn Engine>,
+) -> [AbortOnDropHandle<()>; 4] {
+    let member = (Arc::clone(raft), Arc::clone(engine));
     [
         ("reclaiming space", Duty::Reclaim),
         ("expiry", Duty::Expire),
@@ -71,22 +74,22 @@ pub(super) fn start(consensus: &Consensus, engine: &Arc<dyn Engine>) -> [AbortOn
 }
 
 /// Proposes the steps of a duty while this member leads.
-async fn drive(duty: Duty, (consensus, engine): (Consensus, Arc<dyn Engine>)) {
+async fn drive(duty: Duty, (raft, engine): (Arc<RaftMember>, Arc<dyn Engine>)) {
     let mut relief = Relief::default();
     loop {
-        let seen = consensus.applied();
+        let seen = raft.consensus().applied();
         let mut pause = match duty {
             Duty::Trim => Pause::Exactly(IDLE),
             Duty::Reclaim | Duty::Expire | Duty::MakeRoom => Pause::AtMost(IDLE),
         };
         let mut is_busy = true;
         while is_busy
-            && consensus.leads()
-            && let Some((steps, next)) = search(duty, &consensus, &engine, &mut relief).await
+            && raft.consensus().leads()
+            && let Some((steps, next)) = search(duty, &raft, &engine, &mut relief).await
         {
             (is_busy, pause) = (!steps.is_empty(), next);
             for step in steps {
-                is_busy = is_busy && matches!(consensus.propose_step(step).await, Ok(Ok(_)));
+                is_busy = is_busy && matches!(raft.proposals().propose_step(step).await, Ok(Ok(_)));
             }
         }
         if let Pause::AtLeast(time) | Pause::Exactly(time) = pause {
@@ -97,7 +100,7 @@ async fn drive(duty: Duty, (consensus, engine): (Consensus, Arc<dyn Engine>)) {
             Pause::AtLeast(_) => Instant::now() + IDLE,
             Pause::Exactly(_) => continue,
         };
-        if consensus.wait_for_applied(seen + 1, until).await {
+        if raft.consensus().wait_for_applied(seen + 1, until).await {
             sleep(BUSY).await;
         }
     }
@@ -106,7 +109,7 @@ async fn drive(duty: Duty, (consensus, engine): (Consensus, Arc<dyn Engine>)) {
 /// Returns the steps that are due. If the state cannot be read, the member stops when it applies the next entry.
 async fn search(
     duty: Duty,
-    consensus: &Consensus,
+    raft: &Arc<RaftMember>,
     engine: &Arc<dyn Engine>,
     relief: &mut Relief,
 ) -> Option<(Vec<Upkeep>, Pause)> {
@@ -115,13 +118,16 @@ async fn search(
             Ok(true) => (vec![Upkeep::Reclaim { limit: STEP }], Pause::AtMost(BUSY)),
             Ok(false) | Err(_) => return None,
         },
-        Duty::Expire => match consensus.until_tick()? {
+        Duty::Expire => match raft.consensus().until_tick()? {
             Duration::ZERO => (vec![Upkeep::Expire { limit: STEP }], Pause::AtMost(BUSY)),
             left => (Vec::new(), Pause::AtMost(IDLE.min(left))),
         },
         Duty::Trim => {
-            let (view, began, date) =
-                (engine.snapshot(), Instant::now(), consensus.date().millis());
+            let (view, began, date) = (
+                engine.snapshot(),
+                Instant::now(),
+                raft.consensus().date().millis(),
+            );
             let search = move || state_machine::due_trims(&*view, date);
             let steps = spawn_blocking(search).await.ok()?.ok()?;
             (
@@ -131,14 +137,11 @@ async fn search(
         }
         Duty::MakeRoom => {
             // Without a view, which would make the writes of the memory store copy its nodes.
-            let (consensus, state, mut moved) = (
-                consensus.clone(),
-                Arc::clone(engine),
-                std::mem::take(relief),
-            );
+            let (raft, state, mut moved) =
+                (Arc::clone(raft), Arc::clone(engine), std::mem::take(relief));
             let search = move || {
                 let began = Instant::now();
-                (moved.search(&consensus, &*state), began.elapsed(), moved)
+                (moved.search(&raft, &*state), began.elapsed(), moved)
             };
             let (steps, took);
             (steps, took, *relief) = spawn_blocking(search).await.ok()?;
@@ -161,13 +164,13 @@ impl Relief {
     /// Returns the steps of [`Duty::MakeRoom`]. Blocks.
     fn search(
         &mut self,
-        consensus: &Consensus,
+        raft: &RaftMember,
         state: &dyn Engine,
     ) -> Result<Vec<Upkeep>, EngineError> {
         if std::mem::take(&mut self.is_running) {
-            self.ended = Some((Instant::now(), consensus.applied()));
+            self.ended = Some((Instant::now(), raft.consensus().applied()));
         }
-        let shortage = consensus.memory_shortage()?;
+        let shortage = raft.voter_space().memory_shortage()?;
         let mut steps = state_machine::plan_relief(state, shortage)?;
         // A cache is meant to fill the memory.
         if steps.iter().any(|it| matches!(it, Upkeep::Trim { .. })) && self.warnings.is_due() {
@@ -175,8 +178,9 @@ impl Relief {
         }
         if steps.is_empty()
             && self.ended.is_none_or(|(at, _)| at.elapsed() >= LACK_PAUSE)
-            && let Some((member, lack)) =
-                consensus.lack(self.ended.map_or(0, |(_, index)| index))?
+            && let Some((member, lack)) = raft
+                .voter_space()
+                .lack(self.ended.map_or(0, |(_, index)| index))?
         {
             let planned = state_machine::plan_relief(state, lack.shortage())?;
             steps.extend(planned.into_iter().flat_map(in_parts));

@@ -144,18 +144,18 @@ impl Control for Allowed {
         let usage = self.0.service.usage.get();
         Ok(Comparison {
             expected_bytes: usage.bytes + usage.keys * PER_KEY,
-            ..self.0.service.replica()?.consensus.compare(request)
+            ..self.0.service.replica()?.raft.scanner().compare(request)
         })
     }
 
     async fn add_member(self, _: Context, request: AddMemberRequest) -> Result<Member, Error> {
         let replica = self.0.service.replica()?;
-        replica.consensus.add_member(&request).await
+        replica.raft.requests().add_member(&request).await
     }
 
     async fn set_member(self, _: Context, request: SetMemberRequest) -> Result<Member, Error> {
         let replica = self.0.service.replica()?;
-        replica.consensus.set_member(&request).await
+        replica.raft.requests().set_member(&request).await
     }
 
     async fn remove_member(
@@ -164,7 +164,7 @@ impl Control for Allowed {
         RemoveMemberRequest { id, force }: RemoveMemberRequest,
     ) -> Result<Member, Error> {
         let replica = self.0.service.replica()?;
-        replica.consensus.remove_member(id, force).await
+        replica.raft.requests().remove_member(id, force).await
     }
 
     async fn transfer_leader(
@@ -176,7 +176,7 @@ impl Control for Allowed {
         let reply_deadline = self.0.call(None, &context).reply_deadline();
         let left = reply_deadline.saturating_duration_since(Instant::now());
         let timeout = left.min(replica.consensus.timeouts().handover());
-        replica.consensus.transfer_leader(to, timeout).await
+        replica.raft.handover().transfer_leader(to, timeout).await
     }
 
     /// Each member can serve a backup. It first asks the leader for the current revision, and waits until
@@ -289,14 +289,14 @@ impl Control for Allowed {
 
     async fn trigger_snapshot(self, context: Context) -> Result<TriggerSnapshotReply, Error> {
         let replica = self.0.service.replica()?;
-        let consensus = &replica.consensus;
+        let raft = &replica.raft;
         let until = self.0.call(None, &context).reply_deadline();
-        let (index, purged) = consensus.trigger_snapshot(until).await?;
+        let (index, purged) = raft.compactor().trigger_snapshot(until).await?;
         Ok(TriggerSnapshotReply {
             index,
-            state_bytes: consensus.state_bytes(),
+            state_bytes: raft.consensus().state_bytes(),
             purged,
-            log_bytes: consensus.log().disk_bytes(),
+            log_bytes: raft.consensus().log().disk_bytes(),
         })
     }
 

@@ -6,8 +6,14 @@
 //! This is only a shortcut. If anything is in the way, the read goes to the leader: the member lags or fails, the leader
 //! changes or runs release 0.1, or a key has expired and the log does not say so yet.
 
+#[cfg(feature = "failpoints")]
+use crate::process::failpoint::{self, Switch};
+
 use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -18,11 +24,9 @@ use common::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Service, access::Need, read, route::Forwarder};
-#[cfg(feature = "failpoints")]
-use crate::process::failpoint::{self, Switch};
 use crate::{
     process::{overlap::serve_rounds, tasks},
-    raft::Consensus,
+    raft::{Consensus, RaftMember},
     tls::Keys,
 };
 
@@ -40,10 +44,10 @@ pub(super) struct FollowerReads(mpsc::UnboundedSender<Waiting>);
 
 impl FollowerReads {
     /// Starts the task that asks the leader. It ends when the result is dropped.
-    pub(super) fn start(consensus: Consensus, keys: Option<&Keys>) -> Self {
+    pub(super) fn start(raft: Arc<RaftMember>, keys: Option<&Keys>) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
         // A separate connection, because forwarded writes can fill the other one.
-        let rounds = run_rounds(consensus, Forwarder::new(keys), waiting);
+        let rounds = run_rounds(raft, Forwarder::new(keys), waiting);
         tasks::essential("follower reads", rounds);
         Self(queue)
     }
@@ -57,15 +61,18 @@ impl FollowerReads {
 }
 
 async fn run_rounds(
-    consensus: Consensus,
+    raft: Arc<RaftMember>,
     forwarder: Forwarder,
     waiting: mpsc::UnboundedReceiver<Waiting>,
 ) {
-    let (consensus, forwarder, missed) = (&consensus, &forwarder, &AtomicU64::new(0));
+    let consensus = raft.consensus();
+    let log_check = raft.log_check();
+    let forwarder = &forwarder;
+    let missed = &AtomicU64::new(0);
     let round = |reads: Vec<Waiting>| async move {
         // A member that lags delays no further reads until it has reached the index that it missed.
         if consensus.applied() >= missed.load(Relaxed)
-            && !consensus.is_contradicted()
+            && !log_check.is_contradicted()
             && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await
         {
             #[cfg(feature = "failpoints")]
@@ -90,7 +97,7 @@ async fn run_rounds(
 }
 
 async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> {
-    let (leader, witness) = (consensus.leader()?, consensus.witness()?);
+    let (leader, witness) = (consensus.leader()?, consensus.own_term()?);
     let sent = Instant::now();
     let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
     let client = forwarder.client(&leader.address, sent + timeout).ok()?;

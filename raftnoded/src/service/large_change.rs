@@ -91,7 +91,7 @@ async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
             }
         };
         let _turn = shared.proposing.lock().await;
-        if replica.consensus.propose_step(step).await.is_err() {
+        if replica.raft.proposals().propose_step(step).await.is_err() {
             sleep(CHECK_EVERY).await;
         }
     }

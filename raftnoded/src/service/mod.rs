@@ -70,7 +70,7 @@ use crate::{
         disk::Disk,
         memory::{self, Pools},
     },
-    raft::{Consensus, RequiredLevel},
+    raft::{Consensus, RaftMember, RequiredLevel},
     redis::script::Scripts,
     tls::{GivenCertificate, Keys},
 };
@@ -135,8 +135,10 @@ pub struct LocalNode {
 pub struct Replica {
     /// The cluster.
     pub cluster_id: u128,
-    /// The consensus.
-    pub consensus: Consensus,
+    /// The parts of Raft.
+    pub raft: Arc<RaftMember>,
+    /// Their core, which nearly every request needs.
+    pub consensus: Arc<Consensus>,
     /// The state.
     pub engine: Arc<dyn Engine>,
     /// Recent changes.
@@ -283,7 +285,7 @@ impl Service {
 
     /// Makes the member part of a cluster. Later calls change nothing.
     pub fn join(&self, replica: Replica) {
-        let start = || FollowerReads::start(replica.consensus.clone(), self.keys());
+        let start = || FollowerReads::start(Arc::clone(&replica.raft), self.keys());
         self.follower_reads.get_or_init(start);
         let _ = self.replica.set(Arc::new(replica));
     }
@@ -428,7 +430,7 @@ impl Service {
     pub(crate) fn is_stalled(&self) -> bool {
         self.replica
             .get()
-            .is_none_or(|it| it.consensus.misses_heartbeats())
+            .is_none_or(|it| it.raft.contact().misses_heartbeats())
     }
 
     /// See [`Timeouts::allowance`](crate::raft::Timeouts::allowance).

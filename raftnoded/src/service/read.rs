@@ -434,7 +434,7 @@ impl Reading<'_> {
 
 /// Returns how old the state may be, unless that exceeds `max_age`.
 fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
-    let age = replica.consensus.state_age();
+    let age = replica.raft.contact().state_age();
     match max_age {
         Some(max_age) if age.is_none_or(|age| age > max_age) => {
             Err(Error::TooStale { age, max_age })

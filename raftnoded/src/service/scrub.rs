@@ -40,7 +40,7 @@ impl Service {
             .into_iter()
             .map(|member| async move {
                 let mut status = match member.id == replica.consensus.node_id() {
-                    true => replica.consensus.scrub_status(),
+                    true => replica.raft.eraser().erase_status(),
                     false => self.scrub_status_of(replica, &member).await,
                 };
                 status.member = member.name;
@@ -68,7 +68,7 @@ impl Service {
                 Some("it does not respond; start it, or remove it and wipe its disk".to_owned());
             return status;
         };
-        let mut lags = replica.consensus.lags().into_iter();
+        let mut lags = replica.raft.replication().lags().into_iter();
         let is_stuck = report.status.transfers.is_empty()
             && lags.any(|it| it.id == member.id && it.behind > MAX_BEHIND);
         let stuck = is_stuck.then(|| "it is far behind; see `raftctl status`".to_owned());

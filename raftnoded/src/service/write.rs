@@ -197,7 +197,8 @@ impl Service {
         Err(
             match self
                 .replica()?
-                .consensus
+                .raft
+                .proposals()
                 .propose_with(entry, interpreter, until, late)
                 .await
             {

@@ -193,8 +193,8 @@ mod tests {
         with_default(tracing_subscriber::registry().with(filter), || {
             assert!(enabled!(Level::DEBUG));
             assert!(!enabled!(target: "raftnoded_base::wal", Level::DEBUG));
-            assert!(!enabled!(target: "raftnoded_raft::raft::peer::server", Level::WARN));
-            assert!(enabled!(target: "raftnoded_raft::raft::log", Level::WARN));
+            assert!(!enabled!(target: "raftnoded_raft::raft::peer::table", Level::WARN));
+            assert!(enabled!(target: "raftnoded_raft::raft::core", Level::WARN));
         });
     }
 }

@@ -2,39 +2,48 @@
 //! Search of an Understandable Consensus Algorithm", 2014), by openraft. Only this folder names
 //! openraft.
 //!
+//! Each layer imports only those below it.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`member`] | Creates all parts, runs their tasks, and passes them the requests of other nodes. |
+//! | [`integrity`] | Compares, receives, repairs and erases data. |
+//! | [`housekeeping`] | Compacts the log, watches the free space, and wins it back. |
+//! | [`membership`] | Adds and removes members, hands leadership over, and raises the feature level. |
+//! | [`core`] | Runs openraft: writes, reads and elections. |
+//! | [`peer`] | Calls other members, and keeps what is known about them. |
+//! | [`space`] | Decides what fits on the disk and in memory. |
+//! | [`storage`] | Gives openraft its log and its state machine. |
+//! | [`types`] | Defines and encodes entries, votes and memberships. |
+//! | [`timing`] | Measures round trips and syncs, and gives the timeouts between members. |
+//!
 //! # Writes
 //!
-//! [`Consensus::propose`] queues a command. [`batching`] gives all waiting commands to openraft as
-//! one batch. [`log`] appends it to the write-ahead log while [`peer::network`] sends it to the other
-//! members. After a majority has synced it, [`machine`] applies it, and the caller gets the reply.
+//! A command is [proposed](membership::proposals) if the feature level allows it. [`core::batching`]
+//! gives all waiting commands to openraft as one batch. [`log`] appends it to the write-ahead log while
+//! [`peer::network`] sends it to the other members. After a majority has synced it, [`machine`] applies it, and the
+//! caller gets the reply.
 //!
 //! # Reads
 //!
 //! [`Consensus::read_barrier`] returns when a majority has confirmed that this member leads, and
 //! when the state contains everything acknowledged before the call. Then the caller reads the
-//! engine. [`reads`] has that queue. A stale read skips it. A follower gets its read index as a [`witness`].
-//!
-//! # Time
-//!
-//! [`timing`] measures round trips and syncs, and gives the timeouts between members.
+//! engine. [`core::reads`] has that queue. A stale read skips it. A follower gets its read index with a
+//! [proof of its term](core::term_proof).
 //!
 //! # Invariants
 //!
-//! ```text
-//! purged <= snapshot <= applied <= committed <= last log      (indexes on one member)
-//! ```
-//!
-//! - The state that survives a restart is never behind `purged` ([`machine`]).
-//! - A node id belongs to one data directory ([`membership::formation`]) and one process ([`peer::discovery`]), and
+//! - [`storage`] asserts those of the log, the vote and the snapshot.
+//! - A node id belongs to one data directory ([`formation`]) and one process ([`peer::discovery`]), and
 //!   is never reused.
 //! - A member votes only after it has caught up ([`membership`]).
-//! - The log has only entries that every member can apply ([`upgrade`]).
-//! - A member whose data differs from that of a majority stops ([`comparison`]).
+//! - The log has only entries that every member can apply ([`membership::upgrade`]).
+//! - A member whose data differs from that of a majority stops ([`integrity::comparison`]).
 //!
 //! # Caveats
 //!
 //! - Reads use the read index and not leases. A lease needs clocks with bounded drift, and a
-//!   [failover](election::failover) drops it early.
+//!   [failover](core::failover) drops it early.
 
 mod core;
 #[cfg(test)]
@@ -53,32 +62,14 @@ mod storage;
 mod timing;
 pub mod types;
 
-use std::{collections::BTreeMap, sync::Arc};
-
-use common::token::KeyHash;
-use parking_lot::Mutex;
-
-use crate::engine::Engine;
-use core::{batching::Batcher, failover::VoteRequests, reads::ReadIndex};
-use integrity::comparison::Comparisons;
-use membership::{changes::Changes, upgrade::Levels};
-use peer::{
-    leadership::Leadership,
-    table::{LogSamples, Peers},
+pub use core::{
+    batching::LateAnswer,
+    consensus::Consensus,
+    settings::{Compaction, Settings},
 };
-use storage::{
-    clock::Clock,
-    log::LogStore,
-    machine::{Progress, RaftHandle, files::SnapshotFiles},
-};
-use timing::Timing;
-use types::{MemberId, errors::StopSender, server_metrics::ServerMetrics};
-
-pub use core::batching::LateAnswer;
-pub use core::settings::{Compaction, Settings};
-pub use integrity::{comparison::announce_difference, repair, salvage};
-pub use member::{formation, server::PeerServer};
-pub use membership::upgrade::{RequiredLevel, UpgradeStep};
+pub use integrity::{comparison::verdicts::announce_difference, repair, salvage};
+pub use member::{RaftMember, formation, server::PeerServer};
+pub use membership::upgrade::{UpgradeStep, nodes::RequiredLevel};
 pub use peer::{
     date::Date,
     protocol::{
@@ -95,40 +86,7 @@ pub use storage::{
     machine,
 };
 pub use timing::Timeouts;
-pub use types::codec::is_closed;
-pub use types::errors::{ProposeError, ReadError, StopReason};
-
-/// A running member.
-#[derive(Clone)]
-pub struct Consensus {
-    id: MemberId,
-    settings: Arc<Settings>,
-    raft: RaftHandle,
-    server_metrics: ServerMetrics,
-    log: LogStore,
-    files: SnapshotFiles,
-    space: Arc<FreeSpace>,
-    progress: Arc<Progress>,
-    clock: Clock,
-    date: Date,
-    batcher: Batcher,
-    read_index: ReadIndex,
-    peers: Peers,
-    timing: Arc<Timing>,
-    leadership: Arc<Leadership>,
-    freshness: Arc<core::freshness::Freshness>,
-    samples: Arc<LogSamples>,
-    changes: Arc<Changes>,
-    levels: Arc<Levels>,
-    scrub: Arc<Mutex<integrity::erase::Progress>>,
-    comparisons: Arc<Comparisons>,
-    refusal: Arc<Mutex<Option<integrity::receive::Refusal>>>,
-    vote_requests: Arc<VoteRequests>,
-    /// The keys of members that this one does not have in its membership yet. Other members named them.
-    new_keys: Arc<Mutex<BTreeMap<u64, KeyHash>>>,
-    /// A node of another cluster at an address in the settings.
-    stranger: Arc<Mutex<Option<peer::discovery::Stranger>>>,
-    engine: Arc<dyn Engine>,
-    stop: StopSender,
-    file_check: Arc<repair::FileCheck>,
-}
+pub use types::{
+    codec::is_closed,
+    errors::{ProposeError, ReadError, StopReason},
+};

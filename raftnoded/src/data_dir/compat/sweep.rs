@@ -6,6 +6,7 @@
 
 use std::{
     path::Path,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -14,7 +15,7 @@ use common::types::OpenSession;
 use super::directory;
 use crate::{
     process::tasks,
-    raft::Consensus,
+    raft::RaftMember,
     state_machine::{self, Author, Policy},
 };
 
@@ -22,7 +23,7 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Causes an expiry when the member of a converted directory first leads. Does not block.
-pub(crate) fn sweep(data_dir: &Path, consensus: Consensus) {
+pub(crate) fn sweep(data_dir: &Path, raft: Arc<RaftMember>) {
     if !directory::was_converted(data_dir) {
         return;
     }
@@ -31,9 +32,10 @@ pub(crate) fn sweep(data_dir: &Path, consensus: Consensus) {
     };
     let entry = state_machine::encode(&open.into(), None, Policy::default(), Author::default());
     tasks::essential("the migration", async move {
+        let consensus = raft.consensus();
         loop {
             let (leader, until) = (consensus.view().leader, Instant::now() + TIMEOUT);
-            if consensus.leads() && consensus.propose(entry.clone(), until).await.is_ok() {
+            if consensus.leads() && raft.proposals().propose(entry.clone(), until).await.is_ok() {
                 return;
             }
             consensus.leader_changed(leader, TIMEOUT).await;

@@ -315,13 +315,13 @@ impl Service {
                 return Ok(Identity::Token(id));
             }
             if let Some(key) = caller.key {
-                let consensus = &self.replica()?.consensus;
-                if consensus.is_member_key(key) {
+                let keyring = self.replica()?.raft.keyring();
+                if keyring.is_member_key(key) {
                     return Ok(Identity::Cluster);
                 }
                 // It may be a new member.
                 self.catch_up().await?;
-                if consensus.is_member_key(key) {
+                if keyring.is_member_key(key) {
                     return Ok(Identity::Cluster);
                 }
                 // A removed member must not pass on that its client has no token: another one may help.
@@ -343,11 +343,11 @@ impl Service {
         if keys.is_local(&hash) {
             return Ok(Identity::Cluster);
         }
-        let consensus = &self.replica()?.consensus;
-        if !consensus.has_token(token, TokenKind::Client) {
+        let keyring = self.replica()?.raft.keyring();
+        if !keyring.has_token(token, TokenKind::Client) {
             // It may be new.
             self.catch_up().await?;
-            if !consensus.has_token(token, TokenKind::Client) {
+            if !keyring.has_token(token, TokenKind::Client) {
                 self.check_damage()?;
                 return rejected("the token has expired, or this member does not know it");
             }
@@ -366,7 +366,7 @@ impl Service {
     ) -> Option<AbortOnDropHandle<()>> {
         let (key, replica) = (caller.key?, Arc::clone(self.replica.get()?));
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            replica.consensus.key_revoked(key).await;
+            replica.raft.keyring().key_revoked(key).await;
             connection.cancel();
         })))
     }

@@ -21,7 +21,10 @@ use common::{Client, Error};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::sleep};
 
-use crate::{process::deadline, service::Service};
+use crate::{
+    process::deadline,
+    service::{Replica, Service},
+};
 
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
@@ -233,12 +236,12 @@ impl Service {
     pub(crate) async fn check_forwarding(self: Arc<Self>, client: Client) {
         loop {
             sleep(JUDGE_EVERY).await;
-            let Some(consensus) = self.replica.get().map(|replica| &replica.consensus) else {
+            let Some(raft) = self.replica.get().map(|replica| &replica.raft) else {
                 continue;
             };
-            let fails = consensus.doubts_link_to_leader()
+            let fails = raft.links().doubts_link_to_leader()
                 && !client
-                    .with_timeout(consensus.timeouts().commit())
+                    .with_timeout(raft.consensus().timeouts().commit())
                     .reaches_leader()
                     .await;
             self.fitness.cannot_forward.store(fails, Ordering::Relaxed);
@@ -270,7 +273,7 @@ impl Service {
             && self
                 .replica
                 .get()
-                .is_some_and(|replica| !replica.consensus.is_majority_down());
+                .is_some_and(|replica| !replica.raft.links().is_majority_down());
         // This comes first, so that a client retries its wait on a new connection.
         self.fitness
             .sheds
@@ -298,16 +301,19 @@ impl Service {
         let Some(replica) = replica.filter(|_| self.ready.load(Ordering::Acquire)) else {
             return Some(Unfit::Starting);
         };
-        let (consensus, now) = (&replica.consensus, Instant::now());
-        let age = consensus.state_age();
+        let Replica {
+            raft, consensus, ..
+        } = &**replica;
+        let now = Instant::now();
+        let age = raft.contact().state_age();
         record.current_at = age
             .and_then(|age| now.checked_sub(age))
             .max(record.current_at);
-        let (leader, unreachable) = (consensus.view().leader, consensus.unreachable_voters());
+        let (leader, unreachable) = (consensus.view().leader, raft.links().unreachable_voters());
         let failover = consensus.timeouts().failover();
         let verdict = match record.current_at {
             None => Some(Unfit::Starting),
-            Some(_) if leader.is_some() && consensus.is_behind() => Some(Unfit::Behind),
+            Some(_) if leader.is_some() && raft.contact().is_behind() => Some(Unfit::Behind),
             Some(at) if now - at > failover => Some(Unfit::CutOff),
             Some(_) => {
                 let is_unreachable = unreachable.iter().any(|(id, _)| Some(*id) == leader);

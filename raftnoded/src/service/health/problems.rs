@@ -25,8 +25,8 @@ impl Service {
             problems.push(Problem::new(ProblemCode::FsyncOff, message));
         }
         if let Some(replica) = self.replica.get() {
-            problems.extend(replica.consensus.problems());
-            problems.extend(erasure(replica.consensus.scrub_status(), &status.name));
+            problems.extend(replica.raft.problems());
+            problems.extend(erasure(replica.raft.eraser().erase_status(), &status.name));
             problems.extend(lost_contact(status));
             problems.extend(unresolved_name(status));
         } else if let Some(problem) = self.start_problem() {

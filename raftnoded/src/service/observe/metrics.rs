@@ -220,7 +220,7 @@ impl Service {
             "Voters that can fail now without an outage. Only the leader reports it.",
         );
         if let Some(replica) = self.replica.get().filter(|_| leads) {
-            tolerated.add(&[], replica.consensus.failures_tolerated());
+            tolerated.add(&[], replica.raft.replication().failures_tolerated());
         }
     }
 
@@ -239,7 +239,7 @@ impl Service {
         if let Some(next) = self
             .replica
             .get()
-            .and_then(|it| it.consensus.upgrade_step())
+            .and_then(|it| it.raft.upgrade().upgrade_step())
         {
             for step in UpgradeStep::VARIANTS {
                 steps.add(&[("step", step.into())], u8::from(*step == next));
@@ -282,7 +282,13 @@ impl Service {
             "raftnode_peer_data_differs",
             "1 for each member whose data is known to differ from that of others.",
         );
-        let known = replica.map(|it| [it.consensus.differing(), it.consensus.disputing()].concat());
+        let known = replica.map(|it| {
+            [
+                it.raft.verdicts().differing(),
+                it.raft.verdicts().disputing(),
+            ]
+            .concat()
+        });
         for id in known.unwrap_or_default() {
             differs.add(&[("peer", name(id))], 1);
         }

@@ -42,12 +42,14 @@ impl Service {
         details.allowance_ms = self.allowance().as_millis() as u64;
         details.redis_address = self.node.redis_address.clone();
         if let Some(replica) = self.replica.get() {
-            let (consensus, scrub) = (&replica.consensus, replica.consensus.scrub_status());
-            details.level = consensus.level();
+            let erasure = replica.raft.eraser().erase_status();
+            details.level = replica.consensus.level();
             details.memory_bytes = replica.engine.memory_bytes();
-            details.scrubbed = scrub.scrubbed;
-            (details.scrub_stage, details.scrub_problem) = (scrub.stage, scrub.problem);
-            (details.differing, details.disputing) = (consensus.differing(), consensus.disputing());
+            details.scrubbed = erasure.scrubbed;
+            details.scrub_stage = erasure.stage;
+            details.scrub_problem = erasure.problem;
+            details.differing = replica.raft.verdicts().differing();
+            details.disputing = replica.raft.verdicts().disputing();
             details.dead_tokens.clone_from(&replica.dead_tokens);
         }
         details
@@ -56,12 +58,12 @@ impl Service {
     pub(super) fn unreachable_voters(&self) -> Vec<(u64, String)> {
         self.replica
             .get()
-            .map_or_else(Vec::new, |it| it.consensus.unreachable_voters())
+            .map_or_else(Vec::new, |it| it.raft.links().unreachable_voters())
     }
 
     /// Returns the next step of an upgrade, for clients that know no levels.
     pub(crate) fn upgrade_notice(&self) -> Option<String> {
-        let step = self.replica.get()?.consensus.upgrade_step()?;
+        let step = self.replica.get()?.raft.upgrade().upgrade_step()?;
         let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
         (step == UpgradeStep::Finish).then(|| notice.to_owned())
     }
@@ -155,9 +157,9 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     status.state_bytes = replica.consensus.state_bytes();
     status.fsync_p99 = replica.consensus.log().sync_p99();
     status.since_quorum = view.since_quorum;
-    status.since_leader = replica.consensus.since_leader();
+    status.since_leader = replica.raft.contact().since_leader();
     status.transfers = replica.consensus.transfers();
-    status.lags = replica.consensus.lags();
+    status.lags = replica.raft.replication().lags();
     status.members = replica.consensus.members();
     status.log_bytes = replica.consensus.log().disk_bytes();
 }

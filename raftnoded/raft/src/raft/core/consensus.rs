@@ -1,9 +1,15 @@
-//! The consensus status of a member.
+//! The handle of openraft, with the log, the state and the peers that it drives.
+//!
+//! [`Consensus`] answers the questions that every other part has: who leads, who the members are, and what is applied. It
+//! also lends them the layers below. It knows none of those parts, and has none of their state.
 
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -13,25 +19,36 @@ use common::{
     types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer},
 };
 use openraft::{
-    ServerState, async_runtime::WatchReceiver, metrics::RaftServerMetrics, raft::ReadPolicy,
+    Raft, ServerState, async_runtime::WatchReceiver, metrics::RaftServerMetrics, raft::ReadPolicy,
 };
+use tokio::sync::{Semaphore, watch};
 
+use super::{batching::Batcher, reads::ReadIndex, settings::Settings, term_proof::TermProof};
 use crate::{
-    process::failure::Failure,
+    engine::Engine,
+    process::{failure::Failure, tasks::essential},
     raft::{
-        Consensus,
         peer::{
             date::Date,
-            leadership::{ElectionTotals, quorum_age},
+            leadership::{ElectionTotals, Leadership, quorum_age},
+            network::{Context, Factory},
+            standby::{Standby, keep_standby_connections},
+            table::Peers,
+            terms::TermClient,
         },
         space::{free::FreeSpace, policy::HANG_TIMEOUT},
-        storage::log::LogStore,
-        timing::timeouts::Timeouts,
+        storage::{
+            clock::Clock,
+            log::LogStore,
+            machine::{self, Machine, Progress, RaftHandle, files::SnapshotFiles},
+        },
+        timing::{Timing, stretch, timeouts::Timeouts},
         types::{
-            AppliedMembers, LogId, MemberInfo, StoredMembership, TypeConfig,
+            AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TypeConfig,
             blocking::run_blocking,
-            errors::{ReadError, StopReason},
+            errors::{ReadError, StopReason, StopSender},
             majority::is_majority,
+            server_metrics::ServerMetrics,
         },
     },
     state_machine,
@@ -56,7 +73,122 @@ pub struct View {
     pub since_quorum: Option<Duration>,
 }
 
+/// Raft on this member.
+pub struct Consensus {
+    settings: Settings,
+    raft: RaftHandle,
+    server_metrics: ServerMetrics,
+    batcher: Batcher,
+    read_index: ReadIndex,
+    log: LogStore,
+    files: SnapshotFiles,
+    engine: Arc<dyn Engine>,
+    progress: Arc<Progress>,
+    space: Arc<FreeSpace>,
+    clock: Clock,
+    date: Date,
+    peers: Peers,
+    timing: Arc<Timing>,
+    leadership: Arc<Leadership>,
+    /// The feature level of the state when it was last read. It never falls.
+    known_level: AtomicU8,
+    stop: StopSender,
+}
+
 impl Consensus {
+    /// Replays the log, and starts openraft.
+    pub(crate) async fn start(
+        settings: Settings,
+        log: LogStore,
+        mut machine: Machine,
+        files: SnapshotFiles,
+        space: Arc<FreeSpace>,
+    ) -> Result<Arc<Self>, Failure> {
+        let id = settings.member;
+        let (progress, clock) = (machine.progress(), machine.clock());
+        let peers = Peers::default();
+        let timing = Arc::new(Timing::new(id.node, settings.election_timeout));
+        log.report_to(Arc::clone(&timing));
+        let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
+        let stop = watch::Sender::new(None);
+        let context = Arc::new(Context {
+            id,
+            keys: settings.keys.clone(),
+            in_flight: settings.append_in_flight.max(1),
+            timing: Arc::clone(&timing),
+            peers: peers.clone(),
+            standby: Standby::default(),
+            leadership: Arc::clone(&leadership),
+            progress: Arc::clone(&progress),
+            engine: machine.engine(),
+            stop: stop.clone(),
+            snapshot_slot: Semaphore::new(1),
+        });
+        let factory = Factory::new(Arc::clone(&context));
+        let config = Arc::new(settings.to_config()?);
+        let engine = machine.engine();
+        let replayed = machine::replay::replay(log.clone(), &mut machine).await;
+        replayed
+            .map_err(|error| start_failure(error).for_lack_of_space(progress.ran_out_of_space()))?;
+        machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
+        let raft = Raft::new(id.node, config, factory, log.clone(), machine);
+        let raft = stretch::scope(Arc::clone(&timing), raft).await;
+        let raft = raft.map_err(start_failure)?;
+        // With a disk that hangs, the member must still start, and say so.
+        let _ = tokio::time::timeout(timing.timeouts().silence(), published(&raft, &log)).await;
+        let server_metrics = ServerMetrics::start(raft.server_metrics());
+        let following = Arc::clone(&leadership).follow(
+            raft.clone(),
+            server_metrics.clone(),
+            peers.clone(),
+            Arc::clone(&timing),
+        );
+        essential("leadership", following);
+        let standby = keep_standby_connections(Arc::clone(&context), server_metrics.clone());
+        essential("standby connections", standby);
+        let date = Date::default();
+        let own_log = log.clone();
+
+        let new_proof = move || {
+            let (state, context) = (Arc::clone(&context.engine), Arc::clone(&context));
+            TermProof::new(
+                id.node,
+                own_log.clone(),
+                Arc::clone(&context.progress),
+                move || {
+                    state_machine::level(&*state).is_ok_and(|it| Feature::Witnesses.at_level(it))
+                },
+                move |id, info| TermClient::new(&context, id, info),
+            )
+        };
+        Ok(Arc::new(Self {
+            batcher: Batcher::start(
+                raft.clone(),
+                clock.clone(),
+                date.clone(),
+                Arc::clone(&space),
+                Arc::clone(&engine),
+                Arc::clone(&leadership),
+            ),
+            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), new_proof),
+            settings,
+            raft,
+            server_metrics,
+            log,
+            files,
+            engine,
+            progress,
+            space,
+            clock,
+            date,
+            peers,
+            timing,
+            leadership,
+            known_level: AtomicU8::new(0),
+            stop,
+        }))
+    }
+
     /// Returns the leader that this member hears, itself included.
     pub fn leader(&self) -> Option<Leader> {
         let id = self.leadership.leader()?;
@@ -108,7 +240,7 @@ impl Consensus {
             applied: index(metrics.last_applied),
             snapshot: index(metrics.snapshot),
             purged: index(metrics.purged),
-            since_quorum: quorum_age(self.id.node, &metrics),
+            since_quorum: quorum_age(self.node_id(), &metrics),
         }
     }
 
@@ -241,10 +373,6 @@ impl Consensus {
         self.progress.access.load(Ordering::Acquire)
     }
 
-    pub fn node_id(&self) -> u64 {
-        self.id.node
-    }
-
     /// Waits until a read of the engine is linearizable.
     pub async fn read_barrier(&self) -> Result<(), ReadError> {
         self.read_index.wait().await
@@ -272,7 +400,7 @@ impl Consensus {
 
     /// Returns whether this member was elected and knows of no later leader.
     pub fn leads(&self) -> bool {
-        self.server_metrics.borrow_watched().current_leader == Some(self.id.node)
+        self.server_metrics.borrow_watched().current_leader == Some(self.node_id())
     }
 
     /// Returns whether this member leads, but no majority has replied for longer than an election
@@ -281,12 +409,121 @@ impl Consensus {
         self.leadership.has_lost_quorum()
     }
 
-    pub fn log(&self) -> &LogStore {
-        &self.log
+    /// Returns this member with its latest term. The log has each vote before another member learns of it.
+    pub fn own_term(&self) -> Option<Witness> {
+        Some(Witness {
+            cluster: self.id().cluster,
+            id: self.node_id(),
+            term: self.log.vote()?.leader_id.term,
+        })
     }
 
-    pub fn free_space(&self) -> &Arc<FreeSpace> {
-        &self.space
+    /// Returns an index that includes everything that was acknowledged or read before the `follower` looked up its term.
+    pub async fn read_index(&self, follower: Witness) -> Result<u64, ReadError> {
+        if follower.cluster != self.id().cluster {
+            return Err(ReadError::NotLeader);
+        }
+        let is_majority = || {
+            is_majority(
+                &self.server_state().membership_config,
+                &[self.node_id(), follower.id],
+            )
+        };
+        // The lease proves nothing here. It only is the way to get the commit index without a round.
+        if is_majority()
+            && let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
+            && committed.committed_leader_id().term == follower.term
+            && is_majority()
+        {
+            return Ok(committed.index());
+        }
+        self.read_barrier().await?;
+        Ok(self.applied())
+    }
+
+    /// Returns the members of the latest membership, which may not be committed yet, with the
+    /// addresses where this member reaches them.
+    pub(crate) fn effective_members(&self) -> BTreeMap<u64, MemberInfo> {
+        self.reachable_members(&self.server_state().membership_config)
+    }
+
+    /// Returns the members of a membership with the addresses where this member reaches them.
+    pub(crate) fn reachable_members(
+        &self,
+        membership: &StoredMembership,
+    ) -> BTreeMap<u64, MemberInfo> {
+        let members = membership.nodes().map(|(id, info)| {
+            let mut info = info.clone();
+            if let Some(address) = self.peers.address(*id) {
+                info.peer_address = address;
+            }
+            if *id == self.node_id() {
+                // The membership may not have it yet.
+                info.key = self.keys().map(Keys::key);
+            }
+            (*id, info)
+        });
+        members.collect()
+    }
+
+    pub(crate) fn not_leader(&self) -> Error {
+        let leader = self.leader().filter(|leader| leader.id != self.node_id());
+        Error::NotLeader { leader }
+    }
+
+    /// Waits until a majority confirms that this member leads, and until it has applied everything that
+    /// was committed before.
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
+        match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),
+            Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
+            Ok(Err(ReadError::NoQuorum)) | Err(_) => Err(Error::NoLeader {
+                reason: "no majority confirms that this member leads".to_owned(),
+            }),
+        }
+    }
+
+    /// Returns the feature level of the state.
+    pub fn level(&self) -> FeatureLevel {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let level = state_machine::level(&*self.engine).unwrap_or(0);
+        level.max(self.known_level.fetch_max(level, Ordering::Relaxed))
+    }
+
+    /// Returns whether the state has a feature level. It reads the state only until it does.
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
+        level <= self.known_level.load(Ordering::Relaxed) || level <= self.level()
+    }
+
+    /// Returns whether the level of the state has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.has_level(feature.level())
+    }
+
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.log.waiting() >= HANG_TIMEOUT
+    }
+
+    pub(crate) fn purged(&self) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let purged = metrics.borrow_watched().purged;
+        purged.map(|id| id.index())
+    }
+
+    /// Asks openraft to purge the log up to an index. It does so when no follower is reading those entries.
+    pub(crate) async fn purge_log(&self, upto: u64) -> Result<(), Error> {
+        let asked = self.raft.trigger().purge_log(upto).await;
+        asked.map_err(|_| Error::ShuttingDown)
+    }
+
+    /// Gives [`must_stop`](Self::must_stop) its reason.
+    pub(crate) fn request_stop(&self, reason: StopReason) {
+        self.stop.send_replace(Some(reason));
+    }
+
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        self.stop.borrow().is_some()
     }
 
     /// Waits until consensus has stopped because of a fault, and returns the reason.
@@ -319,110 +556,76 @@ impl Consensus {
         run_blocking(move || log.close()).await?
     }
 
-    /// Returns this member with its latest term. The log has each vote before another member learns of it.
-    pub fn witness(&self) -> Option<Witness> {
-        Some(Witness {
-            cluster: self.id.cluster,
-            id: self.id.node,
-            term: self.log.vote()?.leader_id.term,
-        })
+    pub fn node_id(&self) -> u64 {
+        self.id().node
     }
 
-    /// Returns an index that includes everything that was acknowledged or read before `witness` was created.
-    pub async fn read_index(&self, witness: Witness) -> Result<u64, ReadError> {
-        if witness.cluster != self.id.cluster {
-            return Err(ReadError::NotLeader);
-        }
-        let is_majority = || {
-            is_majority(
-                &self.server_state().membership_config,
-                &[self.id.node, witness.id],
-            )
-        };
-        // The lease proves nothing here. It only is the way to get the commit index without a round.
-        if is_majority()
-            && let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
-            && committed.committed_leader_id().term == witness.term
-            && is_majority()
-        {
-            return Ok(committed.index());
-        }
-        self.read_barrier().await?;
-        Ok(self.applied())
+    pub fn log(&self) -> &LogStore {
+        &self.log
     }
 
-    /// Returns the members of the latest membership, which may not be committed yet, with the
-    /// addresses where this member reaches them.
-    pub(crate) fn effective_members(&self) -> BTreeMap<u64, MemberInfo> {
-        self.reachable_members(&self.server_state().membership_config)
+    pub fn free_space(&self) -> &Arc<FreeSpace> {
+        &self.space
     }
 
-    /// Returns the members of a membership with the addresses where this member reaches them.
-    pub(crate) fn reachable_members(
-        &self,
-        membership: &StoredMembership,
-    ) -> BTreeMap<u64, MemberInfo> {
-        let members = membership.nodes().map(|(id, info)| {
-            let mut info = info.clone();
-            if let Some(address) = self.peers.address(*id) {
-                info.peer_address = address;
-            }
-            if *id == self.id.node {
-                // The membership may not have it yet.
-                info.key = self.keys().map(Keys::key);
-            }
-            (*id, info)
-        });
-        members.collect()
+    pub(crate) fn id(&self) -> MemberId {
+        self.settings.member
     }
 
-    pub(crate) fn not_leader(&self) -> Error {
-        let leader = self.leader().filter(|leader| leader.id != self.id.node);
-        Error::NotLeader { leader }
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
     }
 
-    /// Waits until a majority confirms that this member leads, and until it has applied everything that
-    /// was committed before.
-    pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
-        match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),
-            Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
-            Ok(Err(ReadError::NoQuorum)) | Err(_) => Err(Error::NoLeader {
-                reason: "no majority confirms that this member leads".to_owned(),
-            }),
-        }
+    pub(crate) fn raft(&self) -> &RaftHandle {
+        &self.raft
     }
 
-    /// Returns the feature level of the state.
-    pub fn level(&self) -> FeatureLevel {
-        // If the state cannot be read, the member stops when it applies the next entry.
-        let level = state_machine::level(&*self.engine).unwrap_or(0);
-        level.max(self.levels.known.fetch_max(level, Ordering::Relaxed))
+    pub(crate) fn server_metrics(&self) -> &ServerMetrics {
+        &self.server_metrics
     }
 
-    /// Returns whether the state has a feature level. It reads the state only until it does.
-    pub fn has_level(&self, level: FeatureLevel) -> bool {
-        level <= self.levels.known.load(Ordering::Relaxed) || level <= self.level()
+    pub(crate) fn batcher(&self) -> &Batcher {
+        &self.batcher
     }
 
-    /// Returns whether the level of the state has a feature.
-    pub fn has(&self, feature: Feature) -> bool {
-        self.has_level(feature.level())
+    pub(crate) fn files(&self) -> &SnapshotFiles {
+        &self.files
     }
 
-    pub(crate) fn disk_hangs(&self) -> bool {
-        self.log.waiting() >= HANG_TIMEOUT
+    pub(crate) fn engine(&self) -> &Arc<dyn Engine> {
+        &self.engine
     }
 
-    pub(crate) fn purged(&self) -> Option<u64> {
-        let metrics = self.raft.metrics();
-        let purged = metrics.borrow_watched().purged;
-        purged.map(|id| id.index())
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub(crate) fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(crate) fn timing(&self) -> &Arc<Timing> {
+        &self.timing
+    }
+
+    pub(crate) fn leadership(&self) -> &Arc<Leadership> {
+        &self.leadership
     }
 }
 
 pub(crate) fn start_failure(error: impl std::fmt::Display) -> Failure {
     let message = format!("cannot start from the log and state on disk: {error}");
     Failure::new(1, message)
+}
+
+/// Waits until the metrics of openraft show the stored state. Until its task has run, they name term 0 and no members.
+async fn published(raft: &RaftHandle, log: &LogStore) {
+    let term = log.vote().map_or(0, |vote| vote.leader_id.term);
+    let mut metrics = raft.metrics();
+    while metrics.borrow_and_update().current_term < term {
+        // A fault is reported by `Consensus::stopped`.
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
 }

@@ -19,14 +19,14 @@
 //! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
 //! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use futures::StreamExt;
 use openraft::{async_runtime::WatchReceiver, raft::TransferLeaderRequest};
 use tokio::{sync::watch, time::Instant};
 
+use super::{consensus::Consensus, keyring::Keyring};
 use crate::raft::{
-    Consensus,
     peer::{
         leadership::LeaderTerm,
         protocol::{self, Channel, ControlConnection, Expected, Reply, Request},
@@ -57,26 +57,47 @@ const ENDING_CALLS: u32 = 20;
 /// suspended and replaced may be killed later.
 const LATE_PROOF: Duration = Duration::from_millis(100);
 
-/// The last log ids of the members that asked for votes.
-pub(crate) type VoteRequests = watch::Sender<BTreeMap<u64, Option<LogId>>>;
+/// Replaces a leader whose process has died.
+pub(crate) struct Failover {
+    consensus: Arc<Consensus>,
+    keyring: Arc<Keyring>,
+    /// The last log ids of the members that asked for votes.
+    vote_requests: watch::Sender<BTreeMap<u64, Option<LogId>>>,
+}
 
-impl Consensus {
+impl Failover {
+    pub(crate) fn new(consensus: &Arc<Consensus>, keyring: &Arc<Keyring>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            keyring: Arc::clone(keyring),
+            vote_requests: watch::Sender::default(),
+        })
+    }
+
+    /// Notes that another member runs for leader, with a log that ends at `last`.
+    pub(crate) fn note_vote_request(&self, from: u64, last: Option<LogId>) {
+        self.vote_requests.send_modify(|all| {
+            all.insert(from, last);
+        });
+    }
+
     /// Watches the leader's process, and runs for leader when it has died. Ends with consensus.
-    pub(crate) async fn watch_leader_process(self) {
-        let mut metrics = self.server_metrics.clone();
+    pub(crate) async fn watch_leader_process(self: Arc<Self>) {
+        let mut metrics = self.consensus.server_metrics().clone();
         loop {
             let (leader, vote) = {
                 let metrics = metrics.borrow_watched();
                 (metrics.current_leader, metrics.vote)
             };
-            let other = leader.filter(|leader| *leader != self.id.node && vote.is_committed());
+            let other =
+                leader.filter(|leader| *leader != self.consensus.node_id() && vote.is_committed());
             let Some(leader) = other else {
                 if metrics.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
-            let mut changes = self.server_metrics.clone();
+            let mut changes = self.consensus.server_metrics().clone();
             let vote_changed = async {
                 while changes.changed().await.is_ok() {
                     if changes.borrow_watched().vote != vote {
@@ -85,15 +106,15 @@ impl Consensus {
                 }
                 false
             };
-            let consensus = self.clone();
-            let mut death = Box::pin(async move { consensus.process_death(leader).await });
+            let failover = Arc::clone(&self);
+            let mut death = Box::pin(async move { failover.process_death(leader).await });
             let proof = tokio::select! {
                 changed = vote_changed => {
                     if !changed {
                         return;
                     }
                     // The history of elections should name the right cause.
-                    let leadership = self.leadership.clone();
+                    let leadership = self.consensus.leadership().clone();
                     tokio::spawn(async move {
                         if tokio::time::timeout(LATE_PROOF, death).await.is_ok() {
                             leadership.process_ended(LeaderTerm::from(&vote));
@@ -103,7 +124,9 @@ impl Consensus {
                 }
                 proof = &mut death => proof,
             };
-            self.leadership.process_ended(LeaderTerm::from(&vote));
+            self.consensus
+                .leadership()
+                .process_ended(LeaderTerm::from(&vote));
             let term = vote.leader_id().term;
             tracing::warn!(leader, proof, term, "the leader's process is gone");
             self.run_for_leader(leader, &vote).await;
@@ -148,12 +171,12 @@ impl Consensus {
 
     /// Waits for the address of a member. A new follower knows its leader before it has the membership.
     async fn wait_for_address(&self, id: u64) -> io::Result<String> {
-        let mut metrics = self.server_metrics.clone();
+        let mut metrics = self.consensus.server_metrics().clone();
         loop {
             let membership = metrics.borrow_watched().membership_config.clone();
             // Another task updates the table of peers, so it may lag.
             let listed = || Some(membership.get_node(&id)?.peer_address.clone());
-            if let Some(address) = self.peers.address(id).or_else(listed) {
+            if let Some(address) = self.consensus.peers().address(id).or_else(listed) {
                 return Ok(address);
             }
             metrics.changed().await.map_err(io::Error::other)?;
@@ -163,50 +186,65 @@ impl Consensus {
     async fn call_leader(&self, leader: u64) -> io::Result<(Reply, ControlConnection)> {
         let address = self.wait_for_address(leader).await?;
         let request = Request::Open {
-            from: self.id,
+            from: self.consensus.id(),
             to: leader,
             channel: Channel::Watch,
         };
         let expected = self
+            .keyring
             .key_of(leader)
             .map_or(Expected::Certified, Expected::Key);
-        let call = protocol::call(self.keys(), &address, expected, request, Timeouts::CALL);
+        let call = protocol::call(
+            self.consensus.keys(),
+            &address,
+            expected,
+            request,
+            Timeouts::CALL,
+        );
         let (connection, reply) = call.await?;
         Ok((reply, protocol::open(connection)))
     }
 
     /// Runs for leader until there is a settled one, or until the election timeout takes over.
     async fn run_for_leader(&self, dead: u64, vote: &Vote) {
-        self.timing.expect_election();
+        self.consensus.timing().expect_election();
         // On any member but the named one, this request only drops the lease.
         let drop_lease = TransferLeaderRequest::new(*vote, dead, None);
-        if self.raft.handle_transfer_leader(drop_lease).await.is_err() {
+        if self
+            .consensus
+            .raft()
+            .handle_transfer_leader(drop_lease)
+            .await
+            .is_err()
+        {
             return;
         }
         self.vote_requests.send_modify(BTreeMap::clear);
         let began = Instant::now();
-        let mut metrics = self.server_metrics.clone();
+        let mut metrics = self.consensus.server_metrics().clone();
         let mut requests = self.vote_requests.subscribe();
         let mut seen = *vote;
         let mut not_before = began;
         let mut pause = FIRST_PAUSE;
-        while began.elapsed() < self.timeouts().reply() {
-            let timeouts = self.timeouts();
+        while began.elapsed() < self.consensus.timeouts().reply() {
+            let timeouts = self.consensus.timeouts();
             let (now, membership) = {
                 let metrics = metrics.borrow_watched();
                 (metrics.vote, metrics.membership_config.clone())
             };
-            let is_voter = membership.voter_ids().any(|id| id == self.id.node);
+            let is_voter = membership
+                .voter_ids()
+                .any(|id| id == self.consensus.node_id());
             let (own, committed) = {
-                let data = self.raft.data_metrics();
+                let data = self.consensus.raft().data_metrics();
                 let data = data.borrow_watched();
                 (data.last_log, data.local_committed)
             };
-            if !is_voter || is_settled(self.id.node, vote, &now, committed) {
+            if !is_voter || is_settled(self.consensus.node_id(), vote, &now, committed) {
                 return;
             }
             // The metrics show a vote only after its sync.
-            let is_voting = self.log.vote() != Some(now);
+            let is_voting = self.consensus.log().vote() != Some(now);
             if is_voting || (now != *vote && now.is_committed()) {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
@@ -222,7 +260,7 @@ impl Consensus {
                 }
                 let first = membership
                     .voter_ids()
-                    .filter(|id| *id < self.id.node && *id != dead && can_win(*id))
+                    .filter(|id| *id < self.consensus.node_id() && *id != dead && can_win(*id))
                     .count();
                 not_before
                     + TURN.max(timeouts.allowance()) * u32::try_from(first).unwrap_or(u32::MAX)
@@ -231,7 +269,7 @@ impl Consensus {
                 turn
             } else {
                 tracing::debug!(term = now.leader_id().term, "running for leader");
-                if self.raft.trigger().elect(true).await.is_err() {
+                if self.consensus.raft().trigger().elect(true).await.is_err() {
                     return;
                 }
                 // Another attempt discards the pre-votes that this one has collected.

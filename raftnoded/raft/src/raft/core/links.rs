@@ -7,6 +7,7 @@
 use std::{
     collections::BTreeSet,
     io,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -16,13 +17,14 @@ use common::{
 };
 use futures::future::join_all;
 
+use super::consensus::Consensus;
 use crate::raft::{
-    Consensus,
     peer::{
         date::wall_clock,
         protocol::{self, Expected, Reply, Request},
         table::Checks,
     },
+    space::capacity::Capacity,
     timing::Timeouts,
     types::{MemberInfo, majority::is_majority},
 };
@@ -40,16 +42,27 @@ fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::ConnectionRefused
 }
 
-impl Consensus {
+/// Checks the links of this member. The table of peers has the results.
+pub struct Links {
+    consensus: Arc<Consensus>,
+}
+
+impl Links {
+    pub(crate) fn new(consensus: &Arc<Consensus>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+        })
+    }
+
     /// Checks the links to the other voters. Ends with consensus.
-    pub(crate) async fn check_links(self) {
-        let mut metrics = self.server_metrics.clone();
+    pub(crate) async fn check_links(self: Arc<Self>) {
+        let mut metrics = self.consensus.server_metrics().clone();
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let checking = async {
             loop {
-                let is_well = self.check_all_links().await && self.date.is_known();
+                let is_well = self.check_all_links().await && self.consensus.date().is_known();
                 let pause = if is_well { INTERVAL } else { RETRY_INTERVAL };
-                let _ = tokio::time::timeout(pause, self.date.wanted()).await;
+                let _ = tokio::time::timeout(pause, self.consensus.date().wanted()).await;
             }
         };
         tokio::select! {
@@ -60,16 +73,18 @@ impl Consensus {
 
     /// Returns whether all links work, also those that the voters report on.
     async fn check_all_links(&self) -> bool {
-        let membership = self.server_state().membership_config;
+        let membership = self.consensus.server_state().membership_config;
         let voters = Vec::from_iter(membership.voter_ids());
-        self.date.set_voters(&voters, self.id.node);
+        self.consensus
+            .date()
+            .set_voters(&voters, self.consensus.node_id());
         // Only the leader connects to learners, and the next one may have no name server.
         for (_, learner) in membership.nodes().filter(|(id, _)| !voters.contains(id)) {
             names::refresh(&learner.peer_address);
         }
         let others = membership
             .nodes()
-            .filter(|(id, _)| voters.contains(id) && **id != self.id.node);
+            .filter(|(id, _)| voters.contains(id) && **id != self.consensus.node_id());
         let checks = others.map(|(id, info)| self.check_link(*id, info));
         !join_all(Vec::from_iter(checks)).await.contains(&false)
     }
@@ -79,24 +94,25 @@ impl Consensus {
             .try_ports(id, info)
             .await
             .unwrap_or_else(|failed| Checks {
-                failures: self.peers.checks(id).failures.saturating_add(1),
+                failures: self.consensus.peers().checks(id).failures.saturating_add(1),
                 ..failed
             });
         let is_well = checks.failures == 0 && checks.reported.is_empty();
-        self.peers.set_checks(id, checks);
+        self.consensus.peers().set_checks(id, checks);
         is_well
     }
 
     /// Checks both ports of a voter once.
     async fn try_ports(&self, to: u64, info: &MemberInfo) -> Result<Checks, Checks> {
         let address = self
-            .peers
+            .consensus
+            .peers()
             .address(to)
             .unwrap_or_else(|| info.peer_address.clone());
-        let (cluster, mut asked) = (self.id.cluster, Instant::now());
+        let (cluster, mut asked) = (self.consensus.id().cluster, Instant::now());
         let call = async |request| {
             let called = protocol::call(
-                self.keys(),
+                self.consensus.keys(),
                 &address,
                 Expected::member(info),
                 request,
@@ -108,8 +124,8 @@ impl Consensus {
         let mut called = call(Request::Measure { cluster, to }).await;
         if called.is_ok() {
             // The handshakes of TCP and TLS take a round trip each.
-            let trips = 2 + u32::from(self.keys().is_some());
-            self.timing.replied(to, asked, trips);
+            let trips = 2 + u32::from(self.consensus.keys().is_some());
+            self.consensus.timing().replied(to, asked, trips);
         }
         // An earlier release refuses what it does not know.
         if let Ok((_, Reply::Refused { .. })) = called {
@@ -136,11 +152,11 @@ impl Consensus {
             }
             Ok(_) | Err(_) => return Err(Checks::failed_at(&address, false)),
         };
-        self.peers.set_capacity(to, capacity);
+        self.consensus.peers().set_capacity(to, capacity);
         let has_other_ca = peer
-            .zip(self.keys())
+            .zip(self.consensus.keys())
             .is_some_and(|(peer, keys)| peer.ca_certificate(keys.ca()).is_none());
-        self.date.note(to, asked, date);
+        self.consensus.date().note(to, asked, date);
         match protocol::connect(&info.client_address).await {
             Ok(_) => Ok(Checks {
                 reported,
@@ -151,50 +167,56 @@ impl Consensus {
         }
     }
 
-    pub(crate) fn answer_check(&self, request: &Request) -> Reply {
-        let (date, unreachable) = (
-            wall_clock(),
-            self.unreachable_voters().iter().map(|it| it.0).collect(),
-        );
-        match request {
-            Request::Measure { .. } => Reply::Measured {
+    /// Answers the check of another member. An earlier release asks for no `capacity`.
+    pub(crate) fn answer_check(&self, capacity: Option<Capacity>) -> Reply {
+        let date = wall_clock();
+        let unreachable = self
+            .unreachable_voters()
+            .into_iter()
+            .map(|(id, _)| id)
+            .collect();
+        match capacity {
+            Some(capacity) => Reply::Measured {
                 date,
                 unreachable,
-                capacity: self.capacity(),
+                capacity,
             },
-            _ => Reply::Checked { date, unreachable },
+            None => Reply::Checked { date, unreachable },
         }
     }
 
     /// Returns the voters to which this member cannot connect, each with the address that fails. They may also be down.
     pub fn unreachable_voters(&self) -> Vec<(u64, String)> {
-        let membership = self.server_state().membership_config;
-        let all = membership.voter_ids().map(|id| (id, self.peers.checks(id)));
+        let membership = self.consensus.server_state().membership_config;
+        let all = membership
+            .voter_ids()
+            .map(|id| (id, self.consensus.peers().checks(id)));
         let broken = all.filter(|(_, checks)| checks.failures >= FAILURES);
         broken.map(|(id, checks)| (id, checks.address)).collect()
     }
 
     /// Returns whether this member hears a leader, but its last attempt to connect to it has failed.
     pub fn doubts_link_to_leader(&self) -> bool {
-        self.leadership
+        self.consensus
+            .leadership()
             .leader()
-            .is_some_and(|id| !self.peers.is_measured(id))
+            .is_some_and(|id| !self.consensus.peers().is_measured(id))
     }
 
     /// Returns whether so many processes have ended that no member can have a majority.
     pub fn is_majority_down(&self) -> bool {
-        let membership = self.server_state().membership_config;
+        let membership = self.consensus.server_state().membership_config;
         let others = membership
             .voter_ids()
-            .filter(|id| !self.peers.checks(*id).is_down);
+            .filter(|id| !self.consensus.peers().checks(*id).is_down);
         !is_majority(&membership, &Vec::from_iter(others))
     }
 
     /// Reports that the replacement of the CA is not complete.
-    pub(crate) fn authority_problem(&self) -> Option<Problem> {
-        let membership = self.server_state().membership_config;
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let membership = self.consensus.server_state().membership_config;
         let voters = membership.voter_ids();
-        let others = voters.filter(|id| self.peers.checks(*id).has_other_ca);
+        let others = voters.filter(|id| self.consensus.peers().checks(*id).has_other_ca);
         let names = Vec::from_iter(others.filter_map(|id| Some(&*membership.get_node(&id)?.name)));
         (!names.is_empty()).then(|| {
             let names = names.join(", ");
@@ -206,7 +228,7 @@ impl Consensus {
 
     /// Returns whether one of these voters cannot connect to another one.
     pub(crate) fn has_broken_link(&self, voters: &BTreeSet<u64>) -> bool {
-        let mut all = voters.iter().map(|id| self.peers.checks(*id));
+        let mut all = voters.iter().map(|id| self.consensus.peers().checks(*id));
         all.any(|it| it.failures >= FAILURES || it.reported.iter().any(|to| voters.contains(to)))
     }
 }

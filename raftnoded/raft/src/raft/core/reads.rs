@@ -1,7 +1,8 @@
 //! Confirms the linearizable reads of the leader.
 //!
 //! Reads wait for the read index (Ongaro's dissertation, section 6.4). One round confirms all reads that were waiting
-//! when it began. The leader asks a few [`Witnesses`]. If one is slow or disagrees, openraft sends heartbeats to all.
+//! when it began. The leader tries a [`TermProof`] with a few voters. If one is slow or disagrees, openraft sends
+//! heartbeats to all.
 //!
 //! Rounds may [overlap](crate::process::overlap). Each has its own connections, so no answer counts for a later round.
 
@@ -14,7 +15,7 @@ use openraft::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::term_proof::Witnesses;
+use super::term_proof::TermProof;
 use crate::{
     process::{overlap::serve_rounds, patience::Patience, tasks},
     raft::{
@@ -24,7 +25,7 @@ use crate::{
     },
 };
 
-/// The minimum time that the witnesses get before all members are asked.
+/// The minimum time that the few voters get before all members are asked.
 const HEAD_START: Duration = Duration::from_millis(5);
 
 type Confirmed = Result<(), ReadError>;
@@ -38,10 +39,10 @@ impl ReadIndex {
     pub(crate) fn start<C: AskTerm>(
         raft: RaftHandle,
         leadership: Arc<Leadership>,
-        witnesses: impl Fn() -> Witnesses<C> + Send + Sync + 'static,
+        new_proof: impl Fn() -> TermProof<C> + Send + Sync + 'static,
     ) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
-        tasks::essential("reads", confirm_reads(raft, leadership, witnesses, waiting));
+        tasks::essential("reads", confirm_reads(raft, leadership, new_proof, waiting));
         Self(queue)
     }
 
@@ -59,16 +60,16 @@ impl ReadIndex {
 async fn confirm_reads<C: AskTerm>(
     raft: RaftHandle,
     leadership: Arc<Leadership>,
-    new_witnesses: impl Fn() -> Witnesses<C>,
+    new_proof: impl Fn() -> TermProof<C>,
     waiting: mpsc::UnboundedReceiver<oneshot::Sender<Confirmed>>,
 ) {
     let (idle, raft, leadership) = (&Mutex::new(Vec::new()), &raft, &*leadership);
-    let new = || (new_witnesses(), Patience::new(HEAD_START));
+    let new = || (new_proof(), Patience::new(HEAD_START));
     let round = |reads: Vec<oneshot::Sender<Confirmed>>| {
-        let (mut witnesses, mut patience) = idle.lock().pop().unwrap_or_else(new);
+        let (mut proof, mut patience) = idle.lock().pop().unwrap_or_else(new);
         async move {
-            let result = confirm(raft, leadership, &mut witnesses, &mut patience).await;
-            idle.lock().push((witnesses, patience));
+            let result = confirm(raft, leadership, &mut proof, &mut patience).await;
+            idle.lock().push((proof, patience));
             for confirmed in reads {
                 let _ = confirmed.send(result.clone());
             }
@@ -80,17 +81,17 @@ async fn confirm_reads<C: AskTerm>(
 async fn confirm(
     raft: &RaftHandle,
     leadership: &Leadership,
-    witnesses: &mut Witnesses<impl AskTerm>,
+    proof: &mut TermProof<impl AskTerm>,
     patience: &mut Patience,
 ) -> Confirmed {
     // Boxed, because each round would copy its large future.
     let by_all = || Box::pin(ask_all(raft, leadership));
     let result = {
-        let mut by_few = pin!(witnesses.confirm(raft));
+        let mut by_few = pin!(proof.confirm(raft));
         match patience.wait(by_few.as_mut()).await {
             Some(true) => None,
             Some(false) => Some(by_all().await),
-            // All members may be far away, so the witnesses can still be first.
+            // All members may be far away, so the few can still be first.
             None => tokio::select! {
                 biased;
                 true = by_few => None,
@@ -98,9 +99,7 @@ async fn confirm(
             },
         }
     };
-    result
-        .inspect(|_| witnesses.replace_failed())
-        .unwrap_or(Ok(()))
+    result.inspect(|_| proof.replace_failed()).unwrap_or(Ok(()))
 }
 
 /// Confirms a round with heartbeats.

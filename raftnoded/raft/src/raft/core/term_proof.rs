@@ -1,12 +1,12 @@
 //! The read index without a round of heartbeats.
 //!
-//! A read needs proof that no later leader was elected before the read began. A *witness* is a member that looks up the
-//! term of its vote after the read began. If the leader and its witnesses are a majority, and none of them had voted in
-//! a later term, that is the proof. It needs no clock.
+//! A read needs proof that no later leader was elected before the read began. So members look up the term of their vote
+//! after the read began. If they are a majority with the leader, and none of them has voted in a later term, that is the
+//! proof. It needs no clock.
 //!
-//! A follower that asks for the read index is itself a witness, which suffices with up to three voters. For reads that
-//! the leader serves, it asks as few [`Witnesses`] as it needs. They answer without openraft, whose heartbeats
-//! are most of the work of a single read.
+//! A follower that asks for the read index sends its own term, which suffices with up to three voters. For reads that the
+//! leader serves, a [`TermProof`] asks as few voters as it needs. They answer without openraft, whose heartbeats are most
+//! of the work of a single read.
 
 use std::sync::Arc;
 
@@ -42,8 +42,8 @@ impl<C: AskTerm> Voter<C> {
     }
 }
 
-/// The voters that the leader asks for their term.
-pub(crate) struct Witnesses<C> {
+/// Proves that the term of this leader is still the latest, by asking voters for theirs.
+pub(crate) struct TermProof<C> {
     own_id: u64,
     log: LogStore,
     progress: Arc<Progress>,
@@ -56,7 +56,7 @@ pub(crate) struct Witnesses<C> {
     needed: usize,
 }
 
-impl<C: AskTerm> Witnesses<C> {
+impl<C: AskTerm> TermProof<C> {
     /// Once `is_supported` has returned true, it is not called again.
     pub(crate) fn new(
         own_id: u64,
@@ -82,7 +82,7 @@ impl<C: AskTerm> Witnesses<C> {
     }
 
     /// Waits until the state contains everything that was acknowledged or read before this call. Returns false if the
-    /// witnesses cannot prove that. It is safe to cancel, and has no timeout.
+    /// voters cannot prove that. It is safe to cancel, and has no timeout.
     pub(crate) async fn confirm(&mut self, raft: &RaftHandle) -> bool {
         let Some((term, membership)) = leading(raft).filter(|_| (self.is_supported)()) else {
             self.choose(Arc::default());

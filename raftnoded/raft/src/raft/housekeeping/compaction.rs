@@ -10,7 +10,7 @@
 //! flushed less often, because merging a few small tables into it would rewrite far more than they hold.
 
 use std::{
-    sync::atomic::Ordering,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -19,7 +19,10 @@ use common::{Error, types::Lag};
 use super::retention::Retention;
 use crate::{
     process::disk::Level,
-    raft::{Consensus, peer::catch_up::CatchUp},
+    raft::{
+        core::{consensus::Consensus, replication::Replication},
+        peer::catch_up::CatchUp,
+    },
 };
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -32,20 +35,35 @@ const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a waiting client's snapshot is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-impl Consensus {
+/// Takes snapshots, and purges the log.
+pub struct Compactor {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+}
+
+impl Compactor {
+    pub(crate) fn new(consensus: &Arc<Consensus>, replication: &Arc<Replication>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+        })
+    }
+
     /// [Compacts](Self::compact) for an operator. Members whose last snapshot has failed get another one at once.
     pub async fn trigger_snapshot(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
-        self.peers.all_catch_ups(|it| it.resume(Instant::now()));
+        self.consensus
+            .peers()
+            .all_catch_ups(|it| it.resume(Instant::now()));
         self.compact(until).await
     }
 
     /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last
     /// one purged.
     pub(crate) async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
-        let (began, goal) = (Instant::now(), self.applied());
-        let durable = || self.progress.durable.load(Ordering::Acquire);
+        let (began, goal) = (Instant::now(), self.consensus.applied());
+        let durable = || self.consensus.progress().durable();
         while durable() <= goal {
-            let asked = self.raft.trigger().snapshot().await;
+            let asked = self.consensus.raft().trigger().snapshot().await;
             asked.map_err(|_| Error::ShuttingDown)?;
             let again = Instant::now() + FAST_RETRY_INTERVAL;
             while durable() <= goal && Instant::now() < again {
@@ -57,30 +75,36 @@ impl Consensus {
             }
         }
         // A member that has no room for the log may have room for the snapshot, if keys were deleted since.
-        let is_stuck =
-            |lag: &Lag| lag.matched < Some(goal) && self.peers.disk(lag.id) >= Level::Full;
+        let is_stuck = |lag: &Lag| {
+            lag.matched < Some(goal) && self.consensus.peers().disk(lag.id) >= Level::Full
+        };
         // One that is only slow catches up in this time.
         let patience = until.min(began + Lag::MAX_BEHIND);
-        while self.lags().iter().any(is_stuck) && Instant::now() < patience {
+        while self.replication.lags().iter().any(is_stuck) && Instant::now() < patience {
             tokio::time::sleep(POLL_EVERY).await;
         }
         let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
-        let mut retain = self.settings.compaction.retain;
-        for lag in self.lags().into_iter().filter(is_stuck) {
-            self.peers.catch_up(lag.id, CatchUp::release_log);
+        let mut retain = self.consensus.settings().compaction.retain;
+        for lag in self.replication.lags().into_iter().filter(is_stuck) {
+            self.consensus
+                .peers()
+                .catch_up(lag.id, CatchUp::release_log);
             retain = 0;
         }
-        let upto = || self.spare_needed(self.purgeable(retain));
+        let upto = || self.consensus.peers().spare_needed(self.purgeable(retain));
         while self.purge(upto()).await? && Instant::now() < wait_until {
             tokio::time::sleep(POLL_EVERY).await;
         }
-        Ok((durable().saturating_sub(1), self.purged()))
+        Ok((durable().saturating_sub(1), self.consensus.purged()))
     }
 
     /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
     fn purgeable(&self, retain: u64) -> Option<u64> {
-        let durable = self.progress.durable.load(Ordering::Acquire);
-        self.log.purgeable(retain).min(durable.checked_sub(1))
+        let durable = self.consensus.progress().durable();
+        self.consensus
+            .log()
+            .purgeable(retain)
+            .min(durable.checked_sub(1))
     }
 
     /// Requests a purge up to an index. Returns whether there was anything.
@@ -88,38 +112,44 @@ impl Consensus {
         let Some(upto) = upto else {
             return Ok(false);
         };
-        if self.purged() >= Some(upto) {
+        if self.consensus.purged() >= Some(upto) {
             return Ok(false);
         }
-        let asked = self.raft.trigger().purge_log(upto).await;
-        asked.map_err(|_| Error::ShuttingDown)?;
+        self.consensus.purge_log(upto).await?;
         Ok(true)
     }
 
     /// Compacts the log whenever it is due, until consensus stops.
-    pub(crate) async fn compact_regularly(self) {
-        let compaction = self.settings.compaction;
+    pub(crate) async fn compact_regularly(self: Arc<Self>) {
+        let compaction = self.consensus.settings().compaction;
         let mut asked: Option<Instant> = None;
         let mut before = 0;
-        let mut retention = Retention::default();
+        let mut retention = Retention::new(&self.consensus, &self.replication);
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            let durable = self.progress.durable.load(Ordering::Acquire);
+            let durable = self.consensus.progress().durable();
             if durable > before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
                 asked = None;
             }
             before = durable;
-            let size = self.state_bytes();
-            let behind = self.log.bytes_from(durable);
-            let is_due =
-                asked.is_none() && self.applied() >= durable && behind >= compaction.due(size);
-            let fits = is_due && self.space.has(self.engine.persist_bytes());
-            self.space.set_snapshot_postponed(is_due && !fits);
-            if fits && self.raft.trigger().snapshot().await.is_ok() {
+            let size = self.consensus.state_bytes();
+            let behind = self.consensus.log().bytes_from(durable);
+            let is_due = asked.is_none()
+                && self.consensus.applied() >= durable
+                && behind >= compaction.due(size);
+            let fits = is_due
+                && self
+                    .consensus
+                    .free_space()
+                    .has(self.consensus.engine().persist_bytes());
+            self.consensus
+                .free_space()
+                .set_snapshot_postponed(is_due && !fits);
+            if fits && self.consensus.raft().trigger().snapshot().await.is_ok() {
                 asked = Some(Instant::now());
             }
-            let upto = self.retain(&mut retention, self.purgeable(compaction.retain));
-            if !self.is_running() || self.purge(upto).await.is_err() {
+            let upto = retention.retain(self.purgeable(compaction.retain));
+            if !self.consensus.is_running() || self.purge(upto).await.is_err() {
                 return;
             }
         }

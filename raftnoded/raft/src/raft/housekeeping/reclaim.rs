@@ -1,8 +1,8 @@
 //! Keeps room for the files that the store is going to write, and frees disk space when it is short.
 //!
 //! A delete alone frees nothing: the value stays in the log, and in a snapshot or a table. The store must first write
-//! new files. So the room for them is [measured](Consensus::measure_regularly), and does not count as free. While
-//! space is low, each member [writes them](Consensus::reclaim_regularly) without waiting for more log.
+//! new files. So the room for them is [measured](Reclaimer::measure_regularly), and does not count as free. While
+//! space is low, each member [writes them](Reclaimer::reclaim_regularly) without waiting for more log.
 //!
 //! A follower that lacks room stops at an entry that adds data, and never reaches the deletes behind it. So the leader
 //! compacts for it, too, and purges its log when the data has shrunk. The follower then gets a snapshot.
@@ -16,13 +16,17 @@ use std::{
 use common::types::Lag;
 use tokio::time::sleep;
 
+use super::{compaction::Compactor, voters::VoterSpace};
 use crate::{
     engine::Rewritten,
     process::{
         disk::Level,
         thresholds::{reserve, snapshot},
     },
-    raft::{Consensus, types::blocking::run_blocking},
+    raft::{
+        core::{consensus::Consensus, replication::Replication},
+        types::blocking::run_blocking,
+    },
 };
 
 /// The pause after a measurement, as a multiple of its duration.
@@ -67,18 +71,46 @@ fn has_shrunk(bytes: u64, largest: u64, is_incremental: bool) -> bool {
     bytes < largest - shrinkage.of(largest)
 }
 
-impl Consensus {
+/// Turns deletes into free disk space.
+pub struct Reclaimer {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+    compactor: Arc<Compactor>,
+    voter_space: Arc<VoterSpace>,
+}
+
+impl Reclaimer {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        replication: &Arc<Replication>,
+        compactor: &Arc<Compactor>,
+        voter_space: &Arc<VoterSpace>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+            compactor: Arc::clone(compactor),
+            voter_space: Arc::clone(voter_space),
+        })
+    }
+
     /// Tells the disk how much room the store needs.
-    pub async fn measure_regularly(self) {
+    pub async fn measure_regularly(self: Arc<Self>) {
         let mut last = 0;
         loop {
-            let (engine, files) = (Arc::clone(&self.engine), self.files.clone());
-            let (space, is_incremental) = (
-                Arc::clone(&self.space),
-                self.settings.compaction.incremental,
+            let (engine, files) = (
+                Arc::clone(self.consensus.engine()),
+                self.consensus.files().clone(),
             );
-            let counted = space.pending_bytes.load(Ordering::Relaxed);
-            let unapplied = self.log.bytes_from(self.applied() + 1);
+            let (space, is_incremental) = (
+                Arc::clone(self.consensus.free_space()),
+                self.is_incremental(),
+            );
+            let counted = space.pending_bytes();
+            let unapplied = self
+                .consensus
+                .log()
+                .bytes_from(self.consensus.applied() + 1);
             let measuring = run_blocking(move || {
                 let began = Instant::now();
                 // A snapshot that is being written has taken a part of its room already.
@@ -88,23 +120,19 @@ impl Consensus {
                     files.incoming_bytes()
                 };
                 let bytes = engine.persist_bytes().saturating_sub(taken);
-                space.persist_bytes.store(bytes, Ordering::Relaxed);
-                let room = bytes + engine.compaction_bytes();
-                space.disk().set_store_room(room);
-                // Entries may arrive during the measurement.
-                space.pending_bytes.fetch_add(unapplied, Ordering::Relaxed);
-                space.pending_bytes.fetch_sub(counted, Ordering::Relaxed);
+                space.keep_store_room(bytes, engine.compaction_bytes());
+                space.settle_pending(counted, unapplied);
                 began.elapsed()
             });
             let took = measuring.await.unwrap_or_default();
-            let before = std::mem::replace(&mut last, self.log.last_index());
-            let pause = self.space.disk().pause(before != last);
+            let before = std::mem::replace(&mut last, self.consensus.log().last_index());
+            let pause = self.consensus.free_space().disk().pause(before != last);
             sleep(pause.max(PATIENCE.min(took * MEASURE_PAUSE))).await;
         }
     }
 
     /// Frees the space of old entries and deleted values while the disk is low on space.
-    pub async fn reclaim_regularly(self) {
+    pub async fn reclaim_regularly(self: Arc<Self>) {
         // The applied index and the size of the state before the last complete pass.
         let mut reclaimed = None;
         let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
@@ -112,40 +140,49 @@ impl Consensus {
         loop {
             sleep(CHECK_EVERY).await;
             let is_needed = self.relieve_followers(&mut largest).await;
-            let durable = self.progress.durable.load(Ordering::Acquire);
+            let durable = self.consensus.progress().durable();
             // The log must not fill the disk during a long pause.
-            let level = match self.space.disk_level() {
+            let level = match self.consensus.free_space().disk_level() {
                 Level::Low
-                    if self.log.bytes_from(durable)
-                        > self.space.disk().threshold(reserve::LONG_LOG) =>
+                    if self.consensus.log().bytes_from(durable)
+                        > self
+                            .consensus
+                            .free_space()
+                            .disk()
+                            .threshold(reserve::LONG_LOG) =>
                 {
                     Level::Full
                 }
                 // The size of the files is the size of the snapshot that the leader offers.
-                Level::Ok if is_needed && self.settings.compaction.incremental => Level::Low,
+                Level::Ok if is_needed && self.is_incremental() => Level::Low,
                 level => level,
             };
             if ended.elapsed() < pause(level, took) {
                 continue;
             }
-            let (applied, size) = (self.applied(), self.engine.persist_bytes());
-            if self.space.disk().spare() == 0 {
+            let (applied, size) = (
+                self.consensus.applied(),
+                self.consensus.engine().persist_bytes(),
+            );
+            if self.consensus.free_space().disk().spare() == 0 {
                 self.shorten_log(durable).await;
             }
             let may_gain = reclaimed.is_none_or(|(index, bytes): (u64, u64)| {
-                let gain = self.log.bytes_from(durable) + bytes.saturating_sub(size);
-                match self.settings.compaction.incremental {
+                let gain = self.consensus.log().bytes_from(durable) + bytes.saturating_sub(size);
+                match self.is_incremental() {
                     true => applied > index || ended.elapsed() > REPEAT_AFTER,
                     false => applied > index && gain >= MIN_GAIN,
                 }
             });
             // A whole snapshot is worth a try if it barely fits, because nothing else frees space.
-            let margin = u64::from(self.settings.compaction.incremental) * MIN_GAIN;
-            if !may_gain || self.space.disk().free() < size + margin {
+            let margin = u64::from(self.is_incremental()) * MIN_GAIN;
+            if !may_gain || self.consensus.free_space().disk().free() < size + margin {
                 // The room for a whole snapshot shrinks with the data, but tables need a compaction.
-                let is_settled = !may_gain || !self.settings.compaction.incremental;
-                let known = &mut self.space.pressure.lock().reclaimed;
-                *known = known.filter(|_| !is_settled).or(Some(applied));
+                if may_gain && self.is_incremental() {
+                    self.voter_space.note_unreclaimed(applied);
+                } else {
+                    self.voter_space.note_reclaimed(applied);
+                }
                 continue;
             }
             let began = Instant::now();
@@ -155,12 +192,12 @@ impl Consensus {
                     (reclaimed, took) = (Some((applied, size)), began.elapsed());
                     sleep(CHECK_EVERY).await;
                     // The log is purged by now, and the disk is measured again.
-                    self.space.pressure.lock().reclaimed = Some(applied);
+                    self.voter_space.note_reclaimed(applied);
                 }
                 // The alarm for the disk stays, and a fault of the store stops the member at its next write.
                 Err(error) => {
                     tracing::debug!(%error, "disk space not reclaimed");
-                    self.space.pressure.lock().reclaimed.get_or_insert(applied);
+                    self.voter_space.note_unreclaimed(applied);
                 }
             }
             ended = Instant::now();
@@ -170,29 +207,40 @@ impl Consensus {
     /// Lets followers that lack room for the log continue with a snapshot, once the data has shrunk from its `largest`
     /// size. Returns whether there is such a follower.
     async fn relieve_followers(&self, largest: &mut u64) -> bool {
-        let mut stuck = self.lags();
+        let mut stuck = self.replication.lags();
         // A member that is silent for a moment may still lack room.
-        let is_well = |lag: &Lag| lag.behind <= self.timeouts().commit() && !self.lacks_room(lag);
-        if self.leads() && stuck.iter().all(is_well) {
+        let is_well = |lag: &Lag| {
+            lag.behind <= self.consensus.timeouts().commit() && !self.replication.lacks_room(lag)
+        };
+        if self.consensus.leads() && stuck.iter().all(is_well) {
             *largest = 0;
         }
-        stuck.retain(|lag| self.lacks_room(lag) && lag.behind > self.timeouts().commit());
-        if !stuck.is_empty() && self.engine.may_block() {
-            let engine = Arc::clone(&self.engine);
+        stuck.retain(|lag| {
+            self.replication.lacks_room(lag) && lag.behind > self.consensus.timeouts().commit()
+        });
+        if !stuck.is_empty() && self.consensus.engine().may_block() {
+            let engine = Arc::clone(self.consensus.engine());
             if let Ok(bytes) = run_blocking(move || engine.disk_bytes()).await {
-                self.progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
+                self.consensus
+                    .progress()
+                    .snapshot_bytes
+                    .store(bytes, Ordering::Relaxed);
             }
         }
-        let bytes = self.progress.offered_bytes(&*self.engine);
+        let bytes = self
+            .consensus
+            .progress()
+            .offered_bytes(&**self.consensus.engine());
         *largest = bytes.max(*largest);
-        let purged = self.log.purged().map(|it| it.index);
+        let purged = self.consensus.log().purged().map(|it| it.index);
         // A new leader may not know where a follower stands.
         if stuck
             .iter()
             .any(|lag| lag.matched.is_none() || lag.matched >= purged)
-            && has_shrunk(bytes, *largest, self.settings.compaction.incremental)
-            && self.space.disk().spare() > 0
+            && has_shrunk(bytes, *largest, self.is_incremental())
+            && self.consensus.free_space().disk().spare() > 0
             && self
+                .compactor
                 .compact(Instant::now() + SNAPSHOT_TIMEOUT)
                 .await
                 .is_ok()
@@ -205,13 +253,16 @@ impl Consensus {
     /// Resumes the store whenever it has run out of space. Returns when it must be opened again for that.
     pub async fn resume_store(&self) {
         // Only an engine with files needs space.
-        if !self.engine.may_block() {
+        if !self.consensus.engine().may_block() {
             return std::future::pending().await;
         }
         loop {
             sleep(RESUME_EVERY).await;
-            let (engine, files) = (Arc::clone(&self.engine), self.files.clone());
-            let disk = self.space.disk();
+            let (engine, files) = (
+                Arc::clone(self.consensus.engine()),
+                self.consensus.files().clone(),
+            );
+            let disk = self.consensus.free_space().disk();
             let resume = move || -> io::Result<bool> {
                 let bytes = engine.persist_bytes() + MIN_GAIN;
                 if disk.free() < bytes || engine.resume() {
@@ -232,34 +283,41 @@ impl Consensus {
 
     /// Purges most of the log that is kept for members that lag. No other space can be freed without writing a file.
     async fn shorten_log(&self, durable: u64) {
-        let upto = self.log.purgeable(self.settings.compaction.retain / 4);
+        let upto = self
+            .consensus
+            .log()
+            .purgeable(self.consensus.settings().compaction.retain / 4);
         if let Some(upto) = upto.min(durable.checked_sub(1))
-            && self.log.purged().is_none_or(|it| it.index < upto)
+            && self
+                .consensus
+                .log()
+                .purged()
+                .is_none_or(|it| it.index < upto)
         {
             // It fails only if consensus has stopped.
-            let _ = self.raft.trigger().purge_log(upto).await;
+            let _ = self.consensus.purge_log(upto).await;
         }
     }
 
     /// Takes a snapshot, after which the log is purged, and compacts the store.
     async fn reclaim(&self, applied: u64) -> io::Result<()> {
-        let is_durable = || self.progress.durable.load(Ordering::Acquire) > applied;
+        let is_durable = || self.consensus.progress().durable() > applied;
         if !is_durable() {
-            let asked = self.raft.trigger().snapshot().await;
+            let asked = self.consensus.raft().trigger().snapshot().await;
             asked.map_err(io::Error::other)?;
         }
         let mut since = Instant::now();
         while !is_durable() {
             // A large snapshot takes long, but one that has failed leaves no file.
-            let files = self.files.clone();
+            let files = self.consensus.files().clone();
             if run_blocking(move || files.incoming_bytes()).await? > 0 {
                 since = Instant::now();
             }
             wait(since, "the snapshot").await?;
         }
-        let (mut next, mut since) = (self.engine.compact(), Instant::now());
+        let (mut next, mut since) = (self.consensus.engine().compact(), Instant::now());
         while let Some(mut compaction) = next {
-            if self.space.disk().level() == Level::Exhausted {
+            if self.consensus.free_space().disk().level() == Level::Exhausted {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             let step;
@@ -274,6 +332,11 @@ impl Consensus {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the store writes only its changes for a snapshot.
+    fn is_incremental(&self) -> bool {
+        self.consensus.settings().compaction.incremental
     }
 }
 

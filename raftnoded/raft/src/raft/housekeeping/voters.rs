@@ -6,7 +6,9 @@
 //! with the smallest limit, and sees the effect of each step at once. All other shortages are measured late, and are
 //! called a [`Lack`]. The leader acts once on each measurement, or it would free the same space again and again.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Instant};
+use std::{sync::Arc, time::Instant};
+
+use parking_lot::Mutex;
 
 use crate::{
     engine::EngineError,
@@ -15,7 +17,7 @@ use crate::{
         thresholds::{data, reserve, snapshot},
     },
     raft::{
-        Consensus,
+        core::{consensus::Consensus, replication::Replication},
         space::{
             capacity::{Capacity, GRACE, Lack},
             memory,
@@ -24,38 +26,76 @@ use crate::{
     state_machine::{self, Shortage},
 };
 
-impl Consensus {
-    /// Updates what follows from the space of the voters. It is called regularly.
-    pub(crate) fn note_capacity(&self) {
-        let space = &self.space;
-        {
-            let pressure = &mut *space.pressure.lock();
-            let is_low = space.disk_level() > Level::Ok;
-            for (since, is_short) in [
-                (&mut pressure.disk_since, is_low),
-                (&mut pressure.full_since, space.must_free()),
-                (
-                    &mut pressure.process_since,
-                    space.memory().lacking().is_some(),
-                ),
-            ] {
-                *since = is_short.then(|| since.unwrap_or_else(Instant::now));
-            }
-            pressure.reclaimed.take_if(|_| !is_low);
+/// How long this member has been short of space.
+#[derive(Default)]
+struct Pressure {
+    disk_since: Option<Instant>,
+    process_since: Option<Instant>,
+    /// The disk has got back all space that the entries up to this index have freed.
+    reclaimed: Option<u64>,
+}
+
+impl Pressure {
+    fn update(&mut self, is_disk_low: bool, lacks_memory: bool) {
+        let now = Instant::now();
+        self.disk_since = is_disk_low.then_some(self.disk_since.unwrap_or(now));
+        self.process_since = lacks_memory.then_some(self.process_since.unwrap_or(now));
+        if !is_disk_low {
+            self.reclaimed = None;
         }
-        let scales = self.capacities().into_iter().map(|(_, it)| it.scale);
-        space
-            .scale
-            .store(scales.fold(space.memory().scale().get(), u64::min), Relaxed);
+    }
+}
+
+/// Compares the space of this member with that of the other voters.
+pub struct VoterSpace {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+    pressure: Mutex<Pressure>,
+}
+
+impl VoterSpace {
+    pub(crate) fn new(consensus: &Arc<Consensus>, replication: &Arc<Replication>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+            pressure: Mutex::default(),
+        })
+    }
+
+    /// Updates what follows from the space of the voters. It is called regularly.
+    pub(super) fn note_capacity(&self) {
+        let space = self.consensus.free_space();
+        let is_disk_low = space.disk_level() > Level::Ok;
+        let lacks_memory = space.memory().lacking().is_some();
+        self.pressure.lock().update(is_disk_low, lacks_memory);
+        let scales = self
+            .capacities()
+            .into_iter()
+            .map(|(_, capacity)| capacity.scale);
+        space.note_voters(scales.fold(space.memory().scale().get(), u64::min));
+    }
+
+    /// Notes that the disk has got back all space that the entries up to an index have freed.
+    pub(super) fn note_reclaimed(&self, index: u64) {
+        self.pressure.lock().reclaimed = Some(index);
+    }
+
+    /// Notes that the disk cannot get that space back now. Its lack then counts once, and not again for later entries.
+    pub(super) fn note_unreclaimed(&self, index: u64) {
+        self.pressure.lock().reclaimed.get_or_insert(index);
     }
 
     /// Measures this member.
     pub(crate) fn capacity(&self) -> Capacity {
-        let (disk, memory, applied) = (self.space.disk(), self.space.memory(), self.applied());
-        let pressure = self.space.pressure.lock();
+        let (disk, memory, applied) = (
+            self.consensus.free_space().disk(),
+            self.consensus.free_space().memory(),
+            self.consensus.applied(),
+        );
+        let pressure = self.pressure.lock();
         let has_lasted = |since: Option<Instant>| since.is_some_and(|it| it.elapsed() >= GRACE);
         let (has_tables, free) = (
-            self.engine.may_block(),
+            self.consensus.engine().may_block(),
             disk.free()
                 .saturating_sub(disk.threshold(reserve::EXHAUSTED)),
         );
@@ -90,11 +130,11 @@ impl Consensus {
 
     /// Returns the last known capacity of each voter. One that is down must still fit when it returns.
     fn capacities(&self) -> Vec<(u64, Capacity)> {
-        let known = |id| match id == self.id.node {
+        let known = |id| match id == self.consensus.node_id() {
             true => Some((id, self.capacity())),
-            false => Some((id, self.peers.capacity(id)?)),
+            false => Some((id, self.consensus.peers().capacity(id)?)),
         };
-        let membership = self.server_state().membership_config;
+        let membership = self.consensus.server_state().membership_config;
         membership.voter_ids().filter_map(known).collect()
     }
 
@@ -102,7 +142,7 @@ impl Consensus {
     ///
     /// A voter that cannot hold the data even without caches and histories does not count. Dropping them would not help.
     pub fn memory_shortage(&self) -> Result<Shortage, EngineError> {
-        let memory = self.space.memory();
+        let memory = self.consensus.free_space().memory();
         let Some((used, own)) = memory.usage() else {
             return Ok(Shortage::default());
         };
@@ -113,8 +153,11 @@ impl Consensus {
         let mut limits =
             Vec::from_iter(limits.map(|(_, limit)| limit).filter(|limit| *limit < own));
         if limits.iter().any(|limit| used > *limit) {
-            let held = state_machine::holdings(&*self.engine)?;
-            let least = self.engine.memory_for(held.kept_keys, held.kept_bytes);
+            let held = state_machine::holdings(&**self.consensus.engine())?;
+            let least = self
+                .consensus
+                .engine()
+                .memory_for(held.kept_keys, held.kept_bytes);
             limits.retain(|limit| least < *limit);
         }
         memory.set_budget(limits.into_iter().fold(own, u64::min));
@@ -124,25 +167,24 @@ impl Consensus {
     /// Returns the largest lack that caches and histories can end, and the id of its voter. It must have been measured
     /// after the entry `relieved`. Blocks.
     pub fn lack(&self, relieved: u64) -> Result<Option<(u64, Lack)>, EngineError> {
-        let (lags, mut lacks) = (self.lags(), Vec::new());
+        let (lags, mut lacks) = (self.replication.lags(), Vec::new());
         for (id, capacity) in self.capacities() {
             let lag = lags.iter().find(|lag| lag.id == id);
-            if lag.is_some_and(|lag| !self.peers.is_measured(lag.id)) {
+            if lag.is_some_and(|lag| !self.consensus.peers().is_measured(lag.id)) {
                 continue;
             }
-            let of_data =
-                capacity
-                    .memory
-                    .filter(|_| self.engine.may_block())
-                    .map(|(used, limit)| {
-                        let short = memory::shortage(used, limit);
-                        Lack::of_memory(
-                            short.bytes,
-                            short.is_urgent,
-                            data::SNAPSHOT_ROOM.of(limit),
-                            capacity.applied,
-                        )
-                    });
+            let of_data = capacity
+                .memory
+                .filter(|_| self.consensus.engine().may_block())
+                .map(|(used, limit)| {
+                    let short = memory::shortage(used, limit);
+                    Lack::of_memory(
+                        short.bytes,
+                        short.is_urgent,
+                        data::SNAPSHOT_ROOM.of(limit),
+                        capacity.applied,
+                    )
+                });
             let own = capacity
                 .lack
                 .into_iter()
@@ -153,10 +195,11 @@ impl Consensus {
         if lacks.is_empty() {
             return Ok(None);
         }
-        let held = state_machine::holdings(&*self.engine)?;
+        let held = state_machine::holdings(&**self.consensus.engine())?;
         let curable = lacks.into_iter().filter_map(|(id, lag, mut lack)| {
-            if lag.is_some_and(|lag| self.lacks_room(lag) && lag.behind > self.timeouts().commit())
-            {
+            if lag.is_some_and(|lag| {
+                self.replication.lacks_room(lag) && lag.behind > self.consensus.timeouts().commit()
+            }) {
                 // It applies nothing until the data has shrunk enough for a snapshot.
                 lack.bytes =
                     (held.kept_bytes + held.spare_bytes).saturating_sub(lack.snapshot_room);

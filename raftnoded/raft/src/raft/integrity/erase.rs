@@ -1,6 +1,6 @@
 //! Removes erased values from the files of this member.
 //!
-//! The state says which revision is [clean](Erasure::clean), and a file says which one this member has scrubbed. It
+//! The state says which revision is [clean](Erasure::clean), and a file says up to which one this member has erased. It
 //! works whenever the two differ. So a member that was down or has crashed needs no further request, and one pass
 //! serves all requests before it.
 //!
@@ -12,16 +12,20 @@
 use std::{
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use common::types::{Lag, ScrubStatus, TransferDirection};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::{
     engine::Rewritten,
     raft::{
-        Consensus,
+        core::{consensus::Consensus, replication::Replication},
+        housekeeping::compaction::Compactor,
+        membership::proposals::Proposals,
         types::{blocking::run_blocking, errors::ProposeError},
     },
     state_machine::{self, Erasure},
@@ -51,8 +55,8 @@ const REWRITE_BYTES: u64 = 2 << 30;
 
 /// The progress of this member.
 #[derive(Default)]
-pub(crate) struct Progress {
-    scrubbed: u64,
+struct Progress {
+    erased: u64,
     stage: Option<String>,
     /// Why the last pass failed, until one succeeds.
     failure: Option<String>,
@@ -62,15 +66,39 @@ pub(crate) struct Progress {
     waited: Duration,
 }
 
-impl Consensus {
-    /// Returns how far this member has scrubbed its files, without its name.
-    pub fn scrub_status(&self) -> ScrubStatus {
-        let erasure = Erasure::of(&*self.engine).unwrap_or_default();
-        let progress = self.scrub.lock();
+/// Rewrites the files that may have erased values.
+pub struct Eraser {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+    proposals: Arc<Proposals>,
+    compactor: Arc<Compactor>,
+    pass: Mutex<Progress>,
+}
+
+impl Eraser {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        replication: &Arc<Replication>,
+        proposals: &Arc<Proposals>,
+        compactor: &Arc<Compactor>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+            proposals: Arc::clone(proposals),
+            compactor: Arc::clone(compactor),
+            pass: Mutex::default(),
+        })
+    }
+
+    /// Returns how far this member has erased values from its files, without its name.
+    pub fn erase_status(&self) -> ScrubStatus {
+        let erasure = Erasure::of(&**self.consensus.engine()).unwrap_or_default();
+        let progress = self.pass.lock();
         let mut status = ScrubStatus::default();
-        status.scrubbed = progress.scrubbed;
-        if erasure.requested > progress.scrubbed {
-            let waiting = match erasure.clean > progress.scrubbed {
+        status.scrubbed = progress.erased;
+        if erasure.requested > progress.erased {
+            let waiting = match erasure.clean > progress.erased {
                 true => "waiting to start",
                 false => "clearing kept replies and deleted keys",
             };
@@ -85,20 +113,21 @@ impl Consensus {
     }
 
     /// Proposes the steps of sweeps while this member leads.
-    pub async fn sweep_regularly(self) {
+    pub async fn sweep_regularly(self: Arc<Self>) {
         // If the state cannot be read, the member stops when it applies the next entry.
         let due = || {
-            self.leads()
-                .then(|| state_machine::due_sweep(&*self.engine).ok()?)?
+            self.consensus
+                .leads()
+                .then(|| state_machine::due_sweep(&**self.consensus.engine()).ok()?)?
         };
         loop {
             sleep(CHECK_EVERY).await;
             let Some(step) = due() else { continue };
             sleep(SWEEP_GRACE).await;
             while due().as_ref() == Some(&step) {
-                let result = self.propose_step(step.clone()).await;
+                let result = self.proposals.propose_step(step.clone()).await;
                 let has_failed = result.is_err();
-                self.scrub.lock().sweep_failure = result.err().map(|error| match error {
+                self.pass.lock().sweep_failure = result.err().map(|error| match error {
                     ProposeError::Rejected(error) => error.to_string(),
                     error => error.to_string(),
                 });
@@ -106,39 +135,39 @@ impl Consensus {
                     sleep(CHECK_EVERY).await;
                 }
             }
-            self.scrub.lock().sweep_failure = None;
+            self.pass.lock().sweep_failure = None;
         }
     }
 
-    /// Scrubs the files whenever the state asks for it. `set_aside` is the directory for damaged files.
-    pub async fn scrub_regularly(self, set_aside: PathBuf) {
-        let mut scrubbed = self.files.scrubbed(self.id.cluster);
-        self.scrub.lock().scrubbed = scrubbed;
+    /// Erases whenever the state asks for it. `set_aside` is the directory for damaged files.
+    pub async fn erase_regularly(self: Arc<Self>, set_aside: PathBuf) {
+        let mut erased = self.consensus.files().erased(self.consensus.id().cluster);
+        self.pass.lock().erased = erased;
         loop {
             sleep(CHECK_EVERY).await;
-            let revision = Erasure::of(&*self.engine).map_or(0, |it| it.clean);
-            if revision <= scrubbed {
+            let revision = Erasure::of(&**self.consensus.engine()).map_or(0, |it| it.clean);
+            if revision <= erased {
                 continue;
             }
             let began = Instant::now();
-            let result = self.scrub_files(revision, &set_aside).await;
-            let mut pause = began.elapsed().saturating_sub(self.scrub.lock().waited) * PAUSE;
+            let result = self.renew_files(revision, &set_aside).await;
+            let mut pause = began.elapsed().saturating_sub(self.pass.lock().waited) * PAUSE;
             match &result {
                 Ok(()) => {
                     let elapsed_ms = began.elapsed().as_millis() as u64;
                     tracing::info!(revision, elapsed_ms, "erased values removed from the files");
-                    scrubbed = revision;
+                    erased = revision;
                 }
-                Err(_) if !self.is_running() => return,
+                Err(_) if !self.consensus.is_running() => return,
                 Err(error) => {
-                    if self.scrub.lock().failure.is_none() {
+                    if self.pass.lock().failure.is_none() {
                         tracing::warn!(revision, %error, "cannot remove erased values from the files");
                     }
                     pause = pause.max(RETRY_AFTER);
                 }
             }
-            *self.scrub.lock() = Progress {
-                scrubbed,
+            *self.pass.lock() = Progress {
+                erased,
                 failure: result.err().map(|error| error.to_string()),
                 ..Progress::default()
             };
@@ -146,64 +175,66 @@ impl Consensus {
         }
     }
 
-    async fn scrub_files(&self, revision: u64, set_aside: &Path) -> io::Result<()> {
-        let needed = self.log.segment_bytes()
-            + match self.settings.compaction.incremental {
-                true => self.state_bytes().min(REWRITE_BYTES),
-                false => self.engine.memory_bytes(),
+    async fn renew_files(&self, revision: u64, set_aside: &Path) -> io::Result<()> {
+        let needed = self.consensus.log().segment_bytes()
+            + match self.consensus.settings().compaction.incremental {
+                true => self.consensus.state_bytes().min(REWRITE_BYTES),
+                false => self.consensus.engine().memory_bytes(),
             };
-        if !self.space.has(needed) {
+        if !self.consensus.free_space().has(needed) {
             let size = needed.div_ceil(1 << 20);
             return Err(io::Error::other(format!(
                 "its disk has no room for {size} MiB of new files; free some space"
             )));
         }
-        // A member stops if it cannot write a snapshot. A scrub would repeat that after each start.
-        let files = self.files.clone();
+        // A member stops if it cannot write a snapshot. An erasure would repeat that after each start.
+        let files = self.consensus.files().clone();
         run_blocking(move || files.incoming().map(drop)).await??;
-        self.scrub_log().await?;
-        self.scrub_engine().await?;
+        self.replace_log().await?;
+        self.rewrite_engine().await?;
         let set_aside = set_aside.to_owned();
         run_blocking(move || remove_durably(&set_aside)).await??;
         // An older snapshot may be arriving in a temporary file.
         let since = Instant::now();
         while self
+            .consensus
             .transfers()
             .iter()
             .any(|it| it.direction == TransferDirection::Receiving)
         {
             self.wait_for("a snapshot from the leader", since).await?;
         }
-        let (files, cluster) = (self.files.clone(), self.id.cluster);
-        run_blocking(move || files.set_scrubbed(cluster, revision)).await?
+        let (files, cluster) = (self.consensus.files().clone(), self.consensus.id().cluster);
+        run_blocking(move || files.set_erased(cluster, revision)).await?
     }
 
     /// Replaces all files of the log, without reading them.
     pub(crate) async fn renew_log(&self) -> io::Result<()> {
-        let renewed = self.scrub_log().await;
-        self.scrub.lock().stage = None;
+        let renewed = self.replace_log().await;
+        self.pass.lock().stage = None;
         renewed
     }
 
-    async fn scrub_log(&self) -> io::Result<()> {
+    async fn replace_log(&self) -> io::Result<()> {
         // The engine shows a received snapshot before its installation is complete.
         let (shown, since) = (
-            state_machine::applied(&*self.engine).map_err(io::Error::other)?,
+            state_machine::applied(&**self.consensus.engine()).map_err(io::Error::other)?,
             Instant::now(),
         );
-        while shown.is_some_and(|it| self.applied() < it.index) {
+        while shown.is_some_and(|it| self.consensus.applied() < it.index) {
             self.wait_for("a snapshot from the leader", since).await?;
         }
-        let log = self.log.clone();
+        let log = self.consensus.log().clone();
         let segment = run_blocking(move || log.retire_files()).await??;
-        let (last, since) = (self.log.last_index(), Instant::now());
+        let (last, since) = (self.consensus.log().last_index(), Instant::now());
         // A new leader may drop the last entries.
-        while self.applied() < last.min(self.log.last_index()) {
+        while self.consensus.applied() < last.min(self.consensus.log().last_index()) {
             self.wait_for("the leader", since).await?;
         }
-        let last = last.min(self.applied());
+        let last = last.min(self.consensus.applied());
         self.set_stage("taking a snapshot".to_owned());
-        self.compact(Instant::now() + SNAPSHOT_TIMEOUT)
+        self.compactor
+            .compact(Instant::now() + SNAPSHOT_TIMEOUT)
             .await
             .map_err(|error| {
                 io::Error::other(format!(
@@ -212,21 +243,23 @@ impl Consensus {
                 ))
             })?;
         // A follower that lacks a purged entry needs a whole snapshot.
-        let is_close = |lag: &Lag| lag.matched < Some(last) && self.timeouts().keeps_up(lag);
+        let is_close =
+            |lag: &Lag| lag.matched < Some(last) && self.consensus.timeouts().keeps_up(lag);
         let since = Instant::now();
-        while self.lags().iter().any(is_close) || self.spare_needed(Some(last)) < Some(last) {
+        while self.replication.lags().iter().any(is_close)
+            || self.consensus.peers().spare_needed(Some(last)) < Some(last)
+        {
             self.wait_for("the followers", since).await?;
         }
-        while !self.log.release_retired(last, segment)? {
-            self.raft
-                .trigger()
+        while !self.consensus.log().release_retired(last, segment)? {
+            self.consensus
                 .purge_log(last)
                 .await
                 .map_err(io::Error::other)?;
             self.wait_for("the readers of its log", since).await?;
         }
         loop {
-            let log = self.log.clone();
+            let log = self.consensus.log().clone();
             if run_blocking(move || log.has_deleted(segment)).await?? {
                 return Ok(());
             }
@@ -234,8 +267,8 @@ impl Consensus {
         }
     }
 
-    async fn scrub_engine(&self) -> io::Result<()> {
-        let (mut next, mut since) = (self.engine.rewrite(), Instant::now());
+    async fn rewrite_engine(&self) -> io::Result<()> {
+        let (mut next, mut since) = (self.consensus.engine().rewrite(), Instant::now());
         while let Some(mut rewrite) = next {
             let step;
             (step, next) = run_blocking(move || (rewrite.step(), Some(rewrite))).await?;
@@ -251,7 +284,7 @@ impl Consensus {
                 Rewritten::Replaced => {
                     // The last user of a store deletes its files.
                     run_blocking(move || drop(next)).await?;
-                    next = self.engine.rewrite();
+                    next = self.consensus.engine().rewrite();
                 }
                 Rewritten::All => break,
             }
@@ -260,7 +293,7 @@ impl Consensus {
     }
 
     fn set_stage(&self, stage: String) {
-        self.scrub.lock().stage = Some(stage);
+        self.pass.lock().stage = Some(stage);
     }
 
     /// Pauses before the next check, or fails if the wait has taken too long.
@@ -274,7 +307,7 @@ impl Consensus {
         self.set_stage(format!("waiting for {what}"));
         let began = Instant::now();
         sleep(POLL_EVERY).await;
-        self.scrub.lock().waited += began.elapsed();
+        self.pass.lock().waited += began.elapsed();
         Ok(())
     }
 }

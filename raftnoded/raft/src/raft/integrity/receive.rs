@@ -10,12 +10,14 @@ use common::{
 };
 use futures::{SinkExt, StreamExt};
 use openraft::storage::Snapshot;
+use parking_lot::Mutex;
 use tempfile::TempPath;
 
+use super::comparison::entry::LogCheck;
 use crate::{
     process::disk::is_disk_full,
     raft::{
-        Consensus,
+        core::consensus::Consensus,
         peer::{
             protocol::{SnapshotFrame, SnapshotReply},
             snapshot::chunks::{self, Broken},
@@ -33,7 +35,7 @@ const LINGER: Duration = Duration::from_secs(1);
 type SnapshotConnection = Connection<SnapshotFrame, SnapshotReply>;
 
 /// Why this member has refused the last snapshot.
-pub(crate) struct Refusal {
+struct Refusal {
     problem: Problem,
     /// The end of the log at that time. A member whose log moves needs no snapshot.
     last_log: u64,
@@ -102,10 +104,25 @@ impl Arrival {
     }
 }
 
-impl Consensus {
+/// Checks and installs the snapshots of the leader.
+pub(crate) struct SnapshotReceiver {
+    consensus: Arc<Consensus>,
+    log_check: Arc<LogCheck>,
+    refusal: Mutex<Option<Refusal>>,
+}
+
+impl SnapshotReceiver {
+    pub(crate) fn new(consensus: &Arc<Consensus>, log_check: &Arc<LogCheck>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            log_check: Arc::clone(log_check),
+            refusal: Mutex::default(),
+        })
+    }
+
     /// Returns why this member cannot take the snapshot that it needs.
-    pub(crate) fn refusal_problem(&self) -> Option<Problem> {
-        let last_log = self.log.last_index();
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let last_log = self.consensus.log().last_index();
         let refusal = self.refusal.lock();
         let refusal = refusal.as_ref().filter(|it| it.last_log == last_log)?;
         Some(refusal.problem.clone())
@@ -129,7 +146,7 @@ impl Consensus {
         let failure = match self.receive_snapshot(&mut arrival, &mut connection).await {
             Ok(vote) => {
                 *self.refusal.lock() = None;
-                self.space.note_snapshot(arrival.offered);
+                self.consensus.free_space().note_snapshot(arrival.offered);
                 return connection.send(SnapshotReply::Installed(vote.into())).await;
             }
             Err(Failure::Connection(error)) => {
@@ -141,7 +158,7 @@ impl Consensus {
         };
         self.note_refusal(&arrival, &failure);
         let message = failure.to_string();
-        let reply = if self.has(Feature::RefusalCodes) {
+        let reply = if self.consensus.has(Feature::RefusalCodes) {
             let code = failure.code();
             SnapshotReply::Refused { code, message }
         } else {
@@ -153,7 +170,7 @@ impl Consensus {
     }
 
     fn note_refusal(&self, arrival: &Arrival, failure: &Failure) {
-        let last_log = self.log.last_index();
+        let last_log = self.consensus.log().last_index();
         let mut refusal = self.refusal.lock();
         let before = refusal.take().filter(|it| it.last_log == last_log);
         if before.is_none() || arrival.received > 0 {
@@ -186,32 +203,35 @@ impl Consensus {
         if !self.has_space(needed).await? {
             return Err(Failure::NoSpace(needed));
         }
-        if let Some(needed) = self.space.lacks_for_snapshot(bytes) {
+        if let Some(needed) = self.consensus.free_space().lacks_for_snapshot(bytes) {
             return Err(Failure::NoSpace(needed));
         }
-        if self.would_lose_writes(arrival.from).await {
+        if self.log_check.would_lose_writes(arrival.from).await {
             return Err(Failure::Differs);
         }
-        let files = self.files.clone();
+        let files = self.consensus.files().clone();
         let file = run_blocking(move || files.incoming()).await??;
         tracing::info!(bytes, "receiving a snapshot");
         let path = self.receive_chunks(arrival, connection, file).await?;
         let (path, meta) = self.verify(path).await?;
         // A store on disk is built while the file exists. It may compress as well as that of the leader.
         let store = arrival.received.min(bytes);
-        if self.engine.may_block() && !self.has_space(store).await? {
+        if self.consensus.engine().may_block() && !self.has_space(store).await? {
             return Err(Failure::NoSpace(arrival.received + store));
         }
         let snapshot = Snapshot {
             meta,
             snapshot: SnapshotData::File(path),
         };
-        let installed = self.raft.install_full_snapshot(arrival.vote, snapshot);
+        let installed = self
+            .consensus
+            .raft()
+            .install_full_snapshot(arrival.vote, snapshot);
         Ok(installed.await.map_err(io::Error::other)?.vote)
     }
 
     async fn has_space(&self, bytes: u64) -> io::Result<bool> {
-        let space = Arc::clone(&self.space);
+        let space = Arc::clone(self.consensus.free_space());
         run_blocking(move || space.has(bytes)).await
     }
 
@@ -222,12 +242,15 @@ impl Consensus {
         file: Incoming,
     ) -> Result<TempPath, Failure> {
         let (from, direction) = (arrival.from, TransferDirection::Receiving);
-        let transfer = self.peers.begin_transfer(from, direction, arrival.offered);
+        let transfer = self
+            .consensus
+            .peers()
+            .begin_transfer(from, direction, arrival.offered);
         let count = |bytes: usize| {
             arrival.received += bytes as u64;
             transfer.add(bytes);
         };
-        let space = Arc::clone(&self.space);
+        let space = Arc::clone(self.consensus.free_space());
         // The leader decides when a transfer takes too long.
         let has_room = move |_: u64| space.has(0);
         let received = chunks::receive(connection, file, Duration::MAX, has_room, count).await;
@@ -239,7 +262,10 @@ impl Consensus {
 
     /// Checks a snapshot before openraft sees it, which trusts it.
     async fn verify(&self, path: TempPath) -> Result<(TempPath, SnapshotMeta), Failure> {
-        let (cluster_id, space) = (self.id.cluster, Arc::clone(&self.space));
+        let (cluster_id, space) = (
+            self.consensus.id().cluster,
+            Arc::clone(self.consensus.free_space()),
+        );
         let verify = move || -> Result<_, Failure> {
             let (header, size) = chunks::verify(&path)?;
             let admitted = space.memory().admit_snapshot(size.records, size.bytes);

@@ -1,28 +1,50 @@
 //! Checks what another node claims: its cluster, its id, its data directory and its key.
+//!
+//! Raft counts on each member to remember its votes. A node with an emptied or copied directory does not, so it gets no
+//! channel under the old id.
+
+use std::sync::Arc;
 
 use common::transport::Peer;
 
 use crate::raft::{
-    Consensus,
+    core::{consensus::Consensus, keyring::Keyring},
     peer::protocol::{NodeState, Reply},
     types::{AppliedMembers, LogId, MemberId, StoredMembership, errors::StopReason, position},
 };
 
-impl Consensus {
+/// Compares callers with the membership.
+pub(crate) struct Callers {
+    consensus: Arc<Consensus>,
+    keyring: Arc<Keyring>,
+}
+
+impl Callers {
+    pub(crate) fn new(consensus: &Arc<Consensus>, keyring: &Arc<Keyring>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            keyring: Arc::clone(keyring),
+        })
+    }
+
     /// Describes this member, with the members that it knows and where it reaches them.
     pub(super) fn node_state(&self) -> NodeState {
         let AppliedMembers {
             mut membership,
             highest_id,
-        } = self.applied_members();
+        } = self.consensus.applied_members();
         if membership.nodes().next().is_none() {
             // The first entry cannot be committed before another founder joins.
-            membership = StoredMembership::clone(&self.server_state().membership_config);
+            membership = StoredMembership::clone(&self.consensus.server_state().membership_config);
         }
         NodeState::Member {
-            cluster_id: self.id.cluster,
-            id: self.id.node,
-            members: self.reachable_members(&membership).into_iter().collect(),
+            cluster_id: self.consensus.id().cluster,
+            id: self.consensus.node_id(),
+            members: self
+                .consensus
+                .reachable_members(&membership)
+                .into_iter()
+                .collect(),
             highest_id,
         }
     }
@@ -35,14 +57,14 @@ impl Consensus {
         to: u64,
         own_name: &str,
     ) -> Option<Reply> {
-        let own = self.id;
+        let own = self.consensus.id();
         let message = if from.cluster != own.cluster {
             format!(
                 "the caller belongs to cluster {:032x}, this member to {:032x}: check the addresses in \
                  the settings of both",
                 from.cluster, own.cluster
             )
-        } else if self.applied_members().removed(from.node) {
+        } else if self.consensus.applied_members().removed(from.node) {
             return Some(Reply::Removed {
                 by: own_name.to_owned(),
             });
@@ -52,13 +74,18 @@ impl Consensus {
                 own.node
             )
         } else {
-            match self.server_state().membership_config.get_node(&from.node) {
+            match self
+                .consensus
+                .server_state()
+                .membership_config
+                .get_node(&from.node)
+            {
                 Some(known) if known.incarnation != from.incarnation => format!(
                     "member {} ({}) joined with another data directory; one that was emptied or \
                      copied must not come back under the old id: replace the member",
                     from.node, known.name
                 ),
-                _ if peer.is_some_and(|peer| !self.has_key_of(peer, from.node)) => format!(
+                _ if peer.is_some_and(|peer| !self.keyring.has_key_of(peer, from.node)) => format!(
                     "this member does not know the key of member {}: it joined a moment ago, or it is \
                      another node",
                     from.node
@@ -73,14 +100,14 @@ impl Consensus {
     /// Checks the report of a leader that this member lacks an entry that it has acknowledged. A
     /// later leader may have truncated the log.
     pub(super) fn check_lost_log(&self, leader: u64, term: u64, acknowledged: LogId) {
-        let metrics = self.server_state();
+        let metrics = self.consensus.server_state();
         let acknowledged = position(acknowledged);
-        if term < metrics.vote.leader_id.term || self.log.holds(acknowledged) {
+        if term < metrics.vote.leader_id.term || self.consensus.log().holds(acknowledged) {
             return;
         }
         let by = metrics.membership_config.get_node(&leader);
         let by = by.map_or_else(|| format!("member {leader}"), |info| info.name.clone());
         let reason = StopReason::LogLost { by, acknowledged };
-        self.stop.send_replace(Some(reason));
+        self.consensus.request_stop(reason);
     }
 }

@@ -15,7 +15,8 @@ use futures::{FutureExt, SinkExt, StreamExt, future::ready};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 
 use crate::raft::{
-    Consensus,
+    core::{consensus::Consensus, contact::Contact, failover::Failover},
+    integrity::comparison::entry::LogCheck,
     peer::{
         leadership::LeaderTerm,
         protocol::{ControlReply, ControlRequest},
@@ -27,17 +28,53 @@ use crate::raft::{
     },
 };
 
-impl Consensus {
+/// Passes the requests of other members to openraft.
+pub(crate) struct Channels {
+    consensus: Arc<Consensus>,
+    contact: Arc<Contact>,
+    failover: Arc<Failover>,
+    log_check: Arc<LogCheck>,
+}
+
+impl Channels {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        contact: &Arc<Contact>,
+        failover: &Arc<Failover>,
+        log_check: &Arc<LogCheck>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            contact: Arc::clone(contact),
+            failover: Arc::clone(failover),
+            log_check: Arc::clone(log_check),
+        })
+    }
+
+    /// Returns whether openraft may see a request.
+    fn accepts(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        // The leader pauses as for a full disk, while the comparison finds out who differs.
+        if let Some(contradiction) = self.consensus.log().contradiction(request) {
+            self.log_check.note_contradiction(contradiction);
+            return false;
+        }
+        let committed = request.leader_commit.map(|id| id.index());
+        if let Some(index) = committed {
+            self.contact.note_commit(request.vote.leader_id.term, index);
+        }
+        let entries = new_entries(request, self.consensus.log().last_index());
+        self.consensus.free_space().can_store(entries, committed)
+    }
+
     pub(super) async fn serve_append(
-        &self,
+        self: &Arc<Self>,
         from: u64,
         connection: Connection<Append, AppendReply>,
     ) -> io::Result<()> {
         let (mut replies, requests) = connection.split();
-        let disk_full = Arc::new(AtomicBool::new(false));
-        let (space, log, full) = (self.space.clone(), self.log.clone(), disk_full.clone());
-        let (freshness, progress) = (self.freshness.clone(), self.progress.clone());
-        let consensus = self.clone();
+        let has_refused = Arc::new(AtomicBool::new(false));
+        let refused = Arc::clone(&has_refused);
+        let channels = Arc::clone(self);
         let requests = requests
             .take_while(|request| {
                 if let Err(error) = request {
@@ -47,23 +84,12 @@ impl Consensus {
             })
             .filter_map(|request| ready(request.ok().map(|append| append.0)))
             .take_while(move |request| {
-                // The leader pauses as for a full disk, while the comparison finds out who differs.
-                if let Some(contradiction) = log.contradiction(request) {
-                    consensus.note_contradiction(contradiction);
-                    full.store(true, Ordering::Relaxed);
-                    return ready(false);
-                }
-                let committed = request.leader_commit.map(|id| id.index());
-                if let Some(index) = committed {
-                    let (term, applied) = (request.vote.leader_id.term, *progress.applied.borrow());
-                    freshness.heard(term, index, applied, std::time::Instant::now());
-                }
-                let reject = !space.can_store(new_entries(request, log.last_index()), committed);
-                full.store(reject, Ordering::Relaxed);
-                ready(!reject)
+                let accepts = channels.accepts(request);
+                refused.store(!accepts, Ordering::Relaxed);
+                ready(accepts)
             });
         // openraft's stream panics when it is polled after its end.
-        let mut results = Box::pin(self.raft.stream_append(requests).fuse());
+        let mut results = Box::pin(self.consensus.raft().stream_append(requests).fuse());
         while let Some(result) = results.next().await {
             let mut next = Some(result);
             // One write to the socket for all replies that are ready.
@@ -71,10 +97,10 @@ impl Consensus {
                 let result = result.map_err(io::Error::other)?;
                 let rejected = result.is_err();
                 if !rejected {
-                    self.peers.heard_leader(from);
+                    self.consensus.peers().heard_leader(from);
                 }
                 let reply = AppendReply {
-                    disk: self.space.level(),
+                    disk: self.consensus.free_space().level(),
                     result: result.into(),
                 };
                 replies.feed(reply).await?;
@@ -85,9 +111,9 @@ impl Consensus {
             }
             replies.flush().await?;
         }
-        if disk_full.load(Ordering::Relaxed) {
+        if has_refused.load(Ordering::Relaxed) {
             let reply = AppendReply {
-                disk: self.space.level(),
+                disk: self.consensus.free_space().level(),
                 result: AppendResult::DiskFull,
             };
             replies.send(reply).await?;
@@ -104,7 +130,7 @@ impl Consensus {
     ) -> io::Result<()> {
         while let Some(request) = connection.next().await {
             let reply = match request? {
-                ControlRequest::Vote { .. } if self.applied_members().removed(from) => {
+                ControlRequest::Vote { .. } if self.consensus.applied_members().removed(from) => {
                     ControlReply::Removed {
                         by: own_name.to_owned(),
                     }
@@ -124,21 +150,21 @@ impl Consensus {
                     );
                     if transfer {
                         request.leadership_transfer_from =
-                            handing_over(&request.vote, self.log.vote());
+                            handing_over(&request.vote, self.consensus.log().vote());
                     }
-                    self.vote_requests.send_modify(|all| {
-                        all.insert(from, last);
-                    });
+                    self.failover.note_vote_request(from, last);
                     // Two members with equal logs that ask each other would split the votes. The lower id goes first.
                     let is_rival = pre_vote
-                        && self.id.node < from
-                        && self
-                            .peers
-                            .pre_vote_crosses(from, request.vote.leader_id.term, last);
+                        && self.consensus.node_id() < from
+                        && self.consensus.peers().pre_vote_crosses(
+                            from,
+                            request.vote.leader_id.term,
+                            last,
+                        );
                     let response = if pre_vote {
-                        self.raft.pre_vote(request).await
+                        self.consensus.raft().pre_vote(request).await
                     } else {
-                        self.raft.vote(request).await
+                        self.consensus.raft().vote(request).await
                     };
                     response.map_or(ControlReply::Failed, |response| ControlReply::Vote {
                         vote: response.vote.into(),
@@ -146,21 +172,23 @@ impl Consensus {
                         granted: response.vote_granted && !is_rival,
                     })
                 }
-                ControlRequest::Term => match self.witness() {
-                    Some(witness) => ControlReply::Term(witness.term),
+                ControlRequest::Term => match self.consensus.own_term() {
+                    Some(own) => ControlReply::Term(own.term),
                     None => ControlReply::Failed,
                 },
                 ControlRequest::Transfer { from, to, last } => {
                     let vote: Vote = from.into();
                     // Every member gets this request, and the named one runs for leader.
-                    self.leadership.handed_over(LeaderTerm::from(&vote));
-                    if self.log.vote() == Some(vote) {
-                        self.timing.expect_election();
+                    self.consensus
+                        .leadership()
+                        .handed_over(LeaderTerm::from(&vote));
+                    if self.consensus.log().vote() == Some(vote) {
+                        self.consensus.timing().expect_election();
                     }
                     let request = TransferLeaderRequest::new(vote, to, last.map(Into::into));
                     // The successor waits for the sync of its log, for one election timeout.
-                    let handling = self.raft.handle_transfer_leader(request);
-                    match stretch::scope(Arc::clone(&self.timing), handling).await {
+                    let handling = self.consensus.raft().handle_transfer_leader(request);
+                    match stretch::scope(Arc::clone(self.consensus.timing()), handling).await {
                         Ok(Ok(())) => ControlReply::Done,
                         _ => ControlReply::Failed,
                     }

@@ -141,7 +141,14 @@ pub async fn form(
         }
         if founders.len() == list.len() {
             let formed = found(&own, &list, &founders);
-            match upgrade::prepare_founders(server, &formed.founders).await {
+            match upgrade::nodes::prepare_founders(
+                server.node(),
+                server.keys(),
+                &server.required,
+                &formed.founders,
+            )
+            .await
+            {
                 Ok(()) => return Ok(formed),
                 Err(reason) => missing.push(reason),
             }

@@ -16,6 +16,7 @@ use tokio::{
     sync::{Semaphore, watch},
 };
 
+use super::RaftMember;
 use crate::{
     process::{
         connections::{Capacity, Connections, PendingLogin},
@@ -23,8 +24,7 @@ use crate::{
         open_files::Files,
     },
     raft::{
-        Consensus,
-        membership::upgrade::{self, RequiredLevel},
+        membership::upgrade::{self, nodes::RequiredLevel},
         peer::protocol::{self, Channel, Hello, JoinGrant, NodeInfo, NodeState, Reply, Request},
         types::{MemberId, errors::StopReason},
     },
@@ -44,7 +44,7 @@ pub(crate) enum Phase {
     Founding(Vec<(String, String)>),
     /// Waits to be added to a cluster.
     Waiting(watch::Sender<Option<JoinGrant>>),
-    Member(Arc<Consensus>),
+    Member(Arc<RaftMember>),
 }
 
 /// The peer port.
@@ -141,7 +141,7 @@ impl PeerServer {
                 node.state = NodeState::Waiting;
                 node.token = self.keys().and_then(Keys::join_token).cloned();
             }
-            Phase::Member(consensus) => node.state = consensus.node_state(),
+            Phase::Member(own) => node.state = own.callers.node_state(),
         }
         node
     }
@@ -187,7 +187,9 @@ impl PeerServer {
         drop(pending_login);
         let reply = match (hello.request, self.phase()) {
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
-            (Request::Level(request), _) => upgrade::answer(self, request).await,
+            (Request::Level(request), _) => {
+                upgrade::nodes::answer(&self.node, &self.required, request).await
+            }
             (Request::Admit(grant), phase) => self.admit(grant, &phase),
             (
                 Request::Open {
@@ -198,10 +200,12 @@ impl PeerServer {
             ) => Reply::Refused {
                 message: "its state is damaged, too".to_owned(),
             },
-            (Request::Open { from, to, channel }, Phase::Member(consensus)) => {
+            (Request::Open { from, to, channel }, Phase::Member(own)) => {
                 let peer = connection.get_ref().peer();
-                let rejection = consensus.rejection(from, peer.as_ref(), to, &self.node.name);
-                match rejection.or_else(|| consensus.lacks_state(channel)) {
+                let rejection = own
+                    .callers
+                    .rejection(from, peer.as_ref(), to, &self.node.name);
+                match rejection.or_else(|| own.donor.lacks_state(channel)) {
                     Some(rejection) => rejection,
                     None if channel == Channel::Standby
                         && self.standby_slots.available_permits() == 0 =>
@@ -214,40 +218,39 @@ impl PeerServer {
                             boot: self.node.boot,
                         };
                         connection.send(welcome).await?;
-                        let serving =
-                            self.serve_channel(&consensus, from.node, channel, connection);
+                        let serving = self.serve_channel(&own, from.node, channel, connection);
                         let Some(peer) = peer else {
                             return serving.await;
                         };
                         return tokio::select! {
                             served = serving => served,
-                            () = consensus.key_revoked(peer.key()) => Ok(()),
+                            () = own.keyring.key_revoked(peer.key()) => Ok(()),
                         };
                     }
                 }
             }
             (
                 request @ (Request::Check { cluster, to } | Request::Measure { cluster, to }),
-                Phase::Member(consensus),
-            ) if (cluster, to) == (consensus.id.cluster, consensus.id.node) => {
-                consensus.answer_check(&request)
+                Phase::Member(own),
+            ) if (cluster, to) == (own.consensus.id().cluster, own.consensus.id().node) => {
+                let wants_capacity = matches!(request, Request::Measure { .. });
+                let capacity = wants_capacity.then(|| own.voter_space.capacity());
+                own.links.answer_check(capacity)
             }
-            (Request::Compare { to, question }, Phase::Member(consensus)) if to == consensus.id => {
-                Reply::Compared(consensus.answer_question(question).await)
+            (Request::Compare { to, question }, Phase::Member(own)) if to == own.consensus.id() => {
+                Reply::Compared(own.answer_question(question).await)
             }
-            (Request::Differs(member), Phase::Member(consensus)) => {
-                consensus.note_difference(member);
+            (Request::Differs(member), Phase::Member(own)) => {
+                own.verdicts.note_difference(member);
                 Reply::Done
             }
-            (Request::Join(request), Phase::Member(consensus)) => consensus.join(&request).await,
-            (Request::UpdateAddresses(update), Phase::Member(consensus)) => {
-                consensus.update_addresses(&update).await
+            (Request::Join(request), Phase::Member(own)) => own.requests.join(&request).await,
+            (Request::UpdateAddresses(update), Phase::Member(own)) => {
+                own.requests.update_addresses(&update).await
             }
-            (Request::Dismiss(member), Phase::Member(consensus)) => {
-                if member == consensus.id {
-                    consensus
-                        .stop
-                        .send_replace(Some(StopReason::Removed { by: None }));
+            (Request::Dismiss(member), Phase::Member(own)) => {
+                if member == own.consensus.id() {
+                    own.consensus.request_stop(StopReason::Removed { by: None });
                 }
                 Reply::Done
             }
@@ -258,10 +261,11 @@ impl PeerServer {
                     term,
                     acknowledged,
                 },
-                Phase::Member(consensus),
+                Phase::Member(own),
             ) => {
-                if member == consensus.id {
-                    consensus.check_lost_log(leader, term, acknowledged.into());
+                if member == own.consensus.id() {
+                    own.callers
+                        .check_lost_log(leader, term, acknowledged.into());
                 }
                 Reply::Done
             }
@@ -273,23 +277,23 @@ impl PeerServer {
 
     async fn serve_channel(
         &self,
-        consensus: &Consensus,
+        own: &RaftMember,
         from: u64,
         channel: Channel,
         mut connection: Connection<Hello, Reply>,
     ) -> io::Result<()> {
         match channel {
             Channel::Append => {
-                consensus
+                own.channels
                     .serve_append(from, protocol::open(connection))
                     .await
             }
             Channel::Control | Channel::Watch => {
                 let (name, connection) = (&self.node.name, protocol::open(connection));
-                consensus.serve_control(from, name, connection).await
+                own.channels.serve_control(from, name, connection).await
             }
             Channel::State { .. } => {
-                consensus
+                own.donor
                     .serve_state(from, protocol::open(connection))
                     .await
             }
@@ -314,7 +318,7 @@ impl PeerServer {
                 }
             }
             Channel::Snapshot => {
-                consensus
+                own.receiver
                     .serve_snapshot(from, protocol::open(connection))
                     .await
             }
@@ -332,7 +336,7 @@ impl PeerServer {
             ));
         };
         let is_member = |id| match self.phase() {
-            Phase::Member(consensus) => consensus.has_key_of(&peer, id),
+            Phase::Member(own) => own.keyring.has_key_of(&peer, id),
             _ => true,
         };
         let is_allowed = match request {
@@ -347,11 +351,11 @@ impl PeerServer {
             | Request::LogLost { .. }
             | Request::Compare { .. }
             | Request::Differs(_) => match self.phase() {
-                Phase::Member(consensus) => consensus.is_member_key(peer.key()),
+                Phase::Member(own) => own.keyring.is_member_key(peer.key()),
                 _ => false,
             },
             Request::Level(_) => match self.phase() {
-                Phase::Member(consensus) => consensus.is_member_key(peer.key()),
+                Phase::Member(own) => own.keyring.is_member_key(peer.key()),
                 // A member that is starting cannot tell who was removed.
                 _ => self.node.state == NodeState::Starting && peer.is_certified_by(keys.ca()),
             },
@@ -372,7 +376,7 @@ impl PeerServer {
                 }
                 Reply::Done
             }
-            Phase::Member(consensus) if consensus.id == grant.member => Reply::Done,
+            Phase::Member(own) if own.consensus.id() == grant.member => Reply::Done,
             Phase::Starting | Phase::Damaged => Reply::NotReady,
             _ => Reply::Refused {
                 message: format!("{} is not waiting for this admission", self.node.name),

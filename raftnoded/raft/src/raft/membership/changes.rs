@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -16,16 +17,15 @@ use openraft::{
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::{
+    handover::Handover,
     invalid, joint,
+    notifier::Notifier,
     plan::{ClusterView, MembershipStep},
-    unknown,
+    situation, unknown,
 };
-use crate::{
-    process::disk::Level,
-    raft::{
-        Consensus,
-        types::{MemberInfo, TargetRole, majority::quorum, step::Change},
-    },
+use crate::raft::{
+    core::{consensus::Consensus, replication::Replication},
+    types::{MemberInfo, TargetRole, majority::quorum, step::Change},
 };
 
 /// How often the leader looks for the next step, while there may be one and while there is none.
@@ -37,55 +37,49 @@ const CHECK_SETTLED_EVERY: Duration = Duration::from_secs(1);
 const FAILED_PAUSE: Duration = Duration::from_millis(500);
 
 /// Lets one change be made at a time.
-#[derive(Default)]
 pub(crate) struct Changes {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+    handover: Arc<Handover>,
+    notifier: Arc<Notifier>,
     turn: Mutex<()>,
     /// Describes the current change.
     current: parking_lot::Mutex<String>,
     /// Wakes the leader to look for the next step.
-    pub(super) wake: Notify,
+    wake: Notify,
 }
 
 impl Changes {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        replication: &Arc<Replication>,
+        handover: &Arc<Handover>,
+        notifier: &Arc<Notifier>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+            handover: Arc::clone(handover),
+            notifier: Arc::clone(notifier),
+            turn: Mutex::default(),
+            current: parking_lot::Mutex::default(),
+            wake: Notify::new(),
+        })
+    }
+
+    /// Returns the situation for which a change is decided.
+    pub(super) fn situation(&self) -> ClusterView {
+        situation::current(&self.consensus, &self.replication)
+    }
+
     fn in_progress(&self) -> Error {
         let what = self.current.lock().clone();
         Error::ChangeInProgress { what }
     }
-}
 
-impl Consensus {
-    pub(super) fn situation(&self) -> ClusterView {
-        let metrics = self.server_state();
-        let membership = &metrics.membership_config;
-        let term = metrics.vote.leader_id.term;
-        let members: BTreeMap<u64, MemberInfo> = membership
-            .nodes()
-            .map(|(id, info)| (*id, info.clone()))
-            .collect();
-        let replies = |id: &u64| {
-            let since = self.peers.since_reply(*id);
-            *id == self.id.node || since.is_some_and(|since| since < self.timeouts().silence())
-        };
-        let has_caught_up = |id: &u64| {
-            let matched = self.peers.matched(*id, term);
-            let round = self.timeouts().reply();
-            matched.is_some_and(|last| self.samples.has_caught_up(last.index(), round))
-        };
-        let mut situation = ClusterView {
-            version: *membership.log_id(),
-            me: self.id.node,
-            configs: membership.membership().get_joint_config().clone(),
-            alive: members.keys().copied().filter(replies).collect(),
-            caught_up: members.keys().copied().filter(has_caught_up).collect(),
-            acknowledging: self.acknowledging(Level::Low),
-            members,
-        };
-        // Full disks still store membership changes. If they stop writes already, new members are
-        // the way out.
-        if !situation.majority_acknowledges(&situation.voters()) {
-            situation.acknowledging = self.acknowledging(Level::Exhausted);
-        }
-        situation
+    /// Makes the leader look for the next step at once.
+    pub(super) fn reconcile_soon(&self) {
+        self.wake.notify_one();
     }
 
     /// Checks new voters. A majority of them must acknowledge entries, unless `force`: without it,
@@ -107,7 +101,7 @@ impl Consensus {
         let quorum = quorum(voters.len());
         if !force {
             let able = || voters & &self.situation().acknowledging;
-            let reachable = self.count_replying(able, quorum).await;
+            let reachable = self.replication.count_replying(able, quorum).await;
             if reachable < quorum {
                 let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
                 return Err(Error::QuorumAtRisk {
@@ -117,23 +111,23 @@ impl Consensus {
                 });
             }
         }
-        if !voters.contains(&self.id.node) {
-            return Err(self.step_down().await);
+        if !voters.contains(&self.consensus.node_id()) {
+            return Err(self.handover.step_down().await);
         }
         Ok(())
     }
 
     /// Waits for the turn of a change, which `what` describes.
     pub(super) async fn turn(&self, what: String) -> Result<MutexGuard<'_, ()>, Error> {
-        if !self.leads() {
-            return Err(self.not_leader());
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
         }
         let Ok(turn) =
-            tokio::time::timeout(self.timeouts().commit(), self.changes.turn.lock()).await
+            tokio::time::timeout(self.consensus.timeouts().commit(), self.turn.lock()).await
         else {
-            return Err(self.changes.in_progress());
+            return Err(self.in_progress());
         };
-        *self.changes.current.lock() = what;
+        *self.current.lock() = what;
         let situation = self.situation();
         if situation.configs.len() > 1
             && let Some(step) = situation.next()
@@ -162,20 +156,27 @@ impl Consensus {
         }
         self.check_voters(situation, &voters, force).await?;
         let changes = ChangeMembers::Batch(changes);
-        let propose = || joint::change(&self.raft, situation.version, changes.clone(), retain);
+        let propose = || {
+            joint::change(
+                self.consensus.raft(),
+                situation.version,
+                changes.clone(),
+                retain,
+            )
+        };
         let change = async {
             match propose().await {
                 // A new leader must first commit an entry of its term. A read waits for that.
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::UncommittedLeaderLog(_),
                 ))) => {
-                    let _ = self.confirm_leadership().await;
+                    let _ = self.consensus.confirm_leadership().await;
                     propose().await
                 }
                 result => result,
             }
         };
-        let timeout = self.timeouts().change();
+        let timeout = self.consensus.timeouts().change();
         let Ok(result) = tokio::time::timeout(timeout, change).await else {
             return Err(unknown(format!(
                 "the change was not committed within {timeout:.0?}; it will be if a majority \
@@ -183,7 +184,8 @@ impl Consensus {
             )));
         };
         // A change has two phases, and the second may fail.
-        let has_begun = *self.server_state().membership_config.log_id() != situation.version;
+        let has_begun =
+            *self.consensus.server_state().membership_config.log_id() != situation.version;
         let error = match result {
             Ok(()) => return Ok(()),
             Err(RaftError::Fatal(_)) => return Err(unknown("the member stopped")),
@@ -193,41 +195,41 @@ impl Consensus {
             ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_),
-            ) => self.changes.in_progress(),
+            ) => self.in_progress(),
             ClientWriteError::ChangeMembershipError(other) => invalid(other.to_string()),
-            ClientWriteError::ForwardToLeader(_) if !has_begun => self.not_leader(),
-            ClientWriteError::PreconditionFailed(_) if !has_begun => self.changes.in_progress(),
+            ClientWriteError::ForwardToLeader(_) if !has_begun => self.consensus.not_leader(),
+            ClientWriteError::PreconditionFailed(_) if !has_begun => self.in_progress(),
             _ => unknown("the leader changed during the change"),
         })
     }
 
     /// Works towards the target roles while this member leads, until consensus stops.
-    pub(crate) async fn reconcile_membership(self) {
-        let mut metrics = self.server_metrics.clone();
+    pub(crate) async fn reconcile_membership(self: Arc<Self>) {
+        let mut metrics = self.consensus.server_metrics().clone();
         let mut pause = CHECK_EVERY;
         let mut asked = BTreeMap::new();
         loop {
             tokio::select! {
-                () = self.changes.wake.notified() => {}
+                () = self.wake.notified() => {}
                 changed = metrics.changed() => if changed.is_err() {
                     return;
                 },
                 () = tokio::time::sleep(pause) => {}
             }
             pause = CHECK_SETTLED_EVERY;
-            if !self.leads() {
+            if !self.consensus.leads() {
                 continue;
             }
             let situation = self.situation();
             if !situation.is_settled() {
                 pause = CHECK_EVERY;
             }
-            self.admit_missing(&situation, &mut asked);
+            self.notifier.admit_missing(&situation, &mut asked);
             let Some(step) = situation.next() else {
                 continue;
             };
             // A request in progress leads to another situation.
-            let Ok(_turn) = self.changes.turn.try_lock() else {
+            let Ok(_turn) = self.turn.try_lock() else {
                 continue;
             };
             match self.apply_step(&situation, &step).await {
@@ -252,7 +254,7 @@ impl Consensus {
                 let nothing = vec![ChangeMembers::AddVoterIds(BTreeSet::new())];
                 self.change(situation, nothing, *stay, false).await?;
                 if !stay {
-                    self.dismiss(situation, situation.leaving());
+                    self.notifier.dismiss(situation, situation.leaving());
                 }
             }
             MembershipStep::Promote { id } => {
@@ -265,9 +267,9 @@ impl Consensus {
                 let removal = removal(situation, *of);
                 self.change(situation, removal, false, false).await?;
                 tracing::info!(id = of, name = name(of), by, "member replaced");
-                self.dismiss(situation, [*of]);
+                self.notifier.dismiss(situation, [*of]);
             }
-            MembershipStep::HandOver => return Err(self.step_down().await),
+            MembershipStep::HandOver => return Err(self.handover.step_down().await),
         }
         Ok(())
     }

@@ -4,29 +4,43 @@
 
 use std::{
     collections::BTreeSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use common::{Error, types::Leader};
 
-use super::{invalid, unavailable, unknown};
-use crate::raft::Consensus;
+use super::{invalid, situation, unavailable, unknown};
+use crate::raft::core::{consensus::Consensus, replication::Replication};
 
-impl Consensus {
+/// Hands leadership to another voter.
+pub struct Handover {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+}
+
+impl Handover {
+    pub(crate) fn new(consensus: &Arc<Consensus>, replication: &Arc<Replication>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+        })
+    }
+
     /// Hands leadership to a voter, or to the best one, and returns the new leader.
     pub async fn transfer_leader(
         &self,
         to: Option<u64>,
         timeout: Duration,
     ) -> Result<Leader, Error> {
-        if !self.leads() {
-            return Err(self.not_leader());
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
         }
-        let situation = self.situation();
+        let situation = situation::current(&self.consensus, &self.replication);
         let voters = situation.voters();
         if let Some(id) = to {
             let info = situation.member(id)?;
-            if id == self.id.node {
+            if id == self.consensus.node_id() {
                 return Ok(info.to_leader(id));
             }
             if !voters.contains(&id) {
@@ -35,19 +49,25 @@ impl Consensus {
                     info.name
                 )));
             }
-            if self.count_replying(|| BTreeSet::from([id]), 1).await == 0 {
+            if self
+                .replication
+                .count_replying(|| BTreeSet::from([id]), 1)
+                .await
+                == 0
+            {
                 return unavailable(&info.peer_address, format!("{} does not answer", info.name));
             }
-        } else if self.count_replying(|| voters.clone(), 2).await < 2 {
+        } else if self.replication.count_replying(|| voters.clone(), 2).await < 2 {
             return Err(invalid("no other voter is reachable"));
         }
         let until = Instant::now() + timeout;
         self.hand_over_to(to, timeout).await;
         loop {
             // This member knows that it does not lead a moment before it knows the new leader.
-            let leader = self.leader();
+            let leader = self.consensus.leader();
             let before = leader.as_ref().map(|leader| leader.id);
-            if let Some(leader) = leader.filter(|leader| leader.id != self.id.node && !self.leads())
+            if let Some(leader) = leader
+                .filter(|leader| leader.id != self.consensus.node_id() && !self.consensus.leads())
             {
                 return Ok(leader);
             }
@@ -55,49 +75,62 @@ impl Consensus {
             if left.is_zero() {
                 return Err(unknown("no other member took leadership in time"));
             }
-            self.leader_changed(before, left).await;
+            self.consensus.leader_changed(before, left).await;
         }
     }
 
     /// If this member leads, hands leadership to the voter with the longest log, and waits until that one takes over.
     pub async fn hand_over(&self) {
-        self.hand_over_to(None, self.timeouts().handover()).await;
+        self.hand_over_to(None, self.consensus.timeouts().handover())
+            .await;
     }
 
     async fn hand_over_to(&self, to: Option<u64>, timeout: Duration) {
         let until = Instant::now() + timeout;
         let mut tried = Vec::new();
-        while self.leads() && Instant::now() < until {
+        while self.consensus.leads() && Instant::now() < until {
             let Some(next) = to.or_else(|| self.next_leader(&tried)) else {
                 return;
             };
             tried.push(next);
             tracing::info!(to = next, "handing leadership over");
-            if self.raft.trigger().transfer_leader(next).await.is_err() {
+            if self
+                .consensus
+                .raft()
+                .trigger()
+                .transfer_leader(next)
+                .await
+                .is_err()
+            {
                 return;
             }
-            let timeout = self.timeouts().succession();
-            self.leader_changed(Some(self.id.node), timeout).await;
+            let timeout = self.consensus.timeouts().succession();
+            self.consensus
+                .leader_changed(Some(self.consensus.node_id()), timeout)
+                .await;
         }
     }
 
     fn next_leader(&self, tried: &[u64]) -> Option<u64> {
-        let situation = self.situation();
-        let term = self.view().term;
+        let situation = situation::current(&self.consensus, &self.replication);
+        let term = self.consensus.view().term;
         let voters = situation.voters().into_iter().filter(|id| {
-            *id != self.id.node && situation.alive.contains(id) && !tried.contains(id)
+            *id != self.consensus.node_id() && situation.alive.contains(id) && !tried.contains(id)
         });
         voters.max_by_key(|id| {
             // One with a full disk would hand leadership over at once.
-            let has_space = self.peers.disk(*id) < crate::process::disk::Level::Full;
-            (has_space, self.peers.matched(*id, term))
+            let has_space = self.consensus.peers().disk(*id) < crate::process::disk::Level::Full;
+            (has_space, self.consensus.peers().matched(*id, term))
         })
     }
 
     /// Transfers leadership, because another member must make a change that takes the vote of this
     /// leader. Returns an error that names the new leader.
     pub(super) async fn step_down(&self) -> Error {
-        match self.transfer_leader(None, self.timeouts().handover()).await {
+        match self
+            .transfer_leader(None, self.consensus.timeouts().handover())
+            .await
+        {
             Ok(next) => Error::NotLeader { leader: Some(next) },
             // Nothing was changed, so the client may retry.
             Err(Error::OutcomeUnknown { reason }) => Error::NoLeader { reason },

@@ -4,17 +4,19 @@
 //! [asks the other nodes](crate::raft::peer::discovery) while it hears no leader. A member whose own addresses have changed
 //! tells the others until the membership has them.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use common::types::{Problem, ProblemCode};
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::requests::Requests;
 use crate::{
     raft::{
-        Consensus,
+        core::{consensus::Consensus, contact::Contact, keyring::Keyring},
         peer::{
-            discovery::{find_stranger, stop_reason, survey},
+            discovery::{Stranger, find_stranger, stop_reason, survey},
             protocol::{self, AddressUpdate, Expected, NodeState, Reply, Request},
         },
         timing::Timeouts,
@@ -36,14 +38,44 @@ const SEARCH_EVERY: Duration = Duration::from_secs(2);
 /// The pause after the leader rejected new addresses.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 
-impl Consensus {
+/// Asks other nodes about this member and its cluster.
+pub(crate) struct Lookout {
+    consensus: Arc<Consensus>,
+    keyring: Arc<Keyring>,
+    contact: Arc<Contact>,
+    requests: Arc<Requests>,
+    /// A node of another cluster at an address in the settings.
+    stranger: Mutex<Option<Stranger>>,
+}
+
+impl Lookout {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        keyring: &Arc<Keyring>,
+        contact: &Arc<Contact>,
+        requests: &Arc<Requests>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            keyring: Arc::clone(keyring),
+            contact: Arc::clone(contact),
+            requests: Arc::clone(requests),
+            stranger: Mutex::default(),
+        })
+    }
+
     /// Looks for other clusters until this one gets a second member, or consensus stops.
-    pub(crate) async fn watch_strangers(self) {
-        let mut others = self.settings.hints.clone();
-        others.retain(|address| *address != self.settings.peer_address);
-        while self.is_running() && !others.is_empty() && self.applied_members().highest_id <= 1 {
-            if self.effective_members().len() == 1 {
-                let found = find_stranger(self.keys(), self.id.cluster, &others).await;
+    pub(crate) async fn watch_strangers(self: Arc<Self>) {
+        let mut others = self.consensus.settings().hints.clone();
+        others.retain(|address| *address != self.consensus.settings().peer_address);
+        while self.consensus.is_running()
+            && !others.is_empty()
+            && self.consensus.applied_members().highest_id <= 1
+        {
+            if self.consensus.effective_members().len() == 1 {
+                let found =
+                    find_stranger(self.consensus.keys(), self.consensus.id().cluster, &others)
+                        .await;
                 *self.stranger.lock() = found;
             }
             tokio::time::sleep(SEARCH_EVERY).await;
@@ -52,7 +84,7 @@ impl Consensus {
     }
 
     /// Reports that clients may find two clusters.
-    pub(crate) fn stranger_problem(&self) -> Option<Problem> {
+    pub(crate) fn problem(&self) -> Option<Problem> {
         let stranger = self.stranger.lock().clone()?;
         let message =
             format!("this cluster has one member, and {stranger}: clients may write to both");
@@ -61,23 +93,28 @@ impl Consensus {
 
     /// Asks other nodes and keeps the addresses in the membership up to date, until this member
     /// must stop or consensus does.
-    pub(crate) async fn watch_membership(self) {
+    pub(crate) async fn watch_membership(self: Arc<Self>) {
         let started = Instant::now();
-        let mut unanswered: BTreeSet<String> = self.settings.hints.iter().cloned().collect();
+        let mut unanswered: BTreeSet<String> =
+            self.consensus.settings().hints.iter().cloned().collect();
         let mut foreign = BTreeSet::new();
         let mut update_at = started;
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
-            if !self.is_running() || self.stop.borrow().is_some() {
+            if !self.consensus.is_running() || self.consensus.is_stop_requested() {
                 return;
             }
-            let members = self.effective_members();
-            let silent = if self.leads() {
+            let members = self.consensus.effective_members();
+            let silent = if self.consensus.leads() {
                 // A leader that finished its own removal leads nobody.
-                !members.contains_key(&self.id.node)
-                    || self.since_quorum().unwrap_or(self.leadership.led_for()) >= SILENCE
+                !members.contains_key(&self.consensus.node_id())
+                    || self
+                        .contact
+                        .since_quorum()
+                        .unwrap_or(self.consensus.leadership().led_for())
+                        >= SILENCE
             } else {
-                let since = self.peers.since_leader();
+                let since = self.consensus.peers().since_leader();
                 since.is_none_or(|since| since >= SILENCE)
             };
             if started.elapsed() > ASK_FOR {
@@ -85,16 +122,17 @@ impl Consensus {
             }
             let mut addresses = unanswered.clone();
             if silent {
-                addresses.extend(self.settings.hints.iter().cloned());
+                addresses.extend(self.consensus.settings().hints.iter().cloned());
                 addresses.extend(members.values().map(|info| info.peer_address.clone()));
             }
             if !addresses.is_empty() {
-                let is_member = |key| self.is_member_key(key);
-                let (keys, cluster) = (self.keys(), self.id.cluster);
+                let is_member = |key| self.keyring.is_member_key(key);
+                let (keys, cluster) = (self.consensus.keys(), self.consensus.id().cluster);
                 let nodes = survey(keys, is_member, cluster, addresses, Timeouts::CALL).await;
-                let reason = stop_reason(self.id, self.settings.boot, &nodes);
-                if reason.is_some() {
-                    self.stop.send_replace(reason);
+                if let Some(reason) =
+                    stop_reason(self.consensus.id(), self.consensus.settings().boot, &nodes)
+                {
+                    self.consensus.request_stop(reason);
                     return;
                 }
                 for (address, node) in nodes {
@@ -110,13 +148,13 @@ impl Consensus {
                     if !theirs.is_empty() {
                         unanswered.remove(&address);
                     }
-                    if cluster_id != self.id.cluster {
+                    if cluster_id != self.consensus.id().cluster {
                         if foreign.insert(address.clone()) {
                             tracing::warn!(
                                 name = node.name,
                                 address,
                                 cluster = format!("{cluster_id:032x}"),
-                                own = format!("{:032x}", self.id.cluster),
+                                own = format!("{:032x}", self.consensus.id().cluster),
                                 "a member in --peers or --join belongs to another cluster: check \
                                  these settings and --data-dir"
                             );
@@ -126,10 +164,10 @@ impl Consensus {
                     let named = theirs
                         .iter()
                         .filter_map(|(id, info)| Some((*id, info.key?)));
-                    self.new_keys.lock().extend(named);
-                    let known = members.get(&id).filter(|_| id != self.id.node);
+                    self.keyring.learn_keys(named);
+                    let known = members.get(&id).filter(|_| id != self.consensus.node_id());
                     if silent && known.is_some_and(|info| info.incarnation == node.incarnation) {
-                        self.peers.found(id, &address);
+                        self.consensus.peers().found(id, &address);
                     }
                 }
             }
@@ -142,34 +180,39 @@ impl Consensus {
     /// Tells the others this member's addresses, if the membership has different ones. Returns
     /// false if the leader rejects them.
     async fn update_own_addresses(&self) -> bool {
-        let members = self.effective_members();
-        let (client, peer) = (&self.settings.client_address, &self.settings.peer_address);
-        let outdated = members.get(&self.id.node).is_some_and(|known| {
-            known.incarnation == self.id.incarnation
+        let members = self.consensus.effective_members();
+        let (client, peer) = (
+            &self.consensus.settings().client_address,
+            &self.consensus.settings().peer_address,
+        );
+        let outdated = members.get(&self.consensus.node_id()).is_some_and(|known| {
+            known.incarnation == self.consensus.id().incarnation
                 && ((&known.client_address, &known.peer_address) != (client, peer)
-                    || known.key != self.keys().map(Keys::key))
+                    || known.key != self.consensus.keys().map(Keys::key))
         });
         if !outdated {
             return true;
         }
         let update = AddressUpdate {
-            member: self.id,
+            member: self.consensus.id(),
             client_address: client.clone(),
             peer_address: peer.clone(),
         };
-        let replies = if self.leads() {
-            vec![Ok(self.update_addresses(&update).await)]
+        let replies = if self.consensus.leads() {
+            vec![Ok(self.requests.update_addresses(&update).await)]
         } else {
-            let others = members.iter().filter(|(id, _)| **id != self.id.node);
+            let others = members
+                .iter()
+                .filter(|(id, _)| **id != self.consensus.node_id());
             join_all(others.map(|(_, info)| {
                 let request = Request::UpdateAddresses(update.clone());
                 let expected = Expected::member(info);
                 protocol::ask(
-                    self.keys(),
+                    self.consensus.keys(),
                     &info.peer_address,
                     expected,
                     request,
-                    2 * Timeouts::CALL + self.timeouts().change(),
+                    2 * Timeouts::CALL + self.consensus.timeouts().change(),
                 )
             }))
             .await

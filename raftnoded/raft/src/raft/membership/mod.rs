@@ -6,9 +6,6 @@
 //!
 //! A node is added as a learner first, and told afterwards. It gets a new id, and votes once it has
 //! caught up.
-//!
-//! Changes are made one after another. Each depends on the membership that it was decided for:
-//! openraft rejects it if there is another one by then.
 
 pub(crate) mod changes;
 pub(crate) mod handover;
@@ -16,7 +13,9 @@ pub(super) mod joint;
 pub(crate) mod lookout;
 pub(crate) mod notifier;
 mod plan;
-mod requests;
+pub(crate) mod proposals;
+pub(super) mod requests;
+mod situation;
 pub(crate) mod upgrade;
 
 use common::Error;

@@ -5,6 +5,7 @@
 
 use std::{
     collections::BTreeMap,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -12,11 +13,11 @@ use common::{Error, protocol::Feature};
 
 use super::{
     plan::ClusterView,
-    upgrade::nodes::{self, Obstacle},
+    upgrade::nodes::{self, Obstacle, RequiredLevel},
 };
 use crate::{
     raft::{
-        Consensus,
+        core::consensus::Consensus,
         peer::protocol::{self, Expected, JoinGrant, NodeState, Reply, Request, identify},
         timing::Timeouts,
         types::{MemberId, MemberInfo},
@@ -32,11 +33,24 @@ const DISMISS_FOR: Duration = Duration::from_secs(10);
 
 const DISMISS_EVERY: Duration = Duration::from_millis(500);
 
-impl Consensus {
+/// Admits and dismisses nodes.
+pub(crate) struct Notifier {
+    consensus: Arc<Consensus>,
+    required: Arc<dyn RequiredLevel>,
+}
+
+impl Notifier {
+    pub(crate) fn new(consensus: &Arc<Consensus>, required: &Arc<dyn RequiredLevel>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            required: Arc::clone(required),
+        })
+    }
+
     /// Looks at the addresses of members that do not reply: a node may have missed that it was
     /// added.
     pub(super) fn admit_missing(
-        &self,
+        self: &Arc<Self>,
         situation: &ClusterView,
         asked: &mut BTreeMap<u64, Instant>,
     ) {
@@ -47,15 +61,17 @@ impl Consensus {
                 continue;
             }
             asked.insert(*id, Instant::now());
-            let (consensus, id, info) = (self.clone(), *id, info.clone());
-            tokio::spawn(async move { consensus.admit(id, &info).await });
+            let notifier = Arc::clone(self);
+            let id = *id;
+            let info = info.clone();
+            tokio::spawn(async move { notifier.admit(id, &info).await });
         }
     }
 
     /// Tells a waiting node that it is a member.
     pub(super) async fn admit(&self, id: u64, info: &MemberInfo) {
         let address = &info.peer_address;
-        let (keys, expected) = (self.keys(), Expected::member(info));
+        let (keys, expected) = (self.consensus.keys(), Expected::member(info));
         let found = identify(keys, address, expected, Timeouts::CALL);
         let found = found.await.node();
         if !found.is_ok_and(|node| {
@@ -76,11 +92,11 @@ impl Consensus {
     }
 
     fn join_grant(&self, node: u64, incarnation: u64) -> JoinGrant {
-        let mut others = self.effective_members();
+        let mut others = self.consensus.effective_members();
         others.remove(&node);
         JoinGrant {
             member: MemberId {
-                cluster: self.id.cluster,
+                cluster: self.consensus.id().cluster,
                 node,
                 incarnation,
             },
@@ -89,19 +105,23 @@ impl Consensus {
                 .filter_map(|(id, info)| Some((*id, info.key?)))
                 .collect(),
             peers: others.into_values().map(|info| info.peer_address).collect(),
-            authority: self.keys().and_then(Keys::authority),
+            authority: self.consensus.keys().and_then(Keys::authority),
         }
     }
 
     /// Tells members that they were removed. One that misses it asks when it hears no leader.
     pub(super) fn dismiss(&self, before: &ClusterView, gone: impl IntoIterator<Item = u64>) {
         for id in gone {
-            let Some(info) = before.members.get(&id).filter(|_| id != self.id.node) else {
+            let Some(info) = before
+                .members
+                .get(&id)
+                .filter(|_| id != self.consensus.node_id())
+            else {
                 continue;
             };
             tracing::info!(id, name = info.name, "member removed");
             let (address, expected) = (info.peer_address.clone(), Expected::member(info));
-            let keys = self.settings.keys.clone();
+            let keys = self.consensus.settings().keys.clone();
             let request = Request::Dismiss(self.join_grant(id, info.incarnation).member);
             tokio::spawn(async move {
                 let until = Instant::now() + DISMISS_FOR;
@@ -119,11 +139,12 @@ impl Consensus {
 
     /// Takes the first two steps for a node that joins.
     pub(crate) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
-        let level = self.levels.required.get().max(self.level());
+        let level = self.required.get().max(self.consensus.level());
         if !Feature::Levels.at_level(level) {
             return Ok(());
         }
-        let required = nodes::require(self.keys(), std::slice::from_ref(node), level).await;
+        let required =
+            nodes::require(self.consensus.keys(), std::slice::from_ref(node), level).await;
         required.map_err(|obstacle| match obstacle {
             Obstacle::Outdated { .. } => obstacle.into(),
             Obstacle::Unavailable { reason, .. } => {

@@ -1,6 +1,6 @@
 //! Requests to change the membership: by an operator, or by a node itself.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use common::{
     Client, ClientConfig, Error,
@@ -10,12 +10,14 @@ use common::{
 use openraft::ChangeMembers;
 
 use super::{
-    changes::{removal, set},
-    invalid, unavailable, unknown,
+    changes::{Changes, removal, set},
+    invalid,
+    notifier::Notifier,
+    unavailable, unknown,
 };
 use crate::{
     raft::{
-        Consensus,
+        core::{consensus::Consensus, keyring::Keyring},
         peer::protocol::{
             AddressUpdate, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, identify,
         },
@@ -25,12 +27,34 @@ use crate::{
     tls::Keys,
 };
 
-impl Consensus {
+/// Checks each request, and turns it into [`Changes`].
+pub struct Requests {
+    consensus: Arc<Consensus>,
+    keyring: Arc<Keyring>,
+    notifier: Arc<Notifier>,
+    changes: Arc<Changes>,
+}
+
+impl Requests {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        keyring: &Arc<Keyring>,
+        notifier: &Arc<Notifier>,
+        changes: &Arc<Changes>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            keyring: Arc::clone(keyring),
+            notifier: Arc::clone(notifier),
+            changes: Arc::clone(changes),
+        })
+    }
+
     /// Adds the node that waits at an address, as a learner. It becomes a voter when it has caught
     /// up, unless it is to stay a learner.
     pub async fn add_member(&self, request: &AddMemberRequest) -> Result<Member, Error> {
-        if !self.leads() {
-            return Err(self.not_leader());
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
         }
         if request.learner && request.replaces.is_some() {
             return Err(invalid(
@@ -51,32 +75,43 @@ impl Consensus {
 
     /// Removes a member, and returns it as it was.
     pub async fn remove_member(&self, id: u64, force: bool) -> Result<Member, Error> {
-        let _turn = self.turn(format!("member {id} is being removed")).await?;
-        let situation = self.situation();
-        let info = situation.member(id)?.clone();
-        self.change(&situation, removal(&situation, id), false, force)
+        let _turn = self
+            .changes
+            .turn(format!("member {id} is being removed"))
             .await?;
-        self.dismiss(&situation, [id]);
+        let situation = self.changes.situation();
+        let info = situation.member(id)?.clone();
+        self.changes
+            .change(&situation, removal(&situation, id), false, force)
+            .await?;
+        self.notifier.dismiss(&situation, [id]);
         Ok(info.to_member(id, false))
     }
 
     fn changed_member(&self, id: u64) -> Result<Member, Error> {
-        let member = self.members().into_iter().find(|member| member.id == id);
+        let member = self
+            .consensus
+            .members()
+            .into_iter()
+            .find(|member| member.id == id);
         member.ok_or_else(|| unknown(format!("member {id} is gone again")))
     }
 
     async fn edit(&self, request: &SetMemberRequest) -> Result<(), Error> {
         let id = request.id;
-        if !self.leads() {
-            return Err(self.not_leader());
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
         }
-        let known = self.situation().member(id)?.clone();
+        let known = self.changes.situation().member(id)?.clone();
         self.check_addresses(&known, request).await?;
-        let _turn = self.turn(format!("member {id} is being changed")).await?;
-        let situation = self.situation();
+        let _turn = self
+            .changes
+            .turn(format!("member {id} is being changed"))
+            .await?;
+        let situation = self.changes.situation();
         let mut info = situation.member(id)?.clone();
-        if id == self.id.node {
-            info.key = self.keys().map(Keys::key);
+        if id == self.consensus.node_id() {
+            info.key = self.consensus.keys().map(Keys::key);
         }
         // Another member may be registered at the new address, but this one has answered there.
         if let Some(address) = &request.client_address {
@@ -101,7 +136,8 @@ impl Consensus {
         if loses_vote {
             changes.push(ChangeMembers::RemoveVoters(BTreeSet::from([id])));
         }
-        self.change(&situation, changes, true, request.force)
+        self.changes
+            .change(&situation, changes, true, request.force)
             .await?;
         tracing::info!(
             id,
@@ -111,7 +147,7 @@ impl Consensus {
             role = ?info.target,
             "member changed"
         );
-        self.changes.wake.notify_one();
+        self.changes.reconcile_soon();
         Ok(())
     }
 
@@ -119,9 +155,9 @@ impl Consensus {
     /// because it may need the sender's vote. The leader changes the membership.
     pub(crate) async fn update_addresses(&self, update: &AddressUpdate) -> Reply {
         let id = update.member.node;
-        let members = self.effective_members();
+        let members = self.consensus.effective_members();
         let known = members.get(&id).filter(|info| {
-            update.member.cluster == self.id.cluster
+            update.member.cluster == self.consensus.id().cluster
                 && update.member.incarnation == info.incarnation
         });
         let Some(info) = known else {
@@ -130,10 +166,10 @@ impl Consensus {
             };
         };
         let peer_address = &update.peer_address;
-        if id != self.id.node && info.peer_address != *peer_address {
+        if id != self.consensus.node_id() && info.peer_address != *peer_address {
             let found = self.identify_member(peer_address, info).await;
             if found.is_ok_and(|node| is_member(&node, id, info)) {
-                self.peers.found(id, peer_address);
+                self.consensus.peers().found(id, peer_address);
             }
         }
         let request = SetMemberRequest {
@@ -158,13 +194,15 @@ impl Consensus {
         match self.add_joining(request).await {
             Ok(reply) => reply,
             Err(Error::NotLeader { leader }) => {
-                match leader.and_then(|leader| self.peers.address(leader.id)) {
+                match leader.and_then(|leader| self.consensus.peers().address(leader.id)) {
                     Some(peer_address) => Reply::LeaderAt { peer_address },
                     None => later("the cluster has no leader".to_owned()),
                 }
             }
             // A follower may not have received a new token yet.
-            Err(Error::Unauthenticated { message }) if self.leads() => Reply::Refused { message },
+            Err(Error::Unauthenticated { message }) if self.consensus.leads() => {
+                Reply::Refused { message }
+            }
             Err(error @ (Error::MemberExists { .. } | Error::Invalid { .. })) => Reply::Refused {
                 message: format!("{error}; give the node its own name and addresses"),
             },
@@ -176,11 +214,11 @@ impl Consensus {
     async fn add_joining(&self, request: &JoinRequest) -> Result<Reply, Error> {
         // A stranger must not make this member call others.
         self.check_token(request.token.as_ref()).await?;
-        if !self.leads() {
-            return Err(self.not_leader());
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
         }
         // Afterwards this member knows everybody who was added before.
-        self.confirm_leadership().await?;
+        self.consensus.confirm_leadership().await?;
         let (address, node) = self.waiting_node(&request.peer_address).await?;
         if node.incarnation != request.incarnation {
             let reason = format!(
@@ -189,7 +227,7 @@ impl Consensus {
             );
             return unavailable(&address, reason);
         }
-        let mut members = self.effective_members().into_iter().rev();
+        let mut members = self.consensus.effective_members().into_iter().rev();
         let namesake = members
             .find(|(_, info)| info.name == node.name)
             .filter(|(_, info)| info.incarnation != node.incarnation);
@@ -205,7 +243,7 @@ impl Consensus {
             }
             if !request.rejoin {
                 return Ok(Reply::NameTaken {
-                    cluster_id: self.id.cluster,
+                    cluster_id: self.consensus.id().cluster,
                     id: *id,
                 });
             }
@@ -217,16 +255,16 @@ impl Consensus {
 
     /// Checks the token of a node that wants to join a closed cluster.
     async fn check_token(&self, token: Option<&Token>) -> Result<(), Error> {
-        if self.keys().is_none() {
+        if self.consensus.keys().is_none() {
             return Ok(());
         }
-        let is_valid = |token: &Token| self.has_token(token, TokenKind::Join);
+        let is_valid = |token: &Token| self.keyring.has_token(token, TokenKind::Join);
         if token.is_some_and(is_valid) {
             return Ok(());
         }
-        if self.leads() {
+        if self.consensus.leads() {
             // A new leader may not have applied everything yet.
-            self.confirm_leadership().await?;
+            self.consensus.confirm_leadership().await?;
             if token.is_some_and(is_valid) {
                 return Ok(());
             }
@@ -241,15 +279,16 @@ impl Consensus {
 
     async fn identify_member(&self, address: &str, info: &MemberInfo) -> Result<NodeInfo, String> {
         let expected = Expected::member(info);
-        identify(self.keys(), address, expected, Timeouts::CALL)
+        identify(self.consensus.keys(), address, expected, Timeouts::CALL)
             .await
             .node()
     }
 
     /// Finds the node that waits at either of its addresses. Returns it with its address for members.
     async fn waiting_node(&self, given: &str) -> Result<(String, NodeInfo), Error> {
-        let ask =
-            async |at: &str| identify(self.keys(), at, Expected::Anyone, Timeouts::CALL).await;
+        let ask = async |at: &str| {
+            identify(self.consensus.keys(), at, Expected::Anyone, Timeouts::CALL).await
+        };
         let (address, found) = match ask(given).await {
             Found::ClientPort { peer_address, .. } => {
                 let found = ask(&peer_address).await;
@@ -274,7 +313,9 @@ impl Consensus {
                     "{name} is waiting for the founders of its --peers; start it with --wait instead"
                 ),
             ),
-            NodeState::Member { cluster_id, id, .. } if *cluster_id == self.id.cluster => {
+            NodeState::Member { cluster_id, id, .. }
+                if *cluster_id == self.consensus.id().cluster =>
+            {
                 Err(Error::MemberExists {
                     what: address.to_owned(),
                     name: name.clone(),
@@ -299,20 +340,23 @@ impl Consensus {
         learner: bool,
         replaced: Option<u64>,
     ) -> Result<u64, Error> {
-        let turn = self.turn(format!("{} is being added", node.name)).await?;
+        let turn = self
+            .changes
+            .turn(format!("{} is being added", node.name))
+            .await?;
         // Afterwards the highest id includes everything that is committed.
-        self.confirm_leadership().await?;
+        self.consensus.confirm_leadership().await?;
         match self.check_token(node.token.as_ref()).await {
             // The token of the operator is not at fault.
             Err(Error::Unauthenticated { message }) => return unavailable(address, message),
             checked => checked?,
         }
-        let situation = self.situation();
+        let situation = self.changes.situation();
         let mut members = situation.members.iter();
         if let Some((id, info)) = members.find(|(_, info)| info.incarnation == node.incarnation) {
             // It was added before and does not know.
             drop(turn);
-            self.admit(*id, info).await;
+            self.notifier.admit(*id, info).await;
             return Ok(*id);
         }
         replaced.map(|id| situation.member(id)).transpose()?;
@@ -361,7 +405,7 @@ impl Consensus {
             None => {}
         }
         let highest = situation.members.keys().max().copied().unwrap_or(0);
-        let id = highest.max(self.applied_members().highest_id) + 1;
+        let id = highest.max(self.consensus.applied_members().highest_id) + 1;
         let info = MemberInfo {
             name: node.name,
             incarnation: node.incarnation,
@@ -370,25 +414,19 @@ impl Consensus {
             target,
             key: node.key,
         };
-        self.check_new_member(&info).await?;
+        self.notifier.check_new_member(&info).await?;
         changes.push(set(id, info.clone()));
-        self.change(&situation, changes, true, false).await?;
+        self.changes
+            .change(&situation, changes, true, false)
+            .await?;
         tracing::info!(id, name = info.name, role = ?info.target, "node added as a learner");
-        self.dismiss(&situation, gone);
+        self.notifier.dismiss(&situation, gone);
         drop(turn);
-        self.admit(id, &info).await;
-        self.changes.wake.notify_one();
+        self.notifier.admit(id, &info).await;
+        self.changes.reconcile_soon();
         Ok(id)
     }
-}
 
-/// Checks whether a node is this member, with the data directory that the cluster knows.
-fn is_member(node: &NodeInfo, id: u64, known: &MemberInfo) -> bool {
-    node.incarnation == known.incarnation
-        && matches!(node.state, NodeState::Member { id: own, .. } if own == id)
-}
-
-impl Consensus {
     /// Checks that a member answers at its new addresses.
     async fn check_addresses(
         &self,
@@ -412,7 +450,7 @@ impl Consensus {
         }
         if let Some(address) = new(&request.client_address, &known.client_address) {
             let mut config = ClientConfig::new([&address]);
-            config.credentials = self.keys().map(|keys| keys.credentials().clone());
+            config.credentials = self.consensus.keys().map(|keys| keys.credentials().clone());
             let client = Client::new(config);
             match client.status_of(&address, Timeouts::CALL).await {
                 Ok(status) if status.id == id && status.name == *name => {}
@@ -428,4 +466,10 @@ impl Consensus {
         }
         Ok(())
     }
+}
+
+/// Checks whether a node is this member, with the data directory that the cluster knows.
+fn is_member(node: &NodeInfo, id: u64, known: &MemberInfo) -> bool {
+    node.incarnation == known.incarnation
+        && matches!(node.state, NodeState::Member { id: own, .. } if own == id)
 }

@@ -7,7 +7,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{network::Link, protocol::Channel};
 
-/// Connects in a separate task. A read may give up on its witness after a few milliseconds, and connecting
+/// Connects in a separate task. A read may give up on a voter after a few milliseconds, and connecting
 /// may take longer.
 pub(super) struct Dialer<In, Out> {
     link: Arc<Link>,

@@ -1,4 +1,4 @@
-//! Communication between members: the protocol, both of its sides, and the state of each peer.
+//! The protocol between members, its calling side, and what this member knows about each peer.
 
 pub(super) mod catch_up;
 pub(crate) mod date;

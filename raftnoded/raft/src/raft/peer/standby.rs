@@ -13,7 +13,7 @@ use super::{
     network::{Context, Link},
     protocol::{self, Channel, ControlConnection},
 };
-use crate::{process::open_files::Files, raft::Consensus};
+use crate::{process::open_files::Files, raft::types::server_metrics::ServerMetrics};
 
 /// The channels for votes, entries and heartbeats.
 const CHANNELS: [Channel; 3] = [Channel::Control, Channel::Append, Channel::Append];
@@ -84,44 +84,42 @@ fn places_of(
     all.filter_map(move |(purpose, place)| (purpose == channel).then_some(place))
 }
 
-impl Consensus {
-    /// Keeps standby connections to the other voters. Ends with consensus.
-    pub(crate) async fn keep_standby_connections(self, context: Arc<Context>) {
-        let mut metrics = self.server_metrics.clone();
-        let stopped = async { while metrics.changed().await.is_ok() {} };
-        let refilling = async {
-            loop {
-                let links = self.links_to_voters(&context);
-                let targets = Vec::from_iter(links.iter().map(|link| (link.id, link.address())));
-                context
-                    .standby
-                    .0
-                    .lock()
-                    .retain(|target, _| targets.contains(target));
-                // The others probably have the same limit, and need most of it for connections in use.
-                if links.len() * CHANNELS.len() <= Files::of_process().peers / 4 {
-                    join_all(Vec::from_iter(
-                        links.iter().map(|link| link.refill_standby()),
-                    ))
-                    .await;
-                }
-                tokio::time::sleep(INTERVAL).await;
+/// Keeps standby connections to the other voters. Ends with consensus.
+pub(crate) async fn keep_standby_connections(context: Arc<Context>, metrics: ServerMetrics) {
+    let mut changes = metrics.clone();
+    let stopped = async { while changes.changed().await.is_ok() {} };
+    let refilling = async {
+        loop {
+            let links = links_to_voters(&context, &metrics);
+            let targets = Vec::from_iter(links.iter().map(|link| (link.id, link.address())));
+            context
+                .standby
+                .0
+                .lock()
+                .retain(|target, _| targets.contains(target));
+            // The others probably have the same limit, and need most of it for connections in use.
+            if links.len() * CHANNELS.len() <= Files::of_process().peers / 4 {
+                join_all(Vec::from_iter(
+                    links.iter().map(|link| link.refill_standby()),
+                ))
+                .await;
             }
-        };
-        tokio::select! {
-            () = stopped => {}
-            () = refilling => {}
+            tokio::time::sleep(INTERVAL).await;
         }
+    };
+    tokio::select! {
+        () = stopped => {}
+        () = refilling => {}
     }
+}
 
-    /// Returns a link to each other voter, if this member is a voter.
-    fn links_to_voters(&self, context: &Arc<Context>) -> Vec<Arc<Link>> {
-        let membership = self.server_state().membership_config;
-        let is_voter = membership.voter_ids().any(|id| id == self.id.node);
-        let others = membership
-            .voter_ids()
-            .filter(|id| is_voter && *id != self.id.node);
-        let links = others.filter_map(|id| Some(Link::new(context, id, membership.get_node(&id)?)));
-        links.collect()
-    }
+/// Returns a link to each other voter, if this member is a voter.
+fn links_to_voters(context: &Arc<Context>, metrics: &ServerMetrics) -> Vec<Arc<Link>> {
+    let membership = Arc::clone(&metrics.borrow_watched().membership_config);
+    let is_voter = membership.voter_ids().any(|id| id == context.id.node);
+    let others = membership
+        .voter_ids()
+        .filter(|id| is_voter && *id != context.id.node);
+    let links = others.filter_map(|id| Some(Link::new(context, id, membership.get_node(&id)?)));
+    links.collect()
 }

@@ -279,7 +279,7 @@ impl Peers {
     }
 
     /// Returns the first index that a member needs after its snapshot.
-    pub(crate) fn first_needed(&self) -> Option<u64> {
+    fn first_needed(&self) -> Option<u64> {
         let peers = self.0.lock();
         peers.values().filter_map(|it| it.catch_up.needs()).min()
     }
@@ -327,6 +327,14 @@ impl Peers {
             tracing::warn!(peer = id, name, message, "member refused");
         }
     }
+
+    /// Lowers the last index of a purge, so that members can continue after their snapshots.
+    pub(crate) fn spare_needed(&self, upto: Option<u64>) -> Option<u64> {
+        match self.first_needed() {
+            Some(next) => upto.min(next.checked_sub(1)),
+            None => upto,
+        }
+    }
 }
 
 /// Keeps a snapshot transfer in the table.
@@ -358,7 +366,7 @@ pub(crate) struct LogSamples(Mutex<VecDeque<(Instant, u64)>>);
 
 impl LogSamples {
     /// Takes samples until consensus stops.
-    pub async fn run(self: Arc<Self>, raft: RaftHandle) {
+    pub async fn run(&self, raft: &RaftHandle) {
         let mut metrics = raft.data_metrics();
         loop {
             let last = metrics.borrow_watched().last_log;

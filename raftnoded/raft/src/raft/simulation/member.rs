@@ -31,7 +31,7 @@ use crate::{
             batching::Batcher,
             reads::ReadIndex,
             settings::{Compaction, Settings},
-            term_proof::Witnesses,
+            term_proof::TermProof,
         },
         peer::{date::Date, leadership::Leadership},
         space::free::FreeSpace,
@@ -140,7 +140,7 @@ impl Member {
             |_| true,
         );
         let pristine = log.is_pristine();
-        let has_witnesses = world.with(|inner| inner.plan.witnesses);
+        let has_term_proofs = world.with(|inner| inner.plan.term_proofs);
         let factory = Factory {
             node,
             world,
@@ -164,13 +164,13 @@ impl Member {
         // Every other member lets its batches overlap.
         leadership.set_round_trip(ELECTION / 10 * (node % 2) as u32);
         let own_log = log.clone();
-        let witnesses = move || {
+        let new_proof = move || {
             let factory = factory.clone();
-            Witnesses::new(
+            TermProof::new(
                 node,
                 own_log.clone(),
                 Arc::clone(&factory.progress),
-                move || has_witnesses,
+                move || has_term_proofs,
                 move |id, _| factory.connect(id),
             )
         };
@@ -183,7 +183,7 @@ impl Member {
                 engine.clone(),
                 Arc::clone(&leadership),
             ),
-            read_index: ReadIndex::start(raft.clone(), leadership, witnesses),
+            read_index: ReadIndex::start(raft.clone(), leadership, new_proof),
             metrics: raft.metrics(),
             raft,
             engine,

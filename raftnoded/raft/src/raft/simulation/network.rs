@@ -307,7 +307,7 @@ impl AskTerm for Network {
         match self.call(Request::Term, patience).await {
             Ok(Reply::Term(term)) => Ok(term),
             Ok(_) => Err(io::ErrorKind::InvalidData.into()),
-            Err(_) if sabotage == Some(Sabotage::SilentWitnessesAgree) => Ok(0),
+            Err(_) if sabotage == Some(Sabotage::SilentVotersAgree) => Ok(0),
             Err(error) => Err(error),
         }
     }

@@ -197,8 +197,8 @@ fn detects_reads_without_the_barrier() {
 }
 
 #[test]
-fn detects_reads_without_a_witness() {
-    is_caught(Sabotage::SilentWitnessesAgree, &[Property::Linearizable]);
+fn detects_reads_without_a_term_proof() {
+    is_caught(Sabotage::SilentVotersAgree, &[Property::Linearizable]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The space that a member has or lacks, as it reports that to the others.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -58,15 +58,4 @@ impl Lack {
             ..Shortage::new(if self.has_lasted { self.bytes } else { 0 }, self.is_urgent)
         }
     }
-}
-
-/// How long this member has been short of space.
-#[derive(Default)]
-pub(crate) struct Pressure {
-    pub(crate) disk_since: Option<Instant>,
-    pub(crate) process_since: Option<Instant>,
-    /// Since when this member leads, and a voter is full.
-    pub full_since: Option<Instant>,
-    /// The disk has got back all space that the entries up to this index have freed.
-    pub reclaimed: Option<u64>,
 }

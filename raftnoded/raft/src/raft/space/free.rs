@@ -16,7 +16,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use common::{Error, protocol::Command, types::Problem};
@@ -24,7 +24,7 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 
 use super::{
-    capacity::{GRACE, Pressure},
+    capacity::GRACE,
     memory::{MemorySpace, Reservation},
     policy::{self, Accepts, Full, HANG_TIMEOUT, Verdict},
     problems,
@@ -70,14 +70,15 @@ pub struct FreeSpace {
     /// Whether the store waits for disk space.
     store_waits: AtomicBool,
     /// The disk space that the next snapshot or flush takes.
-    pub(crate) persist_bytes: AtomicU64,
+    persist_bytes: AtomicU64,
     /// The disk space that accepted entries are going to take, and that the last measurement lacks.
-    pub(crate) pending_bytes: AtomicU64,
+    pending_bytes: AtomicU64,
     /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
     futile_snapshot: AtomicU64,
     /// The scale of the smallest voter.
-    pub(crate) scale: AtomicU64,
-    pub(crate) pressure: Mutex<Pressure>,
+    scale: AtomicU64,
+    /// Since when this member leads, and a voter is full.
+    full_since: Mutex<Option<Instant>>,
 }
 
 impl FreeSpace {
@@ -89,7 +90,7 @@ impl FreeSpace {
     ) -> Arc<Self> {
         Arc::new(Self {
             scale: AtomicU64::new(memory.scale().get()),
-            pressure: Mutex::default(),
+            full_since: Mutex::default(),
             disk,
             log,
             memory,
@@ -130,12 +131,7 @@ impl FreeSpace {
             return self.room();
         }
         // A disk that is full for a moment must not end a history.
-        match self
-            .pressure
-            .lock()
-            .full_since
-            .is_none_or(|it| it.elapsed() < GRACE)
-        {
+        match self.full_since.lock().is_none_or(|it| it.elapsed() < GRACE) {
             true => self.memory.room_for_moving(
                 self.disk
                     .free()
@@ -146,7 +142,7 @@ impl FreeSpace {
     }
 
     /// Returns whether a voter is full, so that deletes must free space.
-    pub(crate) fn must_free(&self) -> bool {
+    fn must_free(&self) -> bool {
         let published = self.published.lock();
         published.problem.is_some() || published.follower_lacks_room
     }
@@ -382,6 +378,32 @@ impl FreeSpace {
         }
         self.memory.set_cluster_full(next.problem.is_some());
         *published = next;
+    }
+
+    /// Updates what follows from the space of all voters. `scale` is that of the smallest one.
+    pub(crate) fn note_voters(&self, scale: u64) {
+        let must_free = self.must_free();
+        let mut since = self.full_since.lock();
+        *since = must_free.then(|| since.unwrap_or_else(Instant::now));
+        self.scale.store(scale, Relaxed);
+    }
+
+    /// Keeps room on the disk for the next snapshot or flush, and for a compaction.
+    pub(crate) fn keep_store_room(&self, persist_bytes: u64, compaction_bytes: u64) {
+        self.persist_bytes.store(persist_bytes, Relaxed);
+        self.disk.set_store_room(persist_bytes + compaction_bytes);
+    }
+
+    /// Returns the disk space that accepted entries are going to take.
+    pub(crate) fn pending_bytes(&self) -> u64 {
+        self.pending_bytes.load(Relaxed)
+    }
+
+    /// Replaces the pending bytes that were `counted` before a measurement by those that it has `missed`. Entries that
+    /// have arrived since still count.
+    pub(crate) fn settle_pending(&self, counted: u64, missed: u64) {
+        self.pending_bytes.fetch_add(missed, Relaxed);
+        self.pending_bytes.fetch_sub(counted, Relaxed);
     }
 }
 

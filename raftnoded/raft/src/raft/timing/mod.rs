@@ -17,7 +17,6 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::types::Vote;
 use estimate::Estimate;
 pub use timeouts::Timeouts;
 
@@ -68,11 +67,11 @@ impl Timing {
         self.update(|estimate| estimate.synced(queued, Instant::now()));
     }
 
-    /// Notes a new vote of this member.
-    pub(super) fn voted(&self, vote: &Vote) {
+    /// Notes a new vote of this member for a candidate, which `has_won` if it is known to lead.
+    pub(super) fn voted(&self, term: u64, candidate: u64, has_won: bool) {
         self.update(|estimate| {
-            estimate.set_follows(vote.committed && vote.leader_id.voted_for != self.node_id);
-            if !vote.committed && vote.leader_id.term > 0 {
+            estimate.set_follows(has_won && candidate != self.node_id);
+            if !has_won && term > 0 {
                 estimate.election_began();
             }
         });

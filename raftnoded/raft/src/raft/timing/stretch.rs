@@ -113,14 +113,13 @@ mod tests {
     use openraft::Instant as _;
 
     use super::*;
-    use crate::raft::types::Vote;
 
     #[tokio::test]
     async fn a_failed_election_stretches_the_lease_but_not_the_heartbeat() {
         let [heartbeat, setting, lease] = [100, 300, 600].map(Duration::from_millis);
         let timing = Arc::new(Timing::new(1, setting));
         for term in [1, 2] {
-            timing.voted(&Vote::new(term, 1));
+            timing.voted(term, 1, false);
         }
         let now = Instant::now();
         let task = async move {

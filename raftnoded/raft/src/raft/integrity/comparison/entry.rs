@@ -1,16 +1,17 @@
 //! Checks that the log of this member is a part of the cluster's log: at the start, if a leader contradicts it, and
 //! before a snapshot replaces it.
 //!
-//! Raft takes entries with the same term and index for equal. But members whose disks were rolled back use those
-//! numbers again, for other writes. A command has its date, so one entry tells two such logs apart.
+//! It asks the others for one entry, by its [`Mark`]. A command has its date, so two logs that have parted never agree on
+//! a later one.
 
-use std::{collections::BTreeSet, io, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use openraft::{async_runtime::WatchReceiver, raft::VoteRequest};
-use tokio::time::sleep;
+use tokio::{sync::watch, time::sleep};
 
+use super::verdicts::Verdicts;
 use crate::raft::{
-    Consensus,
+    core::consensus::Consensus,
     peer::protocol::{Answer, Question},
     storage::log::marks::{Contradiction, Mark, matches},
     timing::Timeouts,
@@ -26,39 +27,60 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// No member has this id, because ids begin at 1.
 const NOBODY: u64 = 0;
 
-impl Consensus {
+/// Compares the log of this member with those of the others.
+pub struct LogCheck {
+    consensus: Arc<Consensus>,
+    verdicts: Arc<Verdicts>,
+    /// The last index in the log when this member started.
+    started_with: u64,
+    /// How a leader has contradicted this member, until a check clears that.
+    contradiction: watch::Sender<Option<Contradiction>>,
+}
+
+impl LogCheck {
+    pub(crate) fn new(consensus: &Arc<Consensus>, verdicts: &Arc<Verdicts>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            verdicts: Arc::clone(verdicts),
+            started_with: consensus.log().last_index(),
+            contradiction: watch::Sender::new(None),
+        })
+    }
+
     /// Checks once, before the leader can send anything. Returns whether this member may take part.
     pub(crate) async fn check_before_start(&self) -> bool {
-        let timeout = Timeouts::first_call(self.settings.election_timeout);
-        if !self.check_entry(None, timeout).await && !self.timing.has_replies() {
+        let timeout = Timeouts::first_call(self.consensus.settings().election_timeout);
+        if !self.check_entry(None, timeout).await && !self.consensus.timing().has_replies() {
             self.check_entry(None, Timeouts::CALL).await;
         }
-        self.stop.borrow().is_none()
+        !self.consensus.is_stop_requested()
     }
 
     /// Checks until a majority has confirmed all of that log, whose end may not be applied yet. Begins again after
     /// each contradiction.
-    pub(super) async fn check_entries(&self) {
-        let mut state = self.comparisons.state.subscribe();
+    pub(crate) async fn check_entries(self: Arc<Self>) {
+        let mut current = self.contradiction.subscribe();
         loop {
-            let is_applied =
-                self.applied() >= self.comparisons.started_with.min(self.log.last_index());
-            let contradiction = state.borrow().contradiction;
+            let is_applied = self.consensus.applied()
+                >= self.started_with.min(self.consensus.log().last_index());
+            let contradiction = *current.borrow();
             // A member with a second leader applies nothing more.
             let has_second_leader =
                 matches!(contradiction, Some(Contradiction::SecondLeader { .. }));
             if self.check_entry(contradiction, TIMEOUT).await && (is_applied || has_second_leader) {
                 if let Some(Contradiction::SecondLeader { term, .. }) = contradiction
-                    && self.server_state().vote.leader_id.term == term
+                    && self.consensus.server_state().vote.leader_id.term == term
                 {
                     // The logs agree, so only the term must end.
                     self.leave_term(term).await;
                 }
-                self.comparisons.update(|it| {
-                    it.contradiction.take_if(|it| Some(*it) == contradiction);
+                self.contradiction.send_modify(|latest| {
+                    if *latest == contradiction {
+                        *latest = None;
+                    }
                 });
                 // The sender is in `self`.
-                let _ = state.wait_for(|it| it.contradiction.is_some()).await;
+                let _ = current.wait_for(Option::is_some).await;
             }
             sleep(CHECK_EVERY).await;
         }
@@ -68,20 +90,25 @@ impl Consensus {
     ///
     /// If this fails, that request is a contradiction again, which leads to another attempt.
     async fn leave_term(&self, term: u64) {
-        if self.server_state().state.is_learner() {
+        if self.consensus.server_state().state.is_learner() {
             // A learner cannot run for leader. A vote for nobody raises its term, and helps no candidate.
-            let last = self.raft.data_metrics().borrow_watched().last_log;
+            let last = self
+                .consensus
+                .raft()
+                .data_metrics()
+                .borrow_watched()
+                .last_log;
             let request = VoteRequest::new(Vote::new(term + 1, NOBODY), last);
-            let _ = self.raft.vote(request).await;
+            let _ = self.consensus.raft().vote(request).await;
         } else {
-            let _ = self.raft.trigger().elect(false).await;
+            let _ = self.consensus.raft().trigger().elect(false).await;
         }
     }
 
     /// Returns the applied index, unless a snapshot is ahead of the log. The log is purged only after an installation,
     /// and its end may never have been committed.
     fn applied_of_log(&self) -> Option<u64> {
-        Some(self.applied()).filter(|it| *it <= self.log.last_index())
+        Some(self.consensus.applied()).filter(|it| *it <= self.consensus.log().last_index())
     }
 
     /// Returns whether nothing speaks against the last entry of that log that may be acknowledged.
@@ -90,25 +117,25 @@ impl Consensus {
             return false;
         };
         let index = match contradiction {
-            None => applied.min(self.comparisons.started_with),
+            None => applied.min(self.started_with),
             Some(Contradiction::Entries) => applied,
             Some(Contradiction::SecondLeader { last, .. }) => last,
         };
-        let Ok(Some(mark)) = self.log.mark(index).await else {
+        let Ok(Some(mark)) = self.consensus.log().mark(index).await else {
             // Only a scan can tell now.
-            self.comparisons.update(|it| it.entry_dispute.clear());
+            self.verdicts.set_entry_dispute(BTreeSet::new());
             return true;
         };
-        let (members, question) = (self.comparable_members(), Question::Entry(mark));
-        let (mut content, mut lacking) = (vec![self.id.node], Vec::new());
+        let (members, question) = (self.verdicts.comparable_members(), Question::Entry(mark));
+        let (mut content, mut lacking) = (vec![self.consensus.node_id()], Vec::new());
         let mut opponents = BTreeSet::new();
-        for (id, answer) in self.ask_all(&members, &question, timeout).await {
+        for (id, answer) in self.verdicts.ask_all(&members, &question, timeout).await {
             match answer {
                 Answer::Holds | Answer::Purged | Answer::Unsupported => content.push(id),
                 Answer::Lacks { leads, applied } => {
                     lacking.push(id);
                     // Any other member may only lag.
-                    if leads || self.log.contradicts(applied).await {
+                    if leads || self.consensus.log().contradicts(applied).await {
                         opponents.insert(id);
                     }
                 }
@@ -116,65 +143,87 @@ impl Consensus {
             }
         }
         if opponents.is_empty() {
-            let is_confirmed = self.are_majority(&content);
+            let is_confirmed = self.verdicts.are_majority(&content);
             if is_confirmed {
-                self.comparisons.update(|it| it.entry_dispute.clear());
+                self.verdicts.set_entry_dispute(BTreeSet::new());
             }
             return is_confirmed;
         }
-        opponents.insert(self.id.node);
-        if self.comparisons.state.borrow().entry_dispute != opponents {
+        opponents.insert(self.consensus.node_id());
+        if self.verdicts.set_entry_dispute(opponents.clone()) {
             tracing::error!(index, members = ?opponents, "members differ in their logs");
         }
-        self.comparisons.update(|it| it.entry_dispute = opponents);
-        if self.are_majority(&lacking) {
-            self.condemn(vec![self.id.node]).await;
+
+        if self.verdicts.are_majority(&lacking) {
+            self.verdicts.condemn(vec![self.consensus.node_id()]).await;
         }
         false
     }
 
     /// Returns whether a snapshot of the `leader` might destroy writes that only this member has.
     pub(crate) async fn would_lose_writes(&self, leader: u64) -> bool {
-        let Ok(Some(mark)) = self.log.mark(self.applied()).await else {
+        let Ok(Some(mark)) = self.consensus.log().mark(self.consensus.applied()).await else {
             return false;
         };
-        let (mut members, question) = (self.effective_members(), Question::Entry(mark));
+        let (mut members, question) = (self.consensus.effective_members(), Question::Entry(mark));
         members.retain(|id, _| *id == leader);
-        let mut answers = self.ask_all(&members, &question, TIMEOUT).await;
+        let mut answers = self.verdicts.ask_all(&members, &question, TIMEOUT).await;
         match answers.remove(&leader) {
             Some(Answer::Holds) => false,
             Some(Answer::Lacks { leads, applied })
-                if leads || self.log.contradicts(applied).await =>
+                if leads || self.consensus.log().contradicts(applied).await =>
             {
                 self.note_contradiction(Contradiction::Entries);
                 true
             }
             // The leader cannot tell, but another member may have.
-            _ => self.disputing().contains(&self.id.node),
+            _ => self
+                .verdicts
+                .disputing()
+                .contains(&self.consensus.node_id()),
         }
     }
 
-    pub(super) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {
+    pub(crate) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {
         let mut leads = false;
         loop {
             // An entry that is not applied yet may be replaced while it is read.
             let Some(applied) = self.applied_of_log().map(|it| it.min(mark.index)) else {
                 return Ok(Answer::Behind);
             };
-            match self.log.mark(mark.index).await? {
+            match self.consensus.log().mark(mark.index).await? {
                 Some(own) if matches(own, mark) => return Ok(Answer::Holds),
-                None if self.log.purged().is_some_and(|it| it.index >= mark.index) => {
+                None if self
+                    .consensus
+                    .log()
+                    .purged()
+                    .is_some_and(|it| it.index >= mark.index) =>
+                {
                     return Ok(Answer::Purged);
                 }
                 // The log counts only after the confirmation.
-                _ if !leads && self.leads() && self.confirm_leadership().await.is_ok() => {
+                _ if !leads
+                    && self.consensus.leads()
+                    && self.consensus.confirm_leadership().await.is_ok() =>
+                {
                     leads = true;
                 }
                 _ => {
-                    let applied = self.log.mark(applied).await?;
+                    let applied = self.consensus.log().mark(applied).await?;
                     return Ok(Answer::Lacks { leads, applied });
                 }
             }
         }
+    }
+
+    /// Returns whether this member may have applied entries that the leader lacks.
+    pub fn is_contradicted(&self) -> bool {
+        self.contradiction.borrow().is_some()
+    }
+
+    /// Starts a check of the log.
+    pub(crate) fn note_contradiction(&self, contradiction: Contradiction) {
+        self.contradiction
+            .send_modify(|first| _ = first.get_or_insert(contradiction));
     }
 }

@@ -12,13 +12,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::protocol::{Compare, Comparison};
-use tokio::time::{sleep, timeout};
+use common::{
+    protocol::{Compare, Comparison},
+    types::{Problem, ProblemCode},
+};
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
 
-use super::Members;
+use super::verdicts::{Members, Verdicts};
 use crate::{
     raft::{
-        Consensus,
+        core::{consensus::Consensus, contact::Contact},
+        integrity::repair::files::FileCheck,
         peer::protocol::{Answer, Question},
         types::blocking::run_blocking,
     },
@@ -106,7 +113,56 @@ fn excuse(answer: Answer) -> String {
     }
 }
 
-impl Consensus {
+#[derive(Default)]
+struct State {
+    /// How long the scan that an operator waits for may hurry, until it has begun.
+    requested: Option<Duration>,
+    latest: Comparison,
+    /// Whether a scan has reached its end since the start.
+    has_scanned: bool,
+    /// Since when a damaged member waits for that.
+    awaited: Option<Instant>,
+    /// Why the latest scans have failed, if that has happened often.
+    obstacle: Option<String>,
+}
+
+/// Runs the scans of this member, and answers those of the others.
+pub struct Scanner {
+    consensus: Arc<Consensus>,
+    contact: Arc<Contact>,
+    file_check: Arc<FileCheck>,
+    verdicts: Arc<Verdicts>,
+    started_at: Instant,
+    state: watch::Sender<State>,
+    /// Held while a digest is computed, so that all scans together take one thread.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Scanner {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        contact: &Arc<Contact>,
+        file_check: &Arc<FileCheck>,
+        verdicts: &Arc<Verdicts>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            contact: Arc::clone(contact),
+            file_check: Arc::clone(file_check),
+            verdicts: Arc::clone(verdicts),
+            started_at: Instant::now(),
+            state: watch::Sender::default(),
+            turn: Arc::default(),
+        })
+    }
+
+    /// Reports scans that keep failing.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let obstacle = self.state.borrow().obstacle.clone()?;
+        let message = format!("cannot compare its data with the others: {obstacle}");
+        Some(Problem::new(ProblemCode::ComparisonFailed, message))
+    }
+
     /// Returns the progress of the latest scan of this member. A new scan replaces one that runs.
     pub fn compare(&self, request: Compare) -> Comparison {
         let hurry_for = match request {
@@ -115,9 +171,9 @@ impl Consensus {
             Compare::StartSlowly => Some(Duration::ZERO),
         };
         if hurry_for.is_some() {
-            self.comparisons.update(|it| it.requested = hurry_for);
+            self.state.send_modify(|it| it.requested = hurry_for);
         }
-        let state = self.comparisons.state.borrow();
+        let state = self.state.borrow();
         match state.requested {
             Some(_) => running(),
             None => state.latest.clone(),
@@ -128,10 +184,10 @@ impl Consensus {
     /// a state that differs would outvote a member that is right.
     pub(crate) fn must_compare_first(&self) -> bool {
         // There is no scan without a leader, and the damaged member may be needed to elect one.
-        let may_scan = self.view().leader.is_some()
-            || self.comparisons.started_at.elapsed() < self.timeouts().failover();
+        let may_scan = self.consensus.view().leader.is_some()
+            || self.started_at.elapsed() < self.consensus.timeouts().failover();
         let mut must_wait = false;
-        self.comparisons.update(|state| {
+        self.state.send_modify(|state| {
             must_wait = may_scan
                 && !state.has_scanned
                 && state.awaited.get_or_insert_with(Instant::now).elapsed() < MAX_WAIT;
@@ -139,22 +195,23 @@ impl Consensus {
         must_wait
     }
 
-    pub(super) async fn scan_regularly(&self) {
+    pub(crate) async fn scan_regularly(self: Arc<Self>) {
         // The scan after the start is repeated until it has met a majority.
         let (mut is_owed, mut first) = (true, None);
         let (mut due, mut retry, mut failures) = (Instant::now(), FIRST_RETRY, 0);
         loop {
             let is_requested = timeout(CHECK_EVERY, self.scan_requested()).await.is_ok();
             let is_current = self
+                .contact
                 .state_age()
-                .is_some_and(|age| age < self.timeouts().failover());
-            let is_due = due <= Instant::now() && is_current && (is_owed || self.leads());
+                .is_some_and(|age| age < self.consensus.timeouts().failover());
+            let is_due = due <= Instant::now() && is_current && (is_owed || self.consensus.leads());
             if !is_requested && !is_due {
                 continue;
             }
             let mut hurry_for =
                 HURRY_FOR.saturating_sub(first.get_or_insert_with(Instant::now).elapsed());
-            self.comparisons.update(|state| {
+            self.state.send_modify(|state| {
                 hurry_for = state.requested.take().unwrap_or(hurry_for);
                 state.latest = running();
             });
@@ -169,7 +226,7 @@ impl Consensus {
             if let Some(reason) = &failure {
                 tracing::info!(reason, "data not compared");
             }
-            self.comparisons.update(|state| {
+            self.state.send_modify(|state| {
                 if !is_owed {
                     (state.has_scanned, state.awaited) = (true, None);
                 }
@@ -184,7 +241,7 @@ impl Consensus {
     }
 
     async fn scan_requested(&self) {
-        let mut state = self.comparisons.state.subscribe();
+        let mut state = self.state.subscribe();
         // The sender is in `self`.
         let _ = state.wait_for(|it| it.requested.is_some()).await;
     }
@@ -192,7 +249,7 @@ impl Consensus {
     /// Compares all parts. Returns whether a majority has taken part, and no dispute is left.
     async fn scan(&self, hurry_for: Duration) -> Result<bool, String> {
         let mut scan = Scan {
-            members: self.comparable_members(),
+            members: self.verdicts.comparable_members(),
             unsupported: Vec::new(),
             dispute: BTreeSet::new(),
             began: Instant::now(),
@@ -203,25 +260,36 @@ impl Consensus {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let part = self.compare_part(&mut scan, &start).await?;
-            self.comparisons.update(|state| {
+            self.state.send_modify(|state| {
                 state.latest.records += part.records;
                 state.latest.bytes += part.bytes;
             });
             next = part.next;
         }
-        let mut present = Vec::from_iter(scan.members.keys().copied().chain([self.id.node]));
+        let mut present = Vec::from_iter(
+            scan.members
+                .keys()
+                .copied()
+                .chain([self.consensus.node_id()]),
+        );
         let elapsed_ms = scan.began.elapsed().as_millis() as u64;
         tracing::info!(members = present.len(), elapsed_ms, "data compared");
-        if scan.dispute.is_empty() && self.disputing().iter().all(|id| present.contains(id)) {
-            self.comparisons.update(|it| it.scan_dispute.clear());
+        if scan.dispute.is_empty()
+            && self
+                .verdicts
+                .disputing()
+                .iter()
+                .all(|id| present.contains(id))
+        {
+            self.verdicts.set_scan_dispute(BTreeSet::new());
         }
         present.extend(scan.unsupported);
-        Ok(self.are_majority(&present) && self.disputing().is_empty())
+        Ok(self.verdicts.are_majority(&present) && self.verdicts.disputing().is_empty())
     }
 
     /// Compares a part, and acts on a difference. Returns the digest of this member.
     async fn compare_part(&self, scan: &mut Scan, start: &[u8]) -> Result<Digest, String> {
-        let is_majority = |ids: &[u64]| self.are_majority(ids);
+        let is_majority = |ids: &[u64]| self.verdicts.are_majority(ids);
         let mut digests = self.collect_digests(scan, start).await?;
         if judge(&digests, is_majority) != Verdict::Equal {
             // One wrong read must not stop a member.
@@ -232,7 +300,7 @@ impl Consensus {
             Verdict::Odd(ids) => {
                 tracing::error!(odd = ?ids, "members differ in their records");
                 scan.members.retain(|id, _| !ids.contains(id));
-                self.condemn(ids).await;
+                self.verdicts.condemn(ids).await;
             }
             Verdict::Dispute => {
                 let ids = BTreeSet::from_iter(digests.keys().copied());
@@ -240,10 +308,12 @@ impl Consensus {
                     tracing::error!(members = ?ids, "members differ in their records");
                 }
                 scan.dispute = ids.clone();
-                self.comparisons.update(|it| it.scan_dispute = ids);
+                self.verdicts.set_scan_dispute(ids);
             }
         }
-        Ok(digests.remove(&self.id.node).unwrap_or_default())
+        Ok(digests
+            .remove(&self.consensus.node_id())
+            .unwrap_or_default())
     }
 
     /// Returns the digests of a part at one revision, with that of this member. Leaves out members that have none.
@@ -252,7 +322,7 @@ impl Consensus {
         scan: &mut Scan,
         start: &[u8],
     ) -> Result<BTreeMap<u64, Digest>, String> {
-        let own_id = self.id.node;
+        let own_id = self.consensus.node_id();
         let mut answers = BTreeMap::new();
         for _ in 0..ATTEMPTS {
             answers = self.ask_for_digests(scan, start).await;
@@ -272,7 +342,7 @@ impl Consensus {
                     scan.unsupported.push(id);
                 }
                 let absent = (info.name, excuse(answer));
-                self.comparisons.update(|it| it.latest.absent.push(absent));
+                self.state.send_modify(|it| it.latest.absent.push(absent));
             } else {
                 return Err(format!("it {}", excuse(answer)));
             }
@@ -284,24 +354,29 @@ impl Consensus {
     async fn ask_for_digests(&self, scan: &mut Scan, start: &[u8]) -> BTreeMap<u64, Answer> {
         sleep(scan.pause.saturating_sub(scan.lead_time)).await;
         // The log will probably grow as it has just done. An idle one stays at its last entry.
-        let before = self.log.last_index();
+        let before = self.consensus.log().last_index();
         sleep(scan.lead_time).await;
-        let last = self.log.last_index();
+        let last = self.consensus.log().last_index();
+        let index = last + last.saturating_sub(before);
         let question = Question::Digest {
-            index: last + last.saturating_sub(before),
+            index,
             start: start.to_vec(),
         };
         let (mut answers, own) = tokio::join!(
-            self.ask_all(&scan.members, &question, ANSWER_TIMEOUT),
-            self.answer_question(question.clone()),
+            self.verdicts
+                .ask_all(&scan.members, &question, ANSWER_TIMEOUT),
+            self.answer_digest(index, start.to_vec()),
         );
-        answers.insert(self.id.node, own);
+        answers.insert(
+            self.consensus.node_id(),
+            own.unwrap_or_else(Answer::unreadable),
+        );
         let work = answers.values().filter_map(|answer| match answer {
             Answer::Digest { took, .. } => Some(*took),
             _ => None,
         });
         let work = work.max().unwrap_or_default().min(ANSWER_TIMEOUT);
-        let awaited = self.comparisons.state.borrow().awaited;
+        let awaited = self.state.borrow().awaited;
         let is_awaited = awaited.is_some_and(|since| since.elapsed() < MAX_WAIT);
         scan.pause = match is_awaited || scan.began.elapsed() < scan.hurry_for {
             true => work,
@@ -310,19 +385,22 @@ impl Consensus {
         answers
     }
 
-    pub(super) async fn answer_digest(&self, index: u64, start: Vec<u8>) -> io::Result<Answer> {
+    pub(crate) async fn answer_digest(&self, index: u64, start: Vec<u8>) -> io::Result<Answer> {
         if start.is_empty() {
             // A scan reads only the engine.
-            self.file_check.wanted.notify_one();
+            self.file_check.check_soon();
         }
-        let pinned = self.progress.pins.add(index);
-        self.progress.pins.serve(&*self.engine, self.applied());
+        let pinned = self.consensus.progress().pins.add(index);
+        self.consensus
+            .progress()
+            .pins
+            .serve(&**self.consensus.engine(), self.consensus.applied());
         let Ok(Ok(view)) = timeout(REVISION_TIMEOUT, pinned).await else {
             return Ok(Answer::Behind);
         };
         // The wait counts as work, so that several scans together are as slow as one.
         let began = Instant::now();
-        let turn = Arc::clone(&self.comparisons.turn).lock_owned().await;
+        let turn = Arc::clone(&self.turn).lock_owned().await;
         let read = move || -> io::Result<Answer> {
             let _turn = turn;
             let applied = state_machine::applied(&*view).map_err(io::Error::other)?;

@@ -3,33 +3,59 @@
 //! A copy of a wrong state would outvote a member that is right. So a member sends its state only while nothing speaks
 //! against it.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use common::transport::Connection;
 
 use crate::raft::{
-    Consensus,
+    core::consensus::Consensus,
+    integrity::comparison::{entry::LogCheck, scan::Scanner, verdicts::Verdicts},
     peer::{
         protocol::{Channel, Reply, SnapshotFrame, SnapshotReply},
         snapshot::chunks,
     },
 };
 
-impl Consensus {
+/// The sending side of [`Channel::State`].
+pub(crate) struct Donor {
+    consensus: Arc<Consensus>,
+    verdicts: Arc<Verdicts>,
+    log_check: Arc<LogCheck>,
+    scanner: Arc<Scanner>,
+}
+
+impl Donor {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        verdicts: &Arc<Verdicts>,
+        log_check: &Arc<LogCheck>,
+        scanner: &Arc<Scanner>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            verdicts: Arc::clone(verdicts),
+            log_check: Arc::clone(log_check),
+            scanner: Arc::clone(scanner),
+        })
+    }
+
     /// Returns a refusal if a channel asks for a state that this member cannot give.
     pub(crate) fn lacks_state(&self, channel: Channel) -> Option<Reply> {
         let Channel::State { index } = channel else {
             return None;
         };
-        if self.is_contradicted() || !self.disputing().is_empty() || self.stop.borrow().is_some() {
+        if self.log_check.is_contradicted()
+            || !self.verdicts.disputing().is_empty()
+            || self.consensus.is_stop_requested()
+        {
             let message = "its data may differ from that of the others".to_owned();
             return Some(Reply::Later { message });
         }
-        if self.must_compare_first() {
+        if self.scanner.must_compare_first() {
             let message = "it first compares its data with the others".to_owned();
             return Some(Reply::Later { message });
         }
-        let applied = self.applied();
+        let applied = self.consensus.applied();
         (applied < index).then(|| Reply::Later {
             message: format!("it has applied only entry {applied}, and entry {index} is needed"),
         })
@@ -42,10 +68,18 @@ impl Consensus {
         mut connection: Connection<SnapshotReply, SnapshotFrame>,
     ) -> io::Result<()> {
         tracing::info!(peer = to, "sending the state to a damaged member");
-        let (view, cluster_id) = (self.engine.bulk_snapshot(), self.id.cluster);
+        let (view, cluster_id) = (
+            self.consensus.engine().bulk_snapshot(),
+            self.consensus.id().cluster,
+        );
         // After the view, so that its term is at least that of the leader that committed the state.
-        let vote = self.log.vote().ok_or(io::ErrorKind::NotFound)?.into();
-        let bytes = self.state_bytes();
+        let vote = self
+            .consensus
+            .log()
+            .vote()
+            .ok_or(io::ErrorKind::NotFound)?
+            .into();
+        let bytes = self.consensus.state_bytes();
         chunks::send_in_time(&mut connection, SnapshotFrame::Begin { vote, bytes }).await?;
         chunks::send(&mut connection, view, cluster_id, |_| Ok(())).await
     }

@@ -1,4 +1,4 @@
-//! Both sides of [`Channel::State`].
+//! Gets the state of another member, over [`Channel::State`].
 
 use std::{io, sync::Arc, time::Duration};
 

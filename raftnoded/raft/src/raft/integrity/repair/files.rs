@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    sync::atomic::Ordering,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -18,7 +18,7 @@ use tokio::{
 
 use crate::{
     process::page_cache::Uncached,
-    raft::{Consensus, types::blocking::run_blocking},
+    raft::{core::consensus::Consensus, integrity::erase::Eraser, types::blocking::run_blocking},
     state_machine,
 };
 
@@ -34,28 +34,43 @@ const INTERVAL: Duration = Duration::from_secs(900);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 /// The regular check of this member.
-#[derive(Default)]
 pub(crate) struct FileCheck {
-    /// Starts the next check at once.
-    pub(crate) wanted: Notify,
+    consensus: Arc<Consensus>,
+    eraser: Arc<Eraser>,
+    wanted: Notify,
+    /// Why the last check could not replace a damaged file.
     failure: Mutex<Option<String>>,
 }
 
-impl Consensus {
+impl FileCheck {
+    pub(crate) fn new(consensus: &Arc<Consensus>, eraser: &Arc<Eraser>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            eraser: Arc::clone(eraser),
+            wanted: Notify::new(),
+            failure: Mutex::default(),
+        })
+    }
+
+    /// Starts the next check at once.
+    pub(crate) fn check_soon(&self) {
+        self.wanted.notify_one();
+    }
+
     /// Checks the files regularly.
-    pub async fn check_files_regularly(self) {
+    pub async fn check_files_regularly(self: Arc<Self>) {
         let mut pause = INTERVAL;
         loop {
-            let _ = timeout(pause, self.file_check.wanted.notified()).await;
+            let _ = timeout(pause, self.wanted.notified()).await;
             let failure = self.check_files().await.err().map(|it| it.to_string());
             pause = failure.as_ref().map_or(INTERVAL, |_| RETRY_AFTER);
-            *self.file_check.failure.lock() = failure;
+            *self.failure.lock() = failure;
         }
     }
 
     /// Reports a damaged file that could not be replaced.
-    pub(crate) fn file_problem(&self) -> Option<Problem> {
-        let failure = self.file_check.failure.lock().clone()?;
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let failure = self.failure.lock().clone()?;
         Some(Problem::new(ProblemCode::FileDamaged, failure))
     }
 
@@ -76,14 +91,17 @@ impl Consensus {
         }
         if let Err(damage) = self.verify_log().await {
             tracing::error!(%damage, "a file is damaged: check the disk");
-            self.renew_log().await.map_err(|it| failed(&damage, it))?;
+            self.eraser
+                .renew_log()
+                .await
+                .map_err(|it| failed(&damage, it))?;
             tracing::warn!("damaged log replaced");
         }
         Ok(())
     }
 
     async fn verify_snapshot(&self) -> io::Result<()> {
-        let files = self.files.clone();
+        let files = self.consensus.files().clone();
         let path = files.path();
         let named = |error| io::Error::other(format!("{}: {error}", path.display()));
         let open = move || {
@@ -91,7 +109,7 @@ impl Consensus {
                 || SnapshotReader::new(Uncached::open(&files.path())?).map_err(io::Error::other);
             files.has_current().then(read).transpose()
         };
-        let durable = || self.progress.durable.load(Ordering::Acquire);
+        let durable = || self.consensus.progress().durable();
         let before = durable();
         let mut next = run_blocking(open).await?.map_err(named)?;
         // A snapshot that is replaced keeps its disk space while it is open.
@@ -106,10 +124,18 @@ impl Consensus {
     }
 
     async fn renew_snapshot(&self) -> io::Result<()> {
-        if !self.space.has(self.state_bytes()) {
+        if !self
+            .consensus
+            .free_space()
+            .has(self.consensus.state_bytes())
+        {
             return Err(io::Error::other("the disk has no room for a snapshot"));
         }
-        let (files, view, cluster) = (self.files.clone(), self.engine.snapshot(), self.id.cluster);
+        let (files, view, cluster) = (
+            self.consensus.files().clone(),
+            self.consensus.engine().snapshot(),
+            self.consensus.id().cluster,
+        );
         let save = move || {
             let applied = state_machine::applied(&*view).map_err(io::Error::other)?;
             files.save(view, cluster, applied.map_or(0, |it| it.index + 1))
@@ -118,9 +144,9 @@ impl Consensus {
     }
 
     async fn verify_log(&self) -> io::Result<()> {
-        let (mut next, last) = (Some(0), self.log.active_segment());
+        let (mut next, last) = (Some(0), self.consensus.log().active_segment());
         while let Some(segment) = next.filter(|it| *it < last) {
-            let (log, began) = (self.log.clone(), Instant::now());
+            let (log, began) = (self.consensus.log().clone(), Instant::now());
             next = run_blocking(move || log.verify_after(segment)).await??;
             sleep(began.elapsed() * PAUSE).await;
         }

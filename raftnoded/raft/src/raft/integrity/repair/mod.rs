@@ -13,7 +13,6 @@
 
 pub(crate) mod donor;
 mod fetch;
-mod files;
+pub(crate) mod files;
 
 pub use fetch::{Fetch, Fetched, Obstacle};
-pub(crate) use files::FileCheck;

@@ -14,10 +14,10 @@
 //! resumes an interrupted upgrade. It also starts a new cluster at the latest level, because the
 //! directories of its founders require it.
 
-pub(super) mod nodes;
+pub(crate) mod nodes;
 
 use std::{
-    sync::{Arc, atomic::AtomicU8},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -31,17 +31,15 @@ use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::MutexGuard;
 use tokio_util::sync::CancellationToken;
 
+use super::changes::Changes;
 use crate::{
     raft::{
-        Consensus,
-        core::batching::Answer,
+        core::{batching::Answer, consensus::Consensus},
         types::{MemberInfo, errors::ProposeError},
     },
     state_machine::{self, Action, Author, Policy, Proposal, SUPPORTED_LEVEL},
 };
-use nodes::Obstacle;
-pub use nodes::RequiredLevel;
-pub(crate) use nodes::{answer, prepare_founders};
+use nodes::{Obstacle, RequiredLevel};
 
 /// How often a leader below its highest level asks the other members.
 const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -57,10 +55,10 @@ pub enum UpgradeStep {
 }
 
 /// The upgrade state of this member.
-pub(crate) struct Levels {
-    pub(crate) required: Arc<dyn RequiredLevel>,
-    /// The level of the state when it was last read. It never falls.
-    pub(crate) known: AtomicU8,
+pub struct Upgrade {
+    consensus: Arc<Consensus>,
+    changes: Arc<Changes>,
+    required: Arc<dyn RequiredLevel>,
     /// The result of this leader's last probe.
     step: Mutex<Option<UpgradeStep>>,
     /// Why this member last failed to resume an upgrade.
@@ -69,42 +67,45 @@ pub(crate) struct Levels {
     attempted: CancellationToken,
 }
 
-impl Levels {
-    pub(crate) fn new(required: Arc<dyn RequiredLevel>) -> Self {
-        Self {
-            required,
-            known: AtomicU8::new(0),
+impl Upgrade {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        changes: &Arc<Changes>,
+        required: &Arc<dyn RequiredLevel>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            changes: Arc::clone(changes),
+            required: Arc::clone(required),
             step: Mutex::default(),
             failure: Mutex::default(),
             attempted: CancellationToken::new(),
-        }
+        })
     }
-}
 
-impl Consensus {
     /// Returns whether the cluster has a level, and no upgrade waits to be resumed.
     pub(crate) fn is_at_level(&self, level: FeatureLevel) -> bool {
-        self.has_level(level.max(self.levels.required.get()))
+        self.consensus.has_level(level.max(self.required.get()))
     }
 
     /// Returns the next step, if this member leads and knows it.
     pub fn upgrade_step(&self) -> Option<UpgradeStep> {
-        let step = match self.level() {
+        let step = match self.consensus.level() {
             SUPPORTED_LEVEL => Some(UpgradeStep::None),
-            _ => *self.levels.step.lock(),
+            _ => *self.step.lock(),
         };
-        step.filter(|_| self.leads())
+        step.filter(|_| self.consensus.leads())
     }
 
     /// Returns why an upgrade that has begun does not finish.
-    pub(crate) fn upgrade_problem(&self) -> Option<Problem> {
-        let reason = self.levels.failure.lock().clone()?;
-        let level = self.levels.required.get().max(self.level());
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let reason = self.failure.lock().clone()?;
+        let level = self.required.get().max(self.consensus.level());
         let message = format!("cannot move to feature level {level}: {reason}");
         Some(Problem::new(ProblemCode::UpgradeFailed, message))
     }
 
-    /// Proposes an entry for which [`Consensus::is_at_level`] does not hold.
+    /// Proposes an entry for which [`Self::is_at_level`] does not hold.
     pub(crate) async fn propose_during_upgrade(
         &self,
         entry: Vec<u8>,
@@ -113,43 +114,48 @@ impl Consensus {
     ) -> Answer {
         if !self.is_at_level(0) {
             // The first write to a new cluster must be applied at the latest level, too.
-            let attempted = self.levels.attempted.cancelled();
+            let attempted = self.attempted.cancelled();
             let waited = tokio::time::timeout_at(until.into(), attempted).await;
             waited.map_err(|_| ProposeError::NoQuorum)?;
         }
-        if state_machine::level_of(&entry) > self.level() {
+        if state_machine::level_of(&entry) > self.consensus.level() {
             // A new leader may not have applied the level yet.
-            self.confirm_leadership()
+            self.consensus
+                .confirm_leadership()
                 .await
                 .map_err(ProposeError::Rejected)?;
         }
-        let _turn = match check_entry(&entry, self.level()).map_err(ProposeError::Rejected)? {
-            Some(level) => Some(
-                self.prepare_members(level)
-                    .await
-                    .map_err(ProposeError::Rejected)?,
-            ),
-            None => None,
-        };
-        self.batcher.propose(entry, interpreter, until).await
+        let _turn =
+            match check_entry(&entry, self.consensus.level()).map_err(ProposeError::Rejected)? {
+                Some(level) => Some(
+                    self.prepare_members(level)
+                        .await
+                        .map_err(ProposeError::Rejected)?,
+                ),
+                None => None,
+            };
+        self.consensus
+            .batcher()
+            .propose(entry, interpreter, until)
+            .await
     }
 
     /// Takes the first two steps. The membership stays until the result is dropped.
     async fn prepare_members(&self, level: FeatureLevel) -> Result<MutexGuard<'_, ()>, Error> {
         let what = "the feature level is being raised".to_owned();
-        let turn = self.turn(what.clone()).await?;
-        self.confirm_leadership().await?;
+        let turn = self.changes.turn(what.clone()).await?;
+        self.consensus.confirm_leadership().await?;
         let others = self.other_members();
-        nodes::probe(self.keys(), &others, level).await?;
+        nodes::probe(self.consensus.keys(), &others, level).await?;
         // This directory comes first, so that the leader reports a failure and resumes.
-        let required = nodes::require_here(&self.levels.required, level).await;
+        let required = nodes::require_here(&self.required, level).await;
         required.map_err(|reason| Error::StorageFailed { reason })?;
-        let required = nodes::require(self.keys(), &others, level).await;
+        let required = nodes::require(self.consensus.keys(), &others, level).await;
         required.map_err(|obstacle| Error::UpgradeBlocked {
             reason: format!("some members can no longer go back, and {obstacle}"),
         })?;
         // Another leader may have added a node. From now on, every leader checks new nodes.
-        self.confirm_leadership().await?;
+        self.consensus.confirm_leadership().await?;
         match self.other_members() == others {
             true => Ok(turn),
             false => Err(Error::ChangeInProgress { what }),
@@ -157,45 +163,50 @@ impl Consensus {
     }
 
     fn other_members(&self) -> Vec<MemberInfo> {
-        let mut members = self.effective_members();
-        members.remove(&self.id.node);
+        let mut members = self.consensus.effective_members();
+        members.remove(&self.consensus.node_id());
         members.into_values().collect()
     }
 
     /// Probes the members and resumes upgrades, until the cluster has the highest level of this program.
-    pub(crate) async fn watch_level(self) {
-        let levels = &self.levels;
-        let _attempted = levels.attempted.drop_guard_ref();
-        while self.is_running() {
-            let (leader, level) = (self.leadership.leader(), self.level());
-            if self.is_at_level(0) || leader.is_some_and(|id| id != self.id.node) {
-                levels.attempted.cancel();
+    pub(crate) async fn watch_level(self: Arc<Self>) {
+        let _attempted = self.attempted.drop_guard_ref();
+        while self.consensus.is_running() {
+            let (leader, level) = (self.consensus.leadership().leader(), self.consensus.level());
+            if self.is_at_level(0) || leader.is_some_and(|id| id != self.consensus.node_id()) {
+                self.attempted.cancel();
             }
             // A founder that restarts before it has noted its cluster has lost the requirement.
-            let mut result = nodes::require_here(&levels.required, level).await;
+            let mut result = nodes::require_here(&self.required, level).await;
             let mut step = None;
-            if self.leads() && level < SUPPORTED_LEVEL {
-                if levels.required.get() > level {
+            if self.consensus.leads() && level < SUPPORTED_LEVEL {
+                if self.required.get() > level {
                     result = self.resume_upgrade().await;
-                    levels.attempted.cancel();
+                    self.attempted.cancel();
                 }
                 step = Some(self.probe_members().await);
             }
             let is_done = level == SUPPORTED_LEVEL && result.is_ok();
-            *levels.step.lock() = step;
-            *levels.failure.lock() = result.err();
+            *self.step.lock() = step;
+            *self.failure.lock() = result.err();
             if is_done {
                 return;
             }
-            self.leader_changed(leader, PROBE_EVERY).await;
+            self.consensus.leader_changed(leader, PROBE_EVERY).await;
         }
     }
 
     async fn probe_members(&self) -> UpgradeStep {
-        if self.level() == SUPPORTED_LEVEL {
+        if self.consensus.level() == SUPPORTED_LEVEL {
             return UpgradeStep::None;
         }
-        match nodes::probe(self.keys(), &self.other_members(), SUPPORTED_LEVEL).await {
+        match nodes::probe(
+            self.consensus.keys(),
+            &self.other_members(),
+            SUPPORTED_LEVEL,
+        )
+        .await
+        {
             Ok(()) => UpgradeStep::Finish,
             Err(Obstacle::Outdated { .. }) => UpgradeStep::UpgradeMembers,
             Err(Obstacle::Unavailable { .. }) => UpgradeStep::StartMembers,
@@ -204,13 +215,13 @@ impl Consensus {
 
     /// Raises the cluster to the level that this member's directory requires. The error is the reason.
     async fn resume_upgrade(&self) -> Result<(), String> {
-        let level = self.levels.required.get();
+        let level = self.required.get();
         // A new leader may not have applied the entry yet. A lost majority has another alarm.
-        if self.confirm_leadership().await.is_err() || self.level() >= level {
+        if self.consensus.confirm_leadership().await.is_err() || self.consensus.level() >= level {
             return Ok(());
         }
         // Without the turn, so that an operator can remove a member that does not answer.
-        let probed = nodes::probe(self.keys(), &self.other_members(), level).await;
+        let probed = nodes::probe(self.consensus.keys(), &self.other_members(), level).await;
         probed.map_err(|obstacle| obstacle.to_string())?;
         let _turn = self
             .prepare_members(level)
@@ -219,8 +230,13 @@ impl Consensus {
         let command = Command::RaiseLevel(level);
         let entry = state_machine::encode(&command, None, Policy::default(), Author::default());
         match self
-            .batcher
-            .propose(entry, None, Instant::now() + self.timeouts().commit())
+            .consensus
+            .batcher()
+            .propose(
+                entry,
+                None,
+                Instant::now() + self.consensus.timeouts().commit(),
+            )
             .await
         {
             Ok(_) => Ok(()),

@@ -8,8 +8,7 @@ use futures::future::join_all;
 use crate::{
     process::failure::Failure,
     raft::{
-        member::server::PeerServer,
-        peer::protocol::{self, Expected, LevelRequest, Reply, Request},
+        peer::protocol::{self, Expected, LevelRequest, Reply, Request, handshake::NodeInfo},
         timing::Timeouts,
         types::{MemberInfo, blocking::run_blocking},
     },
@@ -111,8 +110,12 @@ async fn ask(
 }
 
 /// Answers [`Request::Level`].
-pub(crate) async fn answer(server: &PeerServer, request: LevelRequest) -> Reply {
-    if request.incarnation != server.node().incarnation {
+pub(crate) async fn answer(
+    own: &NodeInfo,
+    required: &Arc<dyn RequiredLevel>,
+    request: LevelRequest,
+) -> Reply {
+    if request.incarnation != own.incarnation {
         let message = "a node with another data directory answers there".to_owned();
         return Reply::Later { message };
     }
@@ -121,7 +124,7 @@ pub(crate) async fn answer(server: &PeerServer, request: LevelRequest) -> Reply 
         return Reply::Refused { message };
     }
     if request.require
-        && let Err(message) = require_here(&server.required, request.level).await
+        && let Err(message) = require_here(required, request.level).await
     {
         return Reply::Later { message };
     }
@@ -131,14 +134,16 @@ pub(crate) async fn answer(server: &PeerServer, request: LevelRequest) -> Reply 
 /// Makes the founders of a cluster require the highest level that all of them support. The error says why
 /// to try again.
 pub(crate) async fn prepare_founders(
-    server: &PeerServer,
+    own: &NodeInfo,
+    keys: Option<&Keys>,
+    required: &Arc<dyn RequiredLevel>,
     founders: &[MemberInfo],
 ) -> Result<(), String> {
     let mut others = founders.to_vec();
-    others.retain(|founder| founder.name != server.node().name);
+    others.retain(|founder| founder.name != own.name);
     for level in (1..=SUPPORTED_LEVEL).rev() {
-        match require(server.keys(), &others, level).await {
-            Ok(()) => return require_here(&server.required, level).await,
+        match require(keys, &others, level).await {
+            Ok(()) => return require_here(required, level).await,
             Err(Obstacle::Outdated { .. }) => {}
             Err(Obstacle::Unavailable { name, reason }) => {
                 return Err(format!("{name} ({reason})"));

@@ -1,6 +1,6 @@
 //! The messages by which members [compare](crate::raft::integrity::comparison) themselves.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -40,4 +40,11 @@ pub enum Answer {
     /// The reason follows the name of the member.
     Failed(String),
     Disputes(bool),
+}
+
+impl Answer {
+    /// Returns the answer of a member that cannot read its log or its state.
+    pub(crate) fn unreadable(error: io::Error) -> Self {
+        Self::Failed(format!("cannot read its data ({error})"))
+    }
 }

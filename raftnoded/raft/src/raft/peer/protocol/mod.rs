@@ -12,7 +12,7 @@
 
 mod calls;
 mod comparison;
-mod handshake;
+pub(crate) mod handshake;
 mod messages;
 mod redirect;
 

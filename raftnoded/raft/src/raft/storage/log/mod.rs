@@ -455,7 +455,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         failpoint!(LogVoteBefore);
         if let Some(timing) = self.shared.timing.get() {
-            timing.voted(vote);
+            timing.voted(
+                vote.leader_id.term,
+                vote.leader_id.voted_for,
+                vote.committed,
+            );
         }
         let synced = {
             let mut state = self.state();

@@ -27,8 +27,8 @@ use crate::{
 };
 
 const CURRENT: &str = "current.snap";
-/// The cluster and the revision of the last [scrub](crate::raft::integrity::erase).
-const SCRUBBED: &str = "scrubbed";
+/// The cluster and the revision of the last [erasure](crate::raft::integrity::erase).
+const ERASED: &str = "scrubbed";
 /// The members whose data [differs](crate::raft::integrity::comparison), one on each line.
 const DIFFERING: &str = "differing";
 const TEMPORARY: &str = "incoming-";
@@ -136,16 +136,16 @@ impl SnapshotFiles {
         Ok(())
     }
 
-    /// Returns the revision of the last scrub. Without a valid file it is 0, which only repeats the work.
-    pub(crate) fn scrubbed(&self, cluster_id: u128) -> u64 {
-        let text = fs::read_to_string(self.directory.join(SCRUBBED)).unwrap_or_default();
+    /// Returns the revision of the last erasure. Without a valid file it is 0, which only repeats the work.
+    pub(crate) fn erased(&self, cluster_id: u128) -> u64 {
+        let text = fs::read_to_string(self.directory.join(ERASED)).unwrap_or_default();
         let revision = text.strip_prefix(&format!("{cluster_id:032x} "));
         revision.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
     }
 
-    /// Stores the revision of a complete scrub.
-    pub(crate) fn set_scrubbed(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
-        self.replace(SCRUBBED, &format!("{cluster_id:032x} {revision}\n"))
+    /// Stores the revision of a complete erasure.
+    pub(crate) fn set_erased(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
+        self.replace(ERASED, &format!("{cluster_id:032x} {revision}\n"))
     }
 
     /// Returns the members that are known to differ.

@@ -120,6 +120,11 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Returns the first index that a restart needs from the log.
+    pub(crate) fn durable(&self) -> u64 {
+        self.durable.load(Ordering::Acquire)
+    }
+
     /// Returns a figure that follows the size of the data.
     pub(crate) fn data_bytes(&self, engine: &dyn Engine) -> u64 {
         match engine.may_block() {
