@@ -111,18 +111,18 @@ impl Node {
     }
 
     /// Returns the nodes that answer, with their addresses, unless they say that this member must stop.
-    pub(super) async fn survey(
-        &mut self,
+    pub(super) async fn find_nodes(
+        &self,
         membership: &Membership,
         timeout: Duration,
-    ) -> Result<Vec<(String, crate::raft::NodeInfo)>, Failure> {
+    ) -> Result<Vec<(String, crate::raft::NodeInfo)>, StopReason> {
         let cluster_id = membership.cluster_id;
         let is_member = |key| membership.keys.iter().any(|(_, known)| *known == key);
         let (keys, hints) = (self.keys.as_deref(), self.hints(membership));
         let nodes = discovery::survey(keys, is_member, cluster_id, hints, timeout).await;
         let own = membership.member_id(self.identity.incarnation);
         match discovery::stop_reason(own, self.info().boot, &nodes) {
-            Some(reason) => Err(self.stopped_by(reason)),
+            Some(reason) => Err(reason),
             None => Ok(nodes),
         }
     }
@@ -131,10 +131,13 @@ impl Node {
     async fn check_membership(&mut self, membership: &Membership) -> Result<(), Failure> {
         let cluster_id = membership.cluster_id;
         let timeout = Timeouts::first_call(self.config.election_timeout.0);
-        let nodes = self.survey(membership, timeout).await?;
-        if nodes.iter().all(|(_, node)| node.boot == self.info().boot) {
-            self.survey(membership, Timeouts::CALL).await?;
+        let mut found = self.find_nodes(membership, timeout).await;
+        if let Ok(nodes) = &found
+            && nodes.iter().all(|(_, node)| node.boot == self.info().boot)
+        {
+            found = self.find_nodes(membership, Timeouts::CALL).await;
         }
+        found.map_err(|reason| self.stopped_by(reason))?;
         // A cluster that has run may serve clients, so only an explicit request to join another one stops it.
         let should_join = self.config.join.is_some() && self.ignores_cluster_settings();
         if !membership.alone || (membership.log_begun && !should_join) {

@@ -10,7 +10,6 @@
 //! - The member takes no part in consensus until the repair has ended.
 
 use std::{
-    collections::BTreeMap,
     fs::File,
     io::BufReader,
     path::Path,
@@ -18,7 +17,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytesize::ByteSize;
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{Node, systemd};
@@ -37,10 +35,10 @@ use crate::{
         thresholds::reserve,
     },
     raft::{
-        MemorySpace, NodeState, Timeouts,
+        MemorySpace, Timeouts,
         log::LogStore,
         machine::files::SnapshotFiles,
-        repair::{Fetch, Fetched, Obstacle},
+        repair::{Fetch, Fetched, Unfetched, search},
     },
     service::Stage,
     state_machine::{self, SnapshotError},
@@ -53,14 +51,8 @@ const MAX_REPAIRS: usize = 5;
 /// How often the engine is asked for damage.
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 
-/// The shortest pause between two attempts to fetch the state.
+/// How often the disk is checked while files are set aside.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// How long a member waits for others that are down or behind.
-const PATIENCE: Duration = Duration::from_secs(600);
-
-/// How long it waits after all others have refused. If they are damaged too, they must learn that from it.
-const GRACE: Duration = Duration::from_secs(10);
 
 /// Waits until an engine has met damage.
 pub(super) async fn damage_found(engine: Option<&dyn Engine>) {
@@ -163,7 +155,7 @@ impl Node {
         Ok(())
     }
 
-    /// Asks all other members for their state, until one sends it or none can.
+    /// Gets the state of another member, or says what the operator can do.
     async fn fetch(
         &mut self,
         damage: &str,
@@ -183,64 +175,20 @@ impl Node {
             memory: (self.identity.store == Store::Memory).then(space),
         };
         let others = membership.peers.len().saturating_sub(1);
-        // The last answer of each member, and its last refusal.
-        let mut obstacles = BTreeMap::<String, Obstacle>::new();
-        let mut refusals = BTreeMap::new();
-        let (began, mut hopeful_at) = (Instant::now(), Instant::now());
-        self.report(damage, "asking the other members");
-        loop {
-            let nodes = self.survey(membership, Timeouts::CALL).await?;
-            let asked = Instant::now();
-            let (mut donors, mut objections) = (Vec::new(), Vec::new());
-            for (address, node) in &nodes {
-                if let NodeState::Member { cluster_id, id, .. } = node.state
-                    && cluster_id == membership.cluster_id
-                    && id != membership.node_id
-                {
-                    donors.push((id, address, node));
-                    let objection = fetch.objection(id, address, node).await;
-                    objections.extend(objection.map(|it| (node.name.clone(), it)));
-                }
-            }
-            let is_contradicted = objections.iter().any(|(_, it)| it.is_lasting);
-            if !objections.is_empty() {
-                donors.clear();
-                obstacles.extend(objections);
-            }
-            for (id, address, node) in donors {
-                let report = |bytes| {
-                    let stage = format!("has received {} from {}", ByteSize(bytes), node.name);
-                    self.report(damage, &stage);
-                };
-                match fetch.ask(id, address, node, report).await {
-                    Ok(fetched) => return Ok(fetched),
-                    Err(obstacle) => obstacles.insert(node.name.clone(), obstacle),
-                };
-            }
-            for (name, obstacle) in &mut obstacles {
-                if obstacle.is_lasting {
-                    refusals.insert(name.clone(), obstacle.clone());
-                } else if nodes.iter().all(|(_, node)| node.name != *name)
-                    && let Some(refusal) = refusals.remove(name)
-                {
-                    // It has given up, and its exit has only interrupted the last request.
-                    *obstacle = refusal;
-                }
-            }
-            let reasons = describe(&obstacles, others);
-            if !is_contradicted && obstacles.values().filter(|it| it.is_lasting).count() < others {
-                hopeful_at = Instant::now();
-            }
-            let is_alone = others == 0 && obstacles.is_empty();
-            if is_alone || hopeful_at.elapsed() > GRACE || began.elapsed() > PATIENCE {
-                self.damage_files().end()?;
-                let reasons = (!is_alone).then_some(&*reasons);
-                return Err(unrepaired(damage, reasons, self.directory.path()));
-            }
-            self.report(damage, &format!("waits for another member ({reasons})"));
-            // A transfer that fails must not keep its sender busy.
-            sleep(PAUSE.max(asked.elapsed())).await;
-        }
+        let survey = || self.find_nodes(membership, Timeouts::CALL);
+        let report = |stage: &str| self.report(damage, stage);
+        let reasons = match search(&fetch, others, survey, report).await {
+            Ok(fetched) => return Ok(fetched),
+            Err(Unfetched::MustStop(reason)) => return Err(self.stopped_by(reason)),
+            Err(Unfetched::Alone) => None,
+            Err(Unfetched::Refused(reasons)) => Some(reasons),
+        };
+        self.damage_files().end()?;
+        Err(unrepaired(
+            damage,
+            reasons.as_deref(),
+            self.directory.path(),
+        ))
     }
 
     fn report(&self, damage: &str, stage: &str) {
@@ -276,17 +224,6 @@ fn load(
         let lacks_space = matches!(error, SnapshotError::Engine(EngineError::Full { .. }));
         Failure::new(DATA, message).for_lack_of_space(lacks_space)
     })
-}
-
-/// Says why each of the `others` has not sent its state.
-fn describe(obstacles: &BTreeMap<String, Obstacle>, others: usize) -> String {
-    let known = obstacles.iter();
-    let mut reasons = Vec::from_iter(known.map(|(name, it)| format!("{name}: {}", it.reason)));
-    if obstacles.len() < others {
-        let silent = others - obstacles.len();
-        reasons.push(format!("{silent} of {others} do not answer"));
-    }
-    reasons.join("; ")
 }
 
 /// Returns the failure of a member that has given up. It has `reasons`, unless there is no other member.

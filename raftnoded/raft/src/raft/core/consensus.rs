@@ -39,6 +39,7 @@ use crate::{
         space::{free::FreeSpace, policy::HANG_TIMEOUT},
         storage::{
             clock::Clock,
+            invariants,
             log::LogStore,
             machine::{self, Machine, Progress, RaftHandle, files::SnapshotFiles},
         },
@@ -513,6 +514,7 @@ impl Consensus {
 
     /// Asks openraft to purge the log up to an index. It does so when no follower is reading those entries.
     pub(crate) async fn purge_log(&self, upto: u64) -> Result<(), Error> {
+        invariants::check_purge(upto, self.progress.durable());
         let asked = self.raft.trigger().purge_log(upto).await;
         asked.map_err(|_| Error::ShuttingDown)
     }

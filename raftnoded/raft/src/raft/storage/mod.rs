@@ -5,8 +5,11 @@
 //! ```text
 //! purged <= snapshot <= applied <= committed <= last log
 //! ```
+//!
+//! [`invariants`] asserts that, and the order of the votes.
 
 pub mod clock;
+pub(crate) mod invariants;
 pub mod log;
 pub mod machine;
 #[cfg(test)]

@@ -53,7 +53,7 @@ pub struct Fetched {
 
 /// Why the state of a member was not fetched.
 #[derive(Clone)]
-pub struct Obstacle {
+pub(super) struct Obstacle {
     pub reason: String,
     /// Whether only an operator can remove it.
     pub is_lasting: bool,
@@ -93,7 +93,12 @@ impl Fetch<'_> {
     ///
     /// A copy would make a majority for one side of a dispute. And it would replace a log that may have the only copy
     /// of acknowledged writes.
-    pub async fn objection(&self, to: u64, address: &str, node: &NodeInfo) -> Option<Obstacle> {
+    pub(super) async fn objection(
+        &self,
+        to: u64,
+        address: &str,
+        node: &NodeInfo,
+    ) -> Option<Obstacle> {
         let to = MemberId {
             cluster: self.member.cluster,
             node: to,
@@ -121,7 +126,7 @@ impl Fetch<'_> {
     }
 
     /// Fetches the state of the member `to`. `report` gets the bytes received so far.
-    pub async fn ask(
+    pub(super) async fn ask(
         &self,
         to: u64,
         address: &str,

@@ -14,5 +14,7 @@
 pub(crate) mod donor;
 mod fetch;
 pub(crate) mod files;
+mod search;
 
-pub use fetch::{Fetch, Fetched, Obstacle};
+pub use fetch::{Fetch, Fetched};
+pub use search::{Unfetched, search};

@@ -42,6 +42,7 @@ use openraft::{
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::invariants;
 use crate::{
     process::failure::{DATA, Failure},
     raft::{
@@ -463,6 +464,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         let synced = {
             let mut state = self.state();
+            if let Some(old) = state.index.vote {
+                invariants::check_vote(old, *vote);
+            }
             let payload = codec::encode_vote(*vote);
             let records = [data(record::VOTE, vote.leader_id.term, &payload)];
             // The term and the choice must survive a crash. The news that this candidate has won need not, and the
@@ -530,6 +534,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             done
         };
         let mut state = self.state();
+        if state.index.next() > state.index.first() {
+            invariants::check_append(
+                state.index.next(),
+                records.iter().map(|record| record.index),
+            );
+        }
         let appended = self.shared.journal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;
         for (entry, position) in entries.into_iter().zip(positions) {

@@ -40,6 +40,7 @@ use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::{
     clock::{self, Clock},
+    invariants,
     log::LogStore,
 };
 use crate::{
@@ -585,6 +586,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 last = entry.0.log_id.index();
                 run.push(entry);
             }
+            if let Some(log) = &self.log {
+                invariants::check_apply(last, log.committed().map(|entry| entry.index));
+            }
             let applied = self.apply_run(run).await;
             applied.map_err(|error| self.progress.note_fatal(error))?;
             self.progress.pins.serve(&*self.engine, last);
@@ -680,6 +684,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let started = Instant::now();
         let (view, machine) = (Arc::clone(&self.view), self.machine.clone());
         let covered = durable_in(&*view).map_err(io::Error::other)?;
+        invariants::check_snapshot(covered, *machine.progress.applied.borrow());
         failpoint!(async SnapshotSaveBefore);
         let bytes = run_blocking(move || -> io::Result<u64> {
             if machine.volatile {
