@@ -37,7 +37,7 @@ impl Node {
     /// Returns the cluster that this member belongs to, or finds one.
     pub(super) async fn find_cluster(&mut self) -> Result<Membership, Failure> {
         if let Some(membership) = self.identity.membership.clone() {
-            self.service.set_stage(Stage::Loading);
+            self.service.lifecycle().set_stage(Stage::Loading);
             if membership.removed {
                 return Err(self.stopped_by(StopReason::Removed { by: None }));
             }
@@ -51,12 +51,12 @@ impl Node {
             return Ok(membership);
         }
         // There is no data to read.
-        self.service.set_ready();
+        self.service.lifecycle().set_ready();
         let mut membership = if let Some(Addresses(members)) = &self.config.join {
             self.join(members).await?
         } else if self.config.wait {
             systemd::status("waits to be added to a cluster");
-            self.service.set_joining();
+            self.service.lifecycle().set_joining();
             self.admitted(formation::wait(&self.peers).await)?
         } else if let Some(Peers(list)) = &self.config.peers {
             systemd::status("waits for the other members of --peers");
@@ -87,7 +87,7 @@ impl Node {
 
     async fn join(&self, members: &[String]) -> Result<Membership, Failure> {
         systemd::status("asks to become a member");
-        self.service.set_joining();
+        self.service.lifecycle().set_joining();
         let request = JoinRequest {
             name: self.identity.name.clone(),
             incarnation: self.identity.incarnation,

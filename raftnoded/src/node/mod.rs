@@ -130,7 +130,7 @@ impl Node {
         let observing = move |member| observe(member, ready.clone());
         let consensus = raft.consensus();
         let observer = restarting("logging elections", consensus, observing);
-        let measured = restarting("quotas", &self.service, Service::measure_quotas);
+
         // Until the end: a backup that is interrupted removes what it has uploaded.
         let _backups = restarting("backups", &self.service, Service::make_backups);
 
@@ -146,7 +146,7 @@ impl Node {
             }
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
         };
-        drop((observer, measured));
+        drop(observer);
         // A failed write to the log is often the cause of the other failures.
         if let Some(failure) = &*log_failed.borrow() {
             return Err(failure.clone());

@@ -102,7 +102,7 @@ impl Node {
             match self.blocking(open).await {
                 Err(failure) if failure.is_damage => marks.begin(&failure.to_string())?,
                 opened => {
-                    self.service.set_stage(Stage::Loading);
+                    self.service.lifecycle().set_stage(Stage::Loading);
                     return opened;
                 }
             }
@@ -194,7 +194,7 @@ impl Node {
     fn report(&self, damage: &str, stage: &str) {
         let words = format!("repairs its state, because {damage}; {stage}");
         systemd::status(&words);
-        self.service.set_stage(Stage::Repairing(words));
+        self.service.lifecycle().set_stage(Stage::Repairing(words));
     }
 }
 

@@ -21,7 +21,7 @@ use crate::{
         log::LogStore,
         machine::{Machine, files::SnapshotFiles},
     },
-    service::{Replica, Service, Stage, adds_data},
+    service::{Replica, Stage, adds_data},
     state_machine, wal,
 };
 
@@ -91,19 +91,9 @@ impl Node {
             engine,
             hub,
         });
-        self.tasks.extend([
-            restarting("memory pools", &self.service, Service::resize_pools),
-            restarting("large changes", &self.service, Service::run_large_changes),
-            restarting(
-                "reads of caches",
-                &self.service,
-                Service::report_cache_reads,
-            ),
-            restarting("resuming watches", &self.service, Service::sift_histories),
-            restarting("judging fitness", &self.service, Service::judge_regularly),
-        ]);
+        self.tasks.extend(self.service.spawn_tasks());
         systemd::status(&systemd::describe(consensus));
-        self.service.set_ready();
+        self.service.lifecycle().set_ready();
         Ok(raft)
     }
 
@@ -135,7 +125,7 @@ impl Node {
         membership: &Membership,
         log_failure: watch::Sender<Option<Failure>>,
     ) -> Result<open::Opened, Failure> {
-        self.service.set_stage(Stage::Loading);
+        self.service.lifecycle().set_stage(Stage::Loading);
         let mut pause = disk::RETRY_EVERY;
         let (files, log) = loop {
             match self.open_log(log_failure.clone()).await {
@@ -198,13 +188,13 @@ impl Node {
         }
         tracing::warn!(error = %failure, "waiting for disk space");
         systemd::status("waits for disk space");
-        self.service.set_stage(Stage::WaitingForSpace);
+        self.service.lifecycle().set_stage(Stage::WaitingForSpace);
         tokio::time::sleep(*pause).await;
         *pause = MAX_PAUSE.min(*pause * 2);
         while self.disk.free() < MIN_FREE {
             tokio::time::sleep(disk::RETRY_EVERY).await;
         }
-        self.service.set_stage(Stage::Loading);
+        self.service.lifecycle().set_stage(Stage::Loading);
         Ok(())
     }
 }

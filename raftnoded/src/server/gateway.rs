@@ -21,7 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{MAX_TIMEOUT, rpc};
 use crate::{
     process::tasks,
-    service::{Identity, Service},
+    service::{Fitness, Identity, Service},
 };
 
 /// The maximum number of tokens whose client is kept.
@@ -41,9 +41,13 @@ impl Gateway {
         let credentials = service.keys().map(|keys| keys.credentials().clone());
         let clients = Clients::new(Client::embedded(member, MAX_TIMEOUT, credentials));
         let client = clients.get(Identity::Cluster);
-        let check = move |service| Service::check_forwarding(service, client.clone());
+        let check = move |fitness| Fitness::check_forwarding(fitness, client.clone());
         Self {
-            _checking: tasks::restarting("checking the link to the leader", &service, check),
+            _checking: tasks::restarting(
+                "checking the link to the leader",
+                service.fitness(),
+                check,
+            ),
             clients,
             service,
         }

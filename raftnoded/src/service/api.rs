@@ -86,7 +86,7 @@ impl RpcConnection {
         let response = Control::serve(Allowed(self))
             .serve(context, request)
             .await?;
-        service.audit_result(line, response.error());
+        service.audit.record_result(line, response.error());
         Ok(response)
     }
 
@@ -98,7 +98,7 @@ impl RpcConnection {
         let service = &self.service;
         let admitted = rules
             .needs_cluster
-            .then(|| service.begin_request())
+            .then(|| service.lifecycle.begin_request())
             .transpose()?;
         service
             .permit(self.sender, Need::Grant(rules.grant))
@@ -108,7 +108,7 @@ impl RpcConnection {
         }
         rules.limits?;
         let line = match rules.audit {
-            Some(audit) => service.audit(self.sender, audit).await?,
+            Some(audit) => service.audit.begin(self.sender, audit).await?,
             None => None,
         };
         Ok((admitted, line))
@@ -209,9 +209,12 @@ impl Control for Allowed {
             }
         }
         let audit = Audit::after("read backup", "");
-        let line = self.0.service.audit(self.0.sender, audit).await?;
+        let line = self.0.service.audit.begin(self.0.sender, audit).await?;
         let pinned = pin(replica, self.0.call(None, &context).reply_deadline()).await;
-        self.0.service.audit_result(line, pinned.as_ref().err());
+        self.0
+            .service
+            .audit
+            .record_result(line, pinned.as_ref().err());
         let Pinned {
             writer,
             revision,

@@ -295,7 +295,7 @@ fn describe(replica: &Replica, name: &str) -> Option<CacheInfo> {
 impl Service {
     /// Reports the reads of caches. Never returns.
     pub async fn report_cache_reads(self: Arc<Self>) {
-        while let Some(replica) = self.replica.get() {
+        while let Some(replica) = self.lifecycle.joined() {
             let Some(reports) = self.cache_reads.take(replica) else {
                 self.cache_reads.added.notified().await;
                 continue;

@@ -1,4 +1,7 @@
 //! Asks the other members for their subscribers and their status.
+//!
+//! Many clients may want the same answer at once, and a member that hangs must delay none of them. So callers share the
+//! connections and the requests, and a recent status stands in for a late one.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -8,17 +11,18 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Client, Error,
+    Client, ClientConfig, Error,
     client::{Observer, Report},
     protocol::ListTopics,
+    transport::Credentials,
     types::{Member, NodeId},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout_at};
 
-use super::Service;
-use crate::raft::Timeouts;
+use super::lifecycle::Lifecycle;
+use crate::{raft::Timeouts, tls::Keys};
 
 /// How long a member may take to list its subscribers.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,34 +66,58 @@ impl Other {
     }
 }
 
-#[derive(Default)]
-pub(super) struct Census {
+/// The connections to the other members, and their last answers.
+pub(crate) struct Census {
+    lifecycle: Arc<Lifecycle>,
+    /// The key of this member, which has all rights in a closed cluster.
+    credentials: Option<Credentials>,
     /// The idle connections to other members, by address. Socket.IO counts its servers for many requests.
     observers: Mutex<HashMap<String, Observer>>,
     others: watch::Sender<BTreeMap<NodeId, Other>>,
 }
 
 impl Census {
-    /// Asks a member over a kept connection. `client` has all rights.
+    pub(super) fn new(lifecycle: &Arc<Lifecycle>, keys: Option<&Keys>) -> Self {
+        Self {
+            lifecycle: Arc::clone(lifecycle),
+            credentials: keys.map(|keys| keys.credentials().clone()),
+            observers: Mutex::default(),
+            others: watch::Sender::default(),
+        }
+    }
+
+    fn new_observer(&self, address: &str) -> Observer {
+        let mut config = ClientConfig::new([address]);
+        config.credentials = self.credentials.clone();
+        Observer::new(&Client::new(config), address)
+    }
+
+    /// Asks a member over a kept connection.
     async fn ask<T>(
         &self,
-        client: &Client,
+
         member: &Member,
         ask: impl AsyncFnOnce(&mut Observer) -> Result<T, Error>,
     ) -> Option<T> {
         let address = member.client_address.clone();
         let kept = self.observers.lock().remove(&address);
-        let mut observer = kept.unwrap_or_else(|| Observer::new(client, address.clone()));
+        let mut observer = kept.unwrap_or_else(|| self.new_observer(&address));
         let reply = ask(&mut observer).await;
         self.observers.lock().insert(address, observer);
         reply.ok()
     }
 
-    async fn ask_status(&self, client: &Client, member: &Member, timeout: Duration) {
-        let ask = async |it: &mut Observer| it.status(timeout).await;
-        let report = self.ask(client, member, ask).await;
+    /// Asks a member for its current status.
+    pub(super) async fn status_of(&self, member: &Member, timeout: Duration) -> Option<Report> {
+        let ask = async |observer: &mut Observer| observer.status(timeout).await;
         // A new node may have taken its address.
-        let report = report.filter(|it| it.status.id == member.id);
+        self.ask(member, ask)
+            .await
+            .filter(|report| report.status.id == member.id)
+    }
+
+    async fn ask_status(&self, member: &Member, timeout: Duration) {
+        let report = self.status_of(member, timeout).await;
         self.others.send_modify(|others| {
             if let Some(other) = others.get_mut(&member.id) {
                 (other.asked, other.answered) = (None, Some((Instant::now(), report.is_some())));
@@ -97,32 +125,31 @@ impl Census {
             }
         });
     }
-}
 
-impl Service {
     /// Returns the other members, and forgets former ones.
     fn other_members(&self) -> Result<Vec<Member>, Error> {
-        let consensus = &self.replica()?.consensus;
+        let consensus = &self.lifecycle.replica()?.consensus;
         let mut members = consensus.members();
         members.retain(|member| member.id != consensus.node_id());
         let known = |address: &String| members.iter().any(|it| it.client_address == *address);
-        self.census.observers.lock().retain(|it, _| known(it));
+        self.observers.lock().retain(|it, _| known(it));
         Ok(members)
     }
 
     /// Returns topics with the number of their subscribers in the cluster. A member that is down has none.
     pub(crate) async fn count_subscribers(
         &self,
-        client: &Client,
+
         list: &ListTopics,
     ) -> Result<BTreeMap<Bytes, u64>, Error> {
         let members = self.other_members()?;
-        let ask =
-            async |it: &mut Observer| it.topics(list, TOPICS_TIMEOUT + 2 * self.allowance()).await;
-        let asked = members.iter().map(|it| self.census.ask(client, it, ask));
+        let replica = self.lifecycle.replica()?;
+        let timeout = TOPICS_TIMEOUT + 2 * replica.consensus.allowance();
+        let ask = async |it: &mut Observer| it.topics(list, timeout).await;
+        let asked = members.iter().map(|it| self.ask(it, ask));
         let theirs = join_all(Vec::from_iter(asked)).await.into_iter().flatten();
         let mut counts = BTreeMap::new();
-        for (name, count) in theirs.flatten().chain(self.hub()?.channels().topics(list)) {
+        for (name, count) in theirs.flatten().chain(replica.hub.channels().topics(list)) {
             *counts.entry(name).or_default() += count;
         }
         Ok(counts)
@@ -130,25 +157,25 @@ impl Service {
 
     /// Returns what the last surveys have found.
     pub(crate) fn others(&self) -> Vec<Other> {
-        self.census.others.borrow().values().cloned().collect()
+        self.others.borrow().values().cloned().collect()
     }
 
     /// Asks some of the other members for their status, and returns them. Callers share their requests.
     ///
     /// A slow member keeps its earlier status. The caller waits for it only if it would otherwise learn nothing.
     pub(crate) async fn survey(
-        &self,
-        client: &Client,
+        self: &Arc<Self>,
+
         is_wanted: impl Fn(&Member) -> bool,
     ) -> Result<Vec<Other>, Error> {
-        let requests = self.start_survey(client, &is_wanted)?;
+        let requests = self.start_survey(&is_wanted)?;
         let awaited = |others: &BTreeMap<NodeId, Other>| {
             let all = requests
                 .iter()
                 .filter_map(|(id, at)| Some((others.get(id)?, *at)));
             Vec::from_iter(all.map(|(it, at)| (it.asked == Some(at), it.is_recent())))
         };
-        let mut others = self.census.others.subscribe();
+        let mut others = self.others.subscribe();
         if let Some(latest) = requests.values().max() {
             let replied = others.wait_for(|it| awaited(it).iter().all(|(runs, _)| !runs));
             let _ = timeout_at((*latest + PATIENCE).into(), replied).await;
@@ -168,15 +195,17 @@ impl Service {
 
     /// Starts the requests that are not running yet. Returns when that of each wanted member began.
     fn start_survey(
-        &self,
-        client: &Client,
+        self: &Arc<Self>,
+
         is_wanted: &impl Fn(&Member) -> bool,
     ) -> Result<BTreeMap<NodeId, Instant>, Error> {
-        let (members, mut requests) = (self.other_members()?, BTreeMap::new());
-        let own = self.own.upgrade().ok_or(Error::ShuttingDown)?;
+        let members = self.other_members()?;
+        let mut requests = BTreeMap::new();
+        let allowance = self.lifecycle.replica()?.consensus.allowance();
+
         // A pause inflates the allowance for a while, and clients wait for this verdict.
-        let timeout = Timeouts::CALL.min(STATUS_TIMEOUT + self.allowance());
-        self.census.others.send_modify(|others| {
+        let timeout = Timeouts::CALL.min(STATUS_TIMEOUT + allowance);
+        self.others.send_modify(|others| {
             others.retain(|id, _| members.iter().any(|it| it.id == *id));
             for member in members {
                 let other = others.entry(member.id).or_insert_with(|| Other {
@@ -189,12 +218,10 @@ impl Service {
                 if !is_wanted(&member) {
                     continue;
                 }
-                let (own, client) = (Arc::clone(&own), client.clone());
+                let own = Arc::clone(self);
                 let began = other.asked.get_or_insert_with(|| {
                     // In a task, because the caller may not wait for the reply.
-                    tokio::spawn(
-                        async move { own.census.ask_status(&client, &member, timeout).await },
-                    );
+                    tokio::spawn(async move { own.ask_status(&member, timeout).await });
                     Instant::now()
                 });
                 requests.insert(other.member.id, *began);

@@ -307,7 +307,11 @@ impl RpcConnection {
         self.service.permit(self.sender, Need::Token).await?;
         if let Some(awaited) = await_leader {
             let known = self.service.leader_known(awaited);
-            self.service.stopping.run_until_cancelled(known).await;
+            self.service
+                .lifecycle
+                .stopping()
+                .run_until_cancelled(known)
+                .await;
         }
         Ok(self.welcome())
     }

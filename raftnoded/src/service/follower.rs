@@ -115,7 +115,7 @@ impl Service {
         call: &Call,
         witness: Witness,
     ) -> Result<ReadIndex, Error> {
-        let _admitted = self.begin_request()?;
+        let _admitted = self.lifecycle.begin_request()?;
         self.permit(call.sender, Need::Token).await?;
         let consensus = &self.replica()?.consensus;
         let index = read::confirmed(call, consensus.read_index(witness)).await?;

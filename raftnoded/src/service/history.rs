@@ -44,7 +44,7 @@ impl Read for HistoryQuery {
     async fn run(&self, reading: &Reading<'_>) -> Result<HistoryReply, Error> {
         if let Self::Scrub(_) = self {
             // Boxed to keep the request's future small.
-            let survey = Box::pin(reading.service.survey_scrub(reading.replica));
+            let survey = Box::pin(reading.service.erasure.progress(reading.replica));
             return Ok(HistoryReply::Scrub(survey.await));
         }
         if let Self::At(..) | Self::PreviewUndo(_) | Self::Diff(_) = self {

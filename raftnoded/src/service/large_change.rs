@@ -14,13 +14,14 @@ use common::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
-    sync::{Mutex, MutexGuard},
+    sync::{Mutex, MutexGuard, Notify},
     time::sleep,
 };
 
 use super::{
-    Replica, Service,
+    Replica,
     budget::threads::Threads,
+    lifecycle::Lifecycle,
     rules::{Place, of_step},
 };
 use crate::{
@@ -124,16 +125,30 @@ pub(crate) fn is_locked_by(large: &LargeChange, step: &Step) -> bool {
         if keys.iter().any(|key| large.locks(namespace, KeyRange::of_key(key))))
 }
 
-impl Service {
+/// Runs the large changes, and lets requests wait for them.
+pub(crate) struct LargeChanges {
+    lifecycle: Arc<Lifecycle>,
+    /// Tells the task of a new one.
+    started: Notify,
+}
+
+impl LargeChanges {
+    pub(super) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
+        Self {
+            lifecycle: Arc::clone(lifecycle),
+            started: Notify::new(),
+        }
+    }
+
     /// Runs all large changes while this member leads.
-    pub async fn run_large_changes(self: Arc<Self>) {
+    pub(super) async fn run(self: Arc<Self>) {
         let shared = Shared {
             proposing: Mutex::new(()),
             restoring: Mutex::new(()),
             planners: Threads::new(2),
         };
         let (mut running, mut revisions) = (FuturesUnordered::new(), BTreeSet::new());
-        while let Some(replica) = self.replica.get() {
+        while let Some(replica) = self.lifecycle.joined() {
             for large in due(replica)
                 .iter()
                 .filter(|it| revisions.insert(it.revision))
@@ -142,15 +157,15 @@ impl Service {
             }
             tokio::select! {
                 Some(revision) = running.next() => drop(revisions.remove(&revision)),
-                () = self.large_change_started.notified() => {}
+                () = self.started.notified() => {}
                 () = sleep(CHECK_EVERY) => {}
             }
         }
     }
 
     /// Returns a large change while it runs on this member. It waits a moment for the start, because a follower lags.
-    pub(crate) async fn large_change(&self, revision: u64) -> Option<LargeChange> {
-        let replica = self.replica.get()?;
+    pub(crate) async fn find(&self, revision: u64) -> Option<LargeChange> {
+        let replica = self.lifecycle.joined()?;
         replica
             .consensus
             .wait_for_applied(revision, Instant::now() + CHECK_EVERY)
@@ -160,18 +175,23 @@ impl Service {
     }
 
     /// Returns the outcome of a large change that a user has started, or [`Error::InProgress`] at `until`.
-    pub(super) async fn await_large_change(
+    pub(super) async fn outcome(
         &self,
         revision: u64,
         user: u64,
         until: Instant,
     ) -> Result<Outcome, Error> {
-        self.large_change_started.notify_one();
+        self.started.notify_one();
         loop {
-            match state_machine::large_change_outcome(&*self.replica()?.engine, revision, user) {
+            match state_machine::large_change_outcome(
+                &*self.lifecycle.replica()?.engine,
+                revision,
+                user,
+            ) {
                 Ok(Some(reply)) => return reply.map_err(Error::from),
                 Ok(None)
-                    if Instant::now() + POLL_EVERY < until && !self.stopping.is_cancelled() =>
+                    if Instant::now() + POLL_EVERY < until
+                        && !self.lifecycle.stopping().is_cancelled() =>
                 {
                     sleep(POLL_EVERY).await
                 }

@@ -24,11 +24,13 @@ mod cache_reads;
 mod census;
 mod compat;
 mod data;
+mod erasure;
 pub(crate) mod etcd;
 mod follower;
 mod health;
 mod history;
 mod large_change;
+mod lifecycle;
 mod limits;
 mod observe;
 mod query;
@@ -36,16 +38,13 @@ mod read;
 mod route;
 mod rules;
 mod script;
-mod scrub;
-mod start;
 mod watch;
 mod write;
 
+pub use lifecycle::Stage;
+
 use std::{
-    sync::{
-        Arc, OnceLock, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, OnceLock, Weak},
     time::{Duration, Instant},
 };
 
@@ -53,12 +52,12 @@ use common::{
     Error,
     protocol::Feature,
     transport::{AwaitLeader, Welcome},
-    types::{Leader, Role, Tag},
+    types::{Leader, Tag},
 };
 use parking_lot::Mutex;
 use tokio_util::{
     sync::CancellationToken,
-    task::{TaskTracker, task_tracker::TaskTrackerToken},
+    task::{AbortOnDropHandle, TaskTracker},
 };
 
 use crate::{
@@ -69,6 +68,7 @@ use crate::{
         connections::Places,
         disk::Disk,
         memory::{self, Pools},
+        tasks::restarting,
     },
     raft::{Consensus, RaftMember, RequiredLevel},
     redis::script::Scripts,
@@ -79,21 +79,21 @@ use backup::{Stream, backups};
 use budget::{Account, Budget, pool::Pool};
 use cache_reads::CacheReads;
 use census::Census;
+use erasure::ErasureSurvey;
 use follower::FollowerReads;
-use health::fitness::Fitness;
+use large_change::LargeChanges;
+use lifecycle::Lifecycle;
 use observe::{
     activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
 };
 use query::views;
 use read::ReadView;
 use route::Forwarder;
-use scrub::Survey;
-pub use start::Stage;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
 pub(crate) use api::RpcConnection;
 pub(crate) use census::Other;
-pub(crate) use health::fitness::{Dismissal, Stay, Unfit};
+pub(crate) use health::fitness::{Dismissal, Fitness, Stay, Unfit};
 pub(crate) use large_change::is_locked_by;
 pub use limits::{Bounds, check_name};
 pub(crate) use observe::clients::Visit;
@@ -205,25 +205,24 @@ impl Call {
 /// The operations of one member.
 pub struct Service {
     node: LocalNode,
-    started: Instant,
-    replica: OnceLock<Arc<Replica>>,
+    lifecycle: Arc<Lifecycle>,
     forwarder: Forwarder,
     follower_reads: OnceLock<FollowerReads>,
-    accounts: Accounts,
+    accounts: Arc<Accounts>,
     etcd: etcd::Shared,
     scripts: Arc<Scripts>,
-    /// For work on another thread or in another task, such as scripts.
+    /// For scripts, which run on another thread.
     own: Weak<Self>,
-    census: Census,
-    fitness: Fitness,
-    survey: Survey,
-    audit: AuditLog,
+    census: Arc<Census>,
+    fitness: Arc<Fitness>,
+    erasure: ErasureSurvey,
+    audit: Arc<AuditLog>,
     budget: Arc<Budget>,
     /// The account of the clients inside this member.
     embedded: Account,
     views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
-    usage: LatestUsage,
+    usage: Arc<LatestUsage>,
     counts: Counts,
     cache_reads: CacheReads,
     slow: SlowRequests,
@@ -232,15 +231,7 @@ pub struct Service {
     /// The ports for clients.
     ports: Mutex<Vec<Places>>,
     watches: TaskTracker,
-    large_change_started: tokio::sync::Notify,
-    /// Running requests. It is closed when the member starts to drain.
-    requests: TaskTracker,
-    ready: AtomicBool,
-    /// Whether the member waits to join an existing cluster.
-    joining: AtomicBool,
-    stage: Mutex<Stage>,
-    /// Cancelled when the member starts to drain.
-    stopping: CancellationToken,
+    large_changes: Arc<LargeChanges>,
 }
 
 impl Service {
@@ -248,24 +239,24 @@ impl Service {
     pub fn new(node: LocalNode) -> Arc<Self> {
         let pools = Pools::new(memory::available(), node.config.max_memory.0);
         let budget = Arc::new(Budget::new(pools));
+        let lifecycle = Arc::new(Lifecycle::new(node.name.clone()));
+        let accounts = Arc::new(Accounts::new(&lifecycle));
+        let census = Arc::new(Census::new(&lifecycle, node.keys.as_deref()));
         Arc::new_cyclic(|own| Self {
-            started: Instant::now(),
-            replica: OnceLock::new(),
             forwarder: Forwarder::new(node.keys.as_deref()),
             follower_reads: OnceLock::new(),
-            accounts: Accounts::default(),
+
             etcd: etcd::Shared::default(),
             scripts: Scripts::new(&node.config.redis_databases.0),
             own: own.clone(),
-            census: Census::default(),
-            fitness: Fitness::default(),
-            survey: Survey::default(),
-            audit: AuditLog::new(node.name.clone(), node.config.audit_log.clone()),
+            fitness: Arc::new(Fitness::new(&lifecycle)),
+            erasure: ErasureSurvey::new(&census),
+            audit: Arc::new(AuditLog::new(&node, &lifecycle, &accounts)),
             embedded: Account::embedded(&budget),
             budget,
             views: views(),
             backups: backups(),
-            usage: LatestUsage::default(),
+            usage: Arc::new(LatestUsage::new(&lifecycle)),
             counts: Counts::default(),
             cache_reads: CacheReads::default(),
             slow: SlowRequests::default(),
@@ -273,12 +264,10 @@ impl Service {
             clients: Clients::default(),
             ports: Mutex::default(),
             watches: TaskTracker::new(),
-            large_change_started: tokio::sync::Notify::new(),
-            requests: TaskTracker::new(),
-            stopping: CancellationToken::new(),
-            ready: AtomicBool::new(false),
-            joining: AtomicBool::new(false),
-            stage: Mutex::new(Stage::FindingCluster),
+            large_changes: Arc::new(LargeChanges::new(&lifecycle)),
+            lifecycle,
+            accounts,
+            census,
             node,
         })
     }
@@ -287,27 +276,30 @@ impl Service {
     pub fn join(&self, replica: Replica) {
         let start = || FollowerReads::start(Arc::clone(&replica.raft), self.keys());
         self.follower_reads.get_or_init(start);
-        let _ = self.replica.set(Arc::new(replica));
+        self.lifecycle.join(replica);
+    }
+
+    /// Spawns the tasks of a member that has joined. They restart after a panic, and end with their handles.
+    pub fn spawn_tasks(self: &Arc<Self>) -> Vec<AbortOnDropHandle<()>> {
+        vec![
+            restarting("memory pools", self, Self::resize_pools),
+            restarting("large changes", &self.large_changes, LargeChanges::run),
+            restarting("reads of caches", self, Self::report_cache_reads),
+            restarting("resuming watches", self, Self::sift_histories),
+            restarting("judging fitness", &self.fitness, Fitness::judge_regularly),
+            restarting("quotas", &self.usage, LatestUsage::measure_regularly),
+        ]
     }
 
     /// Lends the pools memory that the data does not use, and takes it back when the data grows.
-    pub async fn resize_pools(self: Arc<Self>) {
-        while let Some(replica) = self.replica.get() {
+    async fn resize_pools(self: Arc<Self>) {
+        while let Some(replica) = self.lifecycle.joined() {
             let pools = replica.consensus.free_space().memory().current_pools();
             let messages = pools.for_messages(self.node.bounds.max_value_bytes);
             replica.hub.channels().resize(messages);
             self.budget.resize(pools).await;
             tokio::time::sleep(RESIZE_EVERY).await;
         }
-    }
-
-    /// Notes that the member waits to join an existing cluster.
-    pub fn set_joining(&self) {
-        self.joining.store(true, Ordering::Release);
-    }
-
-    fn is_joining(&self) -> bool {
-        self.joining.load(Ordering::Acquire)
     }
 
     /// Fails if the state is damaged. A token or a feature level that seems to be missing may only be unreadable.
@@ -318,52 +310,28 @@ impl Service {
         }
     }
 
-    /// Notes that the member has read its data.
-    pub fn set_ready(&self) {
-        self.ready.store(true, Ordering::Release);
-    }
-
     /// Returns how many batches of requests should be in progress at a time.
     pub(crate) fn overlap(&self) -> usize {
-        self.replica.get().map_or(1, |it| it.consensus.overlap())
-    }
-
-    fn replica(&self) -> Result<&Arc<Replica>, Error> {
-        self.replica.get().ok_or_else(|| Error::NoLeader {
-            reason: self.why_not_started(),
-        })
-    }
-
-    /// Returns the replica if this member leads.
-    fn leading(&self) -> Option<&Arc<Replica>> {
-        self.replica.get().filter(|it| it.consensus.leads())
-    }
-
-    /// Starts a request, unless the member is stopping. It runs until the result is dropped.
-    pub(crate) fn begin_request(&self) -> Result<TaskTrackerToken, Error> {
-        let admitted = self.requests.token();
-        match self.requests.is_closed() {
-            true => Err(Error::ShuttingDown),
-            false => Ok(admitted),
-        }
+        self.lifecycle
+            .joined()
+            .map_or(1, |it| it.consensus.overlap())
     }
 
     /// Rejects new requests from now on, and waits for running ones, at most for `timeout`.
     pub async fn drain(&self, timeout: Duration) {
-        self.requests.close();
-        self.judge();
-        self.stopping.cancel();
-        let _ = tokio::time::timeout(timeout, self.requests.wait()).await;
+        self.lifecycle.close();
+        self.fitness.judge();
+        self.lifecycle.end_requests(timeout).await;
     }
 
     /// Returns a token that is cancelled when the member starts to drain. A shared one would be a contended lock.
     pub(crate) fn stopping(&self) -> CancellationToken {
-        self.stopping.child_token()
+        self.lifecycle.stopping().child_token()
     }
 
     /// Returns the greeting for a client.
     pub fn welcome(&self) -> Welcome {
-        let replica = self.replica.get();
+        let replica = self.lifecycle.joined();
         Welcome {
             protocol: common::transport::LATEST_PROTOCOL,
             cluster_id: replica.map_or_else(String::new, |replica| {
@@ -371,7 +339,7 @@ impl Service {
             }),
             node_id: replica.map_or(0, |replica| replica.consensus.node_id()),
             leader: replica
-                .filter(|_| !self.requests.is_closed())
+                .filter(|_| !self.lifecycle.is_closed())
                 .and_then(|replica| replica.consensus.leader()),
             members: replica.map_or_else(Vec::new, |replica| replica.consensus.members()),
             max_request_bytes: self.node.bounds.max_run_bytes() as u64,
@@ -381,7 +349,7 @@ impl Service {
     /// Waits for a leader that the client can connect to, at most for [`MAX_LEADER_WAIT`].
     async fn leader_known(&self, awaited: &AwaitLeader) {
         let until = Instant::now() + awaited.timeout.min(MAX_LEADER_WAIT);
-        while let Some(replica) = self.replica.get() {
+        while let Some(replica) = self.lifecycle.joined() {
             let leader = replica.consensus.leader();
             let left = until.saturating_duration_since(Instant::now());
             let gone = |leader: &Leader| awaited.other_than.as_ref() == Some(&leader.address);
@@ -415,28 +383,28 @@ impl Service {
 
     /// Returns whether the cluster has a feature, as far as this member knows.
     pub(crate) fn has(&self, feature: Feature) -> bool {
-        self.replica
-            .get()
+        self.lifecycle
+            .joined()
             .is_some_and(|it| it.consensus.has(feature))
     }
 
     /// Returns whether this member knows a leader that has a majority.
     pub(crate) fn is_in_contact(&self) -> bool {
-        let consensus = self.replica.get().map(|it| &it.consensus);
+        let consensus = self.lifecycle.joined().map(|it| &it.consensus);
         consensus.is_some_and(|it| it.leader().is_some() && !it.has_lost_quorum())
     }
 
     /// Returns whether writes wait for a leader or a majority, rather than for work.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.replica
-            .get()
+        self.lifecycle
+            .joined()
             .is_none_or(|it| it.raft.contact().misses_heartbeats())
     }
 
     /// See [`Timeouts::allowance`](crate::raft::Timeouts::allowance).
     pub(crate) fn allowance(&self) -> Duration {
-        self.replica
-            .get()
+        self.lifecycle
+            .joined()
             .map_or(Duration::ZERO, |replica| replica.consensus.allowance())
     }
 
@@ -450,15 +418,28 @@ impl Service {
         &self.budget
     }
 
-    fn role(&self) -> Role {
-        if self.requests.is_closed() {
-            return Role::Stopping;
-        }
-        match self.replica.get() {
-            None if self.is_joining() => Role::Joining,
-            None => Role::Forming,
-            Some(replica) => replica.consensus.view().role,
-        }
+    fn replica(&self) -> Result<&Arc<Replica>, Error> {
+        self.lifecycle.replica()
+    }
+
+    pub(crate) fn lifecycle(&self) -> &Lifecycle {
+        &self.lifecycle
+    }
+
+    pub(crate) fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    pub(crate) fn fitness(&self) -> &Arc<Fitness> {
+        &self.fitness
+    }
+
+    pub(crate) fn census(&self) -> &Arc<Census> {
+        &self.census
+    }
+
+    pub(crate) fn large_changes(&self) -> &LargeChanges {
+        &self.large_changes
     }
 }
 

@@ -265,7 +265,7 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             match result.map_err(Error::from) {
                 // A large change never ends in a view. The client waits until a new one would work.
                 Err(Error::Locked { revision })
-                    if reading.service.large_change(revision).await.is_none() =>
+                    if reading.service.large_changes.find(revision).await.is_none() =>
                 {
                     Err(Error::ViewNotFound)
                 }

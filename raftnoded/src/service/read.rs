@@ -167,7 +167,7 @@ impl Service {
         consistency: Consistency,
         request: &R,
     ) -> Result<R::Reply, Error> {
-        let _admitted = self.begin_request()?;
+        let _admitted = self.lifecycle.begin_request()?;
         request.rules().limits()?;
         let replica = self.replica()?;
         if let Some(source) = self.local_source(replica, call, consistency, request).await {
@@ -195,7 +195,7 @@ impl Service {
         consistency: Consistency,
         request: &R,
     ) -> Result<R::Reply, Error> {
-        let _admitted = self.begin_request()?;
+        let _admitted = self.lifecycle.begin_request()?;
         request.rules().limits()?;
         let replica = self.replica()?;
         loop {
@@ -217,7 +217,9 @@ impl Service {
             };
             match attempt.await {
                 Err(error)
-                    if error.is_retryable() && call.has_time() && self.begin_request().is_ok() => {}
+                    if error.is_retryable()
+                        && call.has_time()
+                        && self.lifecycle.begin_request().is_ok() => {}
                 result => {
                     self.count(replica, call, Work::Read(request.rules()));
                     return result;

@@ -99,8 +99,8 @@ impl Service {
 
     /// Returns the date of the cluster, for the commands of Redis.
     pub(crate) fn calendar(&self) -> Calendar {
-        self.replica
-            .get()
+        self.lifecycle
+            .joined()
             .map_or_else(Calendar::default, |it| Calendar {
                 date: it.consensus.date().clone(),
                 stores_dates: it.consensus.has(Feature::Dates),

@@ -81,7 +81,7 @@ impl Service {
         let applied = replica.consensus.applied();
         // Events are published right after their entry is applied.
         while replica.hub.published() < applied {
-            drop(self.begin_request()?);
+            drop(self.lifecycle.begin_request()?);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         Ok(&replica.hub)
@@ -97,13 +97,13 @@ impl Service {
         let length = |replica: &Arc<Replica>| {
             state_machine::length(&*replica.engine, namespace, key, kind).ok()
         };
-        self.replica.get().and_then(length).unwrap_or(0)
+        self.lifecycle.joined().and_then(length).unwrap_or(0)
     }
 
     /// Returns about how many items a group has yet to deliver in the state of this member, or `None` if there is no
     /// such group. It checks no rights.
     pub(crate) fn stale_backlog(&self, namespace: &str, key: &[u8], group: &[u8]) -> Option<u64> {
-        state_machine::backlog(&*self.replica.get()?.engine, namespace, key, group).ok()?
+        state_machine::backlog(&*self.lifecycle.joined()?.engine, namespace, key, group).ok()?
     }
 
     /// See [`Data::watch`](common::api::Data::watch).
@@ -112,7 +112,7 @@ impl Service {
     /// [`Error`]
     pub async fn watch(&self, call: &Call, request: WatchRequest) -> Result<WatchReply, Error> {
         // A member that stops ends the watch, and does not wait for it.
-        drop(self.begin_request()?);
+        drop(self.lifecycle.begin_request()?);
         let selection = request.selection();
         check_range(selection.namespace, selection.keys)?;
         let need = || Need::Keys(selection.namespace, &selection.keys);
@@ -125,7 +125,7 @@ impl Service {
         loop {
             let slice = until.min(Instant::now() + CHECK_INTERVAL);
             let polling = replica.hub.poll(&selection, from, BOUNDS, slice);
-            let found = match self.wait(stay, polling).await {
+            let found = match self.fitness.wait(stay, polling).await {
                 Ok(Ok(found)) => self.join_bitmaps(replica, &request, from, found).await?,
                 Ok(compacted) => compacted,
                 Err(Dismissal::Unfit(Unfit::Stopping)) => return Err(Error::ShuttingDown),
@@ -143,7 +143,7 @@ impl Service {
                 permit = self.permit(call.sender, need()).await?;
             }
             // The client then asks another member.
-            let in_contact = self.unfit().is_none();
+            let in_contact = self.fitness.unfit().is_none();
             if !found.events.is_empty() || !in_contact || Instant::now() >= until {
                 let events = found.events.iter();
                 return Ok(WatchReply {

@@ -33,7 +33,7 @@ impl Service {
     /// # Errors
     /// [`Error`]
     pub async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
-        let _admitted = self.begin_request()?;
+        let _admitted = self.lifecycle.begin_request()?;
         rules::of_command(command).limits(&self.node.bounds)?;
         self.route(
             call,
@@ -88,12 +88,12 @@ impl Service {
             if line.is_none()
                 && let Some(audit) = rules::of_command(command).audit()
             {
-                line = self.audit(call.sender, audit).await?;
+                line = self.audit.begin(call.sender, audit).await?;
             }
             let entry = state_machine::encode(command, tag, policy, author);
             let proposed = match self.check_entry(replica, command, entry.len()) {
                 Ok(()) => {
-                    let audit = |late| self.audit_late(call.sender, line.clone(), late);
+                    let audit = |late| self.audit.record_late(call.sender, line.clone(), late);
                     self.propose(&permit, call, entry, interpreter, audit).await
                 }
                 Err(error) => Err(error),
@@ -111,11 +111,15 @@ impl Service {
             {
                 self.cache_reads.note_command(replica, command, outcome);
             }
-            self.audit_write(call.sender, line, &result);
+            self.audit.record_write(call.sender, line, &result);
             return result;
         };
         drop(turn);
-        Box::pin(self.await_large_change(revision, user, call.reply_deadline())).await
+        Box::pin(
+            self.large_changes
+                .outcome(revision, user, call.reply_deadline()),
+        )
+        .await
     }
 
     /// Returns the settings of this leader that go into the log with a command.

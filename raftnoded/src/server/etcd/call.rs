@@ -91,15 +91,17 @@ impl Call {
                 // The library for Go always asks for a leader there.
                 Route::KeepAlive => false,
                 // One that ran at a fit member moves first. The next member tells it if none has a leader.
-                Route::Watch | Route::Observe => needs_leader && service.unfit().is_some(),
+                Route::Watch | Route::Observe => {
+                    needs_leader && service.fitness().unfit().is_some()
+                }
                 _ => true,
             },
         };
         // The client would rather have an error than wait at a member without a leader.
-        match needs_leader.then(|| service.unfit()).flatten() {
+        match needs_leader.then(|| service.fitness().unfit()).flatten() {
             Some(_) if service.is_in_contact() => {}
             // Boxed to keep the request's future small.
-            Some(Unfit::Starting) => Box::pin(waiting.wait(service.fit())).await?,
+            Some(Unfit::Starting) => Box::pin(waiting.wait(service.fitness().fit())).await?,
             Some(unfit) => return Err(waiting.status(Dismissal::Unfit(unfit))),
             None => {}
         }
@@ -250,7 +252,7 @@ impl Call {
         let memory = (self.account(), self.encoding.growth());
         let (service, is_stale) = (self.service(), consistency.is_stale());
         // A client cannot tell that a reply is old if the member has the current term.
-        let consistency = match is_stale.then(|| service.unfit()).flatten() {
+        let consistency = match is_stale.then(|| service.fitness().unfit()).flatten() {
             Some(Unfit::Starting | Unfit::Behind) => Consistency::Linearizable,
             _ => consistency,
         };

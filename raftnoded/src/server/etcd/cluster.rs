@@ -18,7 +18,7 @@ use super::{
     requests,
     status::{self, Code, Status},
 };
-use crate::service::{Identity, budget::Reserved, etcd::MemberState};
+use crate::service::{budget::Reserved, etcd::MemberState};
 
 /// The release of etcd whose API this is. kubeadm refuses much older ones.
 const VERSION: &str = "3.5.30";
@@ -57,9 +57,8 @@ pub(super) async fn members(call: Call, body: Incoming) -> Result<Response, Stat
 }
 
 async fn member_state(call: &Call) -> Result<MemberState, Error> {
-    let client = call.connection.gateway.client(Identity::Cluster);
     let tenant = (call.sender(), &*call.namespace);
-    call.service().etcd_member_state(tenant, &client).await
+    call.service().etcd_member_state(tenant).await
 }
 
 pub(super) async fn member_status(call: Call, body: Incoming) -> Result<Response, Status> {
@@ -177,12 +176,9 @@ impl Anonymous<'_> {
     pub(super) async fn health(&self, query: Option<&str>) -> Result<Response, Status> {
         self.connection.require_tls()?;
         let has = |option| query.is_some_and(|it| it.split('&').any(|it| it == option));
-        let (service, gateway) = (self.connection.service(), &self.connection.gateway);
+        let service = self.connection.service();
         let mut ready = service.check_ready(has("serializable=true"));
-        if ready.is_ok()
-            && !has("exclude=NOSPACE")
-            && service.is_full(&gateway.client(Identity::Cluster)).await?
-        {
+        if ready.is_ok() && !has("exclude=NOSPACE") && service.is_full().await? {
             ready = Err("ALARM NOSPACE".to_owned());
         }
         let (status, health, reason) = match ready {

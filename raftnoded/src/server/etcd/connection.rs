@@ -108,10 +108,10 @@ pub(in crate::server) async fn serve(
         .serve_connection(TokioIo::new(socket), service);
     let mut connection = pin!(connection);
     let shed = async {
-        if gateway.service.sheds_connections() {
+        if gateway.service.fitness().sheds_connections() {
             tokio::time::sleep(MIN_STAY).await;
         }
-        gateway.service.await_shedding(true).await;
+        gateway.service.fitness().await_shedding(true).await;
     };
     tokio::select! {
         biased;

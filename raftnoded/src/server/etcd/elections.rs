@@ -261,7 +261,10 @@ async fn contend(
     upload: Reserved,
 ) -> Result<(LeaderKey, Revision), Status> {
     // A member that stops lets it withdraw first.
-    let (_admitted, _memory) = (call.service().begin_request()?, call.charge_stream(0)?);
+    let (_admitted, _memory) = (
+        call.service().lifecycle().begin_request()?,
+        call.charge_stream(0)?,
+    );
     if request.lease == 0 {
         request.lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
     }

@@ -1,4 +1,4 @@
-//! Ends the calls that [may not wait any longer](crate::service::Service::wait).
+//! Ends the calls that [may not wait any longer](crate::service::Fitness::wait).
 //!
 //! The status is `Unavailable`, after which the libraries try another member.
 
@@ -27,7 +27,7 @@ pub(super) struct Waiting {
 impl Waiting {
     /// Waits for work while the member is fit, and until the deadline.
     pub(super) async fn wait<T>(&self, work: impl Future<Output = T>) -> Result<T, Status> {
-        let waited = self.service.wait(self.stay, work).await;
+        let waited = self.service.fitness().wait(self.stay, work).await;
         waited.map_err(|dismissal| self.status(dismissal))
     }
 

@@ -65,7 +65,7 @@ struct Stream {
 
 pub(super) async fn watch(call: Call, body: Incoming) -> Result<Response, Status> {
     // A watch would start in the past, and a client of JSON needs the error in the status of the response.
-    call.service().fit().await;
+    call.service().fitness().fit().await;
     let (waiting, encoding) = (call.waiting.clone(), call.encoding);
     // Boxed, because the stream moves it for each response.
     let state = Box::new(Stream {

@@ -244,7 +244,8 @@ impl Server {
 
 /// Returns whether the client should retry on a new connection, which a load balancer gives to another member.
 fn is_shed(gateway: &Gateway, response: &Response) -> bool {
-    response.status() == StatusCode::SERVICE_UNAVAILABLE && gateway.service.sheds_connections()
+    response.status() == StatusCode::SERVICE_UNAVAILABLE
+        && gateway.service.fitness().sheds_connections()
 }
 
 /// Closes a connection so that the client receives the last response: closing a socket that has

@@ -126,7 +126,11 @@ pub(super) async fn acquire(
     value: Value,
 ) -> Result<Json<Lock>, Problem> {
     let contending = Box::pin(contend(path, write, value));
-    let waited = gateway.service.wait(Stay::until(None), contending).await;
+    let waited = gateway
+        .service
+        .fitness()
+        .wait(Stay::until(None), contending)
+        .await;
     waited.map_err(Error::from)?
 }
 

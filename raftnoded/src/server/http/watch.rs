@@ -200,7 +200,11 @@ pub(super) async fn watch(
         ));
     }
     let polling = Box::pin(poll(namespace, &options, client.watch(wanted), &account));
-    service.wait(stay, polling).await.map_err(Error::from)?
+    service
+        .fitness()
+        .wait(stay, polling)
+        .await
+        .map_err(Error::from)?
 }
 
 fn wants_stream(headers: &HeaderMap) -> bool {
@@ -299,7 +303,11 @@ impl Stream {
     /// If the member is unfit, the stream ends at once, because an `EventSource` in a browser
     /// reconnects after the end of a stream, but not after an error.
     async fn respond(mut self) -> Result<Response, Problem> {
-        let reached = self.service.wait(self.stay, self.watch.reach()).await;
+        let reached = self
+            .service
+            .fitness()
+            .wait(self.stay, self.watch.reach())
+            .await;
         let first = match reached.unwrap_or_else(|it| Err(it.into())) {
             Ok(()) => self.position(Event::default().retry(RECONNECT)),
             Err(error) if error.is_retryable() => self.end(&error),
@@ -323,7 +331,7 @@ impl Stream {
             return None;
         }
         let deadline = Instant::now() + HEARTBEAT;
-        let next = self.service.wait(self.stay, self.watch.next());
+        let next = self.service.fitness().wait(self.stay, self.watch.next());
         let next = timeout_at(deadline.into(), next).await;
         let item = match next.map(|it| it.unwrap_or_else(|it| Err(it.into()))) {
             // It also carries the position, past changes that do not match.

@@ -48,11 +48,13 @@ impl Connection<'_> {
     pub(super) async fn await_leader(&mut self) -> io::Result<()> {
         let service = &self.server.gateway.service;
         let in_contact = async {
-            while service.is_stalled() || service.unfit() == Some(Unfit::CannotForward) {
+            while service.is_stalled() || service.fitness().unfit() == Some(Unfit::CannotForward) {
                 sleep(CHECK_EVERY).await;
             }
         };
-        let in_contact = service.wait(self.session.origin.stay(), in_contact);
+        let in_contact = service
+            .fitness()
+            .wait(self.session.origin.stay(), in_contact);
         self.attend(in_contact).await?.map_err(dismissed)
     }
 

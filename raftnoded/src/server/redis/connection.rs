@@ -274,7 +274,8 @@ impl<'a> Connection<'a> {
                 self.visit.set_sender(Some(sender));
                 let client = self.server.gateway.client(sender);
                 self.backend = self.server.backends.get(sender, &client);
-                self.session.log_in(service.account(sender).as_deref());
+                self.session
+                    .log_in(service.accounts().of(sender).as_deref());
                 Ok(is_named(request, "auth").then_some(Reply::OK))
             }
             Err(Error::Unauthenticated { message }) => {

@@ -113,7 +113,9 @@ impl Session {
             return Ok(());
         }
         let service = &self.gateway.service;
-        let filled = service.wait(self.origin.stay(), subscriber.filled());
+        let filled = service
+            .fitness()
+            .wait(self.origin.stay(), subscriber.filled());
         // Boxed to keep the connection's future small.
         Box::pin(filled).await.map_err(dismissed)
     }
@@ -169,7 +171,9 @@ impl Connection<'_> {
             true => service.hub(),
             // Otherwise a member that lags would deliver messages from before the subscription.
             false => {
-                let current = service.wait(self.session.origin.stay(), service.current_hub());
+                let current = service
+                    .fitness()
+                    .wait(self.session.origin.stay(), service.current_hub());
                 current.await.map_err(dismissed)?
             }
         };
@@ -370,9 +374,7 @@ impl Connection<'_> {
         }
         let expected = list.names.as_ref().map_or(MAX_COMMAND_BYTES / 2, |_| bytes);
         let _reserved = self.expect(expected).await?;
-        let counts = service
-            .count_subscribers(&self.server.backends.cluster.client, &list)
-            .await?;
+        let counts = service.census().count_subscribers(&list).await?;
         if let Some(mut pattern) = pattern {
             let mut channels = Vec::new();
             for name in counts.into_keys() {

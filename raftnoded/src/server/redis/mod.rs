@@ -78,7 +78,7 @@ impl Server {
         let service = Arc::downgrade(&gateway.service);
         let backends = Backends::new(&client, service.clone());
         let sentinel = Arc::<Sentinel>::default();
-        let announce = move |it| Sentinel::announce_failovers(it, service.clone(), client.clone());
+        let announce = move |it| Sentinel::announce_failovers(it, service.clone());
         Self {
             backends,
             gateway,

@@ -313,7 +313,7 @@ async fn run_all(
             waiting.settle(together, ran, rest);
             continue;
         };
-        let running = async { service.upgrade()?.large_change(revision).await }.await;
+        let running = async { service.upgrade()?.large_changes().find(revision).await }.await;
         let is_locked = |step: &Step| running.as_ref().is_some_and(|it| is_locked_by(it, step));
         if waiting.park(together, rest, revision, is_locked) {
             let client = client.clone();

@@ -18,7 +18,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{Client, protocol::Message, types::NodeId};
+use common::{protocol::Message, types::NodeId};
 use lru::LruCache;
 use parking_lot::Mutex;
 
@@ -125,12 +125,12 @@ fn is_candidate(other: &Other) -> bool {
 
 /// Returns whether this member may name itself. If it is cut off, it misses the others before it counts as unfit.
 fn is_last_resort(service: &Service) -> bool {
-    service.unfit().is_none() && !service.is_stalled()
+    service.fitness().unfit().is_none() && !service.is_stalled()
 }
 
 /// Returns the master on which all Sentinels agree while a member is unfit: the leader.
 fn common_master(service: &Service) -> Option<Addresses> {
-    let (others, welcome) = (service.others(), service.welcome());
+    let (others, welcome) = (service.census().others(), service.welcome());
     let is_degraded = others.iter().any(|it| it.is_fit() == Some(false));
     let leader = welcome.leader.filter(|_| is_degraded)?.id;
     match others.iter().find(|it| it.member.id == leader) {
@@ -152,7 +152,7 @@ impl Sentinel {
         {
             return leader.for_client(session);
         }
-        let (mut candidates, own) = (service.others(), service.welcome().node_id);
+        let (mut candidates, own) = (service.census().others(), service.welcome().node_id);
         candidates.retain(is_candidate);
         let octets = match session.origin.client.map(|it| it.ip().to_canonical()) {
             Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
@@ -213,11 +213,7 @@ impl Sentinel {
     }
 
     /// Tells the subscribers of this member when a master is unfit, is gone or hangs.
-    pub(super) async fn announce_failovers(
-        self: Arc<Self>,
-        service: Weak<Service>,
-        client: Client,
-    ) {
+    pub(super) async fn announce_failovers(self: Arc<Self>, service: Weak<Service>) {
         // The members that clients may use, and whether each is announced.
         let mut masters: BTreeMap<NodeId, (Addresses, bool)> = BTreeMap::new();
         loop {
@@ -230,7 +226,7 @@ impl Sentinel {
             if channels.is_none() && !self.was_asked.load(Relaxed) {
                 continue;
             }
-            let others = service.survey(&client, |_| true).await.unwrap_or_default();
+            let others = service.census().survey(|_| true).await.unwrap_or_default();
             for other in others.iter().filter(|it| it.member.voter) {
                 let (addresses, is_announced) = masters
                     .entry(other.member.id)
@@ -277,16 +273,15 @@ impl Connection<'_> {
     /// Runs SENTINEL after a look at the other members. The client may ask because its master has just died.
     pub(super) async fn ask_sentinel(&mut self, request: Request) -> Outcome<Reply> {
         let service = &self.server.gateway.service;
-        let client = &self.server.backends.cluster.client;
         // A member without a cluster knows no master.
-        let _ = service.survey(client, |_| true).await;
+        let _ = service.census().survey(|_| true).await;
         Ok(answer(&mut self.session, request)?)
     }
 }
 
 /// Runs SENTINEL with what this member knows.
 pub(super) fn answer(session: &mut Session, request: Request) -> Plan<Reply> {
-    let (sentinel, others) = (&session.sentinel, session.gateway.service.others());
+    let (sentinel, others) = (&session.sentinel, session.gateway.service.census().others());
     sentinel.was_asked.store(true, Relaxed);
     if let [_, _, name] = &request[..] {
         sentinel.add_name(&session.user, name);

@@ -24,8 +24,8 @@ pub(super) struct Shedding<'a> {
 impl<'a> Shedding<'a> {
     pub(super) fn new(service: &'a Service) -> Self {
         let beginning = async {
-            service.await_shedding(false).await;
-            service.await_shedding(true).await;
+            service.fitness().await_shedding(false).await;
+            service.fitness().await_shedding(true).await;
         };
         Self {
             service,
@@ -40,9 +40,9 @@ impl<'a> Shedding<'a> {
                 beginning.await;
                 self.beginning = None;
             }
-            if self.service.sheds_connections() {
+            if self.service.fitness().sheds_connections() {
                 tokio::time::sleep(IDLE).await;
-                if self.service.sheds_connections() {
+                if self.service.fitness().sheds_connections() {
                     return;
                 }
             }

@@ -167,7 +167,11 @@ impl Connection<'_> {
             CollectionKind::Stream if awaited.group.is_none() => {
                 let (service, stay) = (&self.server.gateway.service, self.session.origin.stay());
                 let reading = Box::pin(self.await_items(awaited, draft, deadline));
-                service.wait(stay, reading).await.map_err(dismissed)?
+                service
+                    .fitness()
+                    .wait(stay, reading)
+                    .await
+                    .map_err(dismissed)?
             }
             _ => self.await_element(awaited, draft, deadline).await,
         }
@@ -291,8 +295,7 @@ impl Connection<'_> {
             let revision = service.current_hub().await?.published();
             let mut pause = Duration::from_millis(1);
             loop {
-                let client = &server.backends.cluster.client;
-                let others = service.survey(client, |_| true).await?;
+                let others = service.census().survey(|_| true).await?;
                 let reports = others.iter().filter_map(|other| other.report.as_ref());
                 let current = reports.filter(|report| report.status.applied >= revision);
                 count = count.max(current.count() as i64);
@@ -345,7 +348,7 @@ impl Connection<'_> {
             tokio::select! {
                 biased;
                 closed = self.link.closed() => return closed.and(Err(aborted("a blocked client has left"))),
-                woken = service.wait(stay, woken) => break woken.map_err(dismissed)?,
+                woken = service.fitness().wait(stay, woken) => break woken.map_err(dismissed)?,
                 due = self.session.await_message() => due?,
             }
             self.deliver().await?;

@@ -13,7 +13,10 @@ use std::{
     net::IpAddr,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -26,11 +29,12 @@ use tokio::{
     task::{JoinHandle, spawn_blocking},
 };
 
+use super::Accounts;
 use crate::{
     backup,
     process::connections::LogLimit,
     raft::{LateAnswer, ProposeError},
-    service::{Caller, Identity, Protocol, Service, internal},
+    service::{Caller, Identity, LocalNode, Protocol, internal, lifecycle::Lifecycle},
     state_machine,
 };
 
@@ -72,6 +76,10 @@ impl Audit {
 
 /// The audit lines of a member.
 pub(crate) struct AuditLog {
+    lifecycle: Arc<Lifecycle>,
+    accounts: Arc<Accounts>,
+    /// Whether the cluster is closed. An open one has no users to name.
+    is_on: bool,
     member: String,
     file: Option<PathBuf>,
     /// Failed logins and requests without rights. A broken client repeats them, so most are only counted.
@@ -150,10 +158,17 @@ pub(crate) fn open(file: &Path) -> io::Result<std::fs::File> {
 }
 
 impl AuditLog {
-    pub(crate) fn new(member: String, file: Option<PathBuf>) -> Self {
+    pub(crate) fn new(
+        node: &LocalNode,
+        lifecycle: &Arc<Lifecycle>,
+        accounts: &Arc<Accounts>,
+    ) -> Self {
         Self {
-            member,
-            file,
+            lifecycle: Arc::clone(lifecycle),
+            accounts: Arc::clone(accounts),
+            is_on: node.keys.is_some(),
+            member: node.name.clone(),
+            file: node.config.audit_log.clone(),
             logins: Mutex::default(),
             requests: Mutex::default(),
             clients: Mutex::default(),
@@ -202,18 +217,16 @@ impl AuditLog {
             written
         }))
     }
-}
 
-impl Service {
     /// Records a successful login. It links the token in other lines to an address, even if another member
     /// runs the requests.
-    pub(crate) fn audit_login(&self, caller: Caller, token: TokenId) {
+    pub(crate) fn record_login(&self, caller: Caller, token: TokenId) {
         let client = (
             token,
             caller.address.map(|address| address.ip()),
             caller.protocol,
         );
-        let mut clients = self.audit.clients.lock();
+        let mut clients = self.clients.lock();
         if clients
             .get(&client)
             .is_some_and(|at| at.elapsed() < LOGIN_INTERVAL)
@@ -225,35 +238,36 @@ impl Service {
         }
         clients.insert(client, Instant::now());
         drop(clients);
-        self.audit.write(Line {
+        self.write(Line {
             user: self
-                .account(Identity::Token(token))
+                .accounts
+                .of(Identity::Token(token))
                 .map(|account| account.name.clone()),
             token: Some(token.to_string()),
             ..Line::login(caller, "ok")
         });
     }
 
-    /// Starts to audit a request. Returns its line for [`Service::audit_result`], if the cluster is closed.
+    /// Starts to audit a request. Returns its line for [`Self::record_result`], if the cluster is closed.
     ///
     /// Boxed to keep the request's future small.
     ///
     /// # Errors
     /// [`Error::StorageFailed`] if the file of `--audit-log` cannot be written. See [`Audit::before`].
-    pub(crate) fn audit(
+    pub(crate) fn begin(
         &self,
         sender: Identity,
         audit: Audit,
     ) -> BoxFuture<'_, Result<Option<Box<Line>>, Error>> {
         Box::pin(async move {
-            if self.keys().is_none() {
+            if !self.is_on {
                 return Ok(None);
             }
             let is_announced = audit.is_announced;
             let line = self.line_of(sender, audit);
             if is_announced
-                && let Some(file) = &self.audit.file
-                && let Some(writing) = self.audit.write(Line::clone(&line))
+                && let Some(file) = &self.file
+                && let Some(writing) = self.write(Line::clone(&line))
             {
                 writing
                     .await
@@ -262,7 +276,7 @@ impl Service {
                         reason: format!(
                             "{} cannot write to its audit log {}: {error}; nothing was changed. Make room \
                              for the file, or check its permissions",
-                            self.node.name,
+                            self.member,
                             file.display()
                         ),
                     })?;
@@ -272,7 +286,7 @@ impl Service {
     }
 
     fn line_of(&self, sender: Identity, audit: Audit) -> Box<Line> {
-        let account = self.account(sender);
+        let account = self.accounts.of(sender);
         let account = account.as_ref();
         let user = account.map_or("(operator of a member)", |it| &*it.name);
         Box::new(Line {
@@ -286,7 +300,7 @@ impl Service {
     }
 
     /// Records the result of a write.
-    pub(crate) fn audit_write(
+    pub(crate) fn record_write(
         &self,
         sender: Identity,
         line: Option<Box<Line>>,
@@ -294,33 +308,42 @@ impl Service {
     ) {
         // After `NotLeader`, the next leader audits it.
         if !matches!(result, Err(Error::NotLeader { .. })) {
-            self.audit_result(line, result.as_ref().err());
+            self.record_result(line, result.as_ref().err());
         }
-        if let (Ok(outcome), Some(_)) = (result, self.keys()) {
-            self.audit_new_namespaces(sender, outcome);
+        if self.is_on
+            && let Ok(outcome) = result
+        {
+            self.record_new_namespaces(sender, outcome);
         }
     }
 
     /// Records a write that may be applied after its client has left, or has timed out.
-    pub(crate) fn audit_late(&self, sender: Identity, line: Option<Box<Line>>, answer: LateAnswer) {
-        let (Some(_), Some(this), Ok(runtime)) =
-            (self.keys(), self.own.upgrade(), Handle::try_current())
-        else {
+    pub(crate) fn record_late(
+        self: &Arc<Self>,
+        sender: Identity,
+        line: Option<Box<Line>>,
+        answer: LateAnswer,
+    ) {
+        if !self.is_on {
+            return;
+        }
+        let Ok(runtime) = Handle::try_current() else {
             return;
         };
+        let this = Arc::clone(self);
         runtime.spawn(async move {
             let result = match answer.await {
                 Ok(Ok(reply)) => reply.map_err(Error::from),
                 Ok(Err(ProposeError::Unknown { reason })) => Err(Error::OutcomeUnknown { reason }),
                 Ok(Err(_)) | Err(_) => return,
             };
-            this.audit_write(sender, line, &result);
+            this.record_write(sender, line, &result);
         });
     }
 
     /// Records the namespaces that a write has created because they were missing.
     #[expect(clippy::wildcard_enum_match_arm, reason = "few commands store a key")]
-    fn audit_new_namespaces(&self, sender: Identity, outcome: &Outcome) {
+    fn record_new_namespaces(&self, sender: Identity, outcome: &Outcome) {
         let revision = match outcome {
             Outcome::Put(reply) if reply.namespace_created => reply.revision,
             Outcome::Incremented(reply) => reply.revision,
@@ -330,28 +353,30 @@ impl Service {
             Outcome::Ran(reply) => reply.revision,
             _ => return,
         };
-        let Ok(replica) = self.replica() else { return };
+        let Ok(replica) = self.lifecycle.replica() else {
+            return;
+        };
         let names = state_machine::created_by(&*replica.engine, revision).unwrap_or_default();
         // A retry gets the same reply.
-        if names.is_empty() || self.audit.last_creation.swap(revision, Relaxed) == revision {
+        if names.is_empty() || self.last_creation.swap(revision, Relaxed) == revision {
             return;
         }
         for name in names {
             let line = self.line_of(sender, Audit::after("create namespace", name));
-            self.audit_result(Some(line), None);
+            self.record_result(Some(line), None);
         }
     }
 
     /// Records the result of a request: its error, if it failed.
-    pub(crate) fn audit_result(&self, line: Option<Box<Line>>, error: Option<&Error>) {
+    pub(crate) fn record_result(&self, line: Option<Box<Line>>, error: Option<&Error>) {
         if let Some(mut line) = line {
             let code = error.map(|error| error.code().as_str());
             code.unwrap_or("ok").clone_into(&mut line.result);
             line.revision = self
-                .replica
-                .get()
+                .lifecycle
+                .joined()
                 .map(|replica| replica.consensus.applied());
-            self.audit.write(*line);
+            self.write(*line);
         }
     }
 }

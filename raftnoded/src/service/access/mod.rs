@@ -38,6 +38,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     Call, Replica, Service, internal,
+    lifecycle::Lifecycle,
     rules::{self, AnyQuery, RevokedLease},
 };
 use crate::state_machine::{self, Account, Author, KeyRange};
@@ -108,7 +109,7 @@ impl Caller {
 pub(crate) enum Identity {
     /// Has all rights: a client of an open cluster, another member, or the operator of this machine.
     Cluster,
-    /// The holder of a token, with the rights of its user. See [`Service::account`].
+    /// The holder of a token, with the rights of its user. See [`Accounts::of`].
     Token(TokenId),
 }
 
@@ -237,13 +238,30 @@ impl Permit {
 }
 
 /// The users of recent requests.
-#[derive(Default)]
-pub(super) struct Accounts(RwLock<HashMap<TokenId, Arc<Account>>>);
+pub(crate) struct Accounts {
+    lifecycle: Arc<Lifecycle>,
+    known: RwLock<HashMap<TokenId, Arc<Account>>>,
+}
 
 impl Accounts {
+    pub(super) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
+        Self {
+            lifecycle: Arc::clone(lifecycle),
+            known: RwLock::default(),
+        }
+    }
+
+    /// Returns the user of a sender, unless the sender has all rights or its token is not valid any more.
+    pub(crate) fn of(&self, sender: Identity) -> Option<Arc<Account>> {
+        match sender {
+            Identity::Cluster => None,
+            Identity::Token(token) => self.find(self.lifecycle.joined()?, token).ok(),
+        }
+    }
+
     fn find(&self, replica: &Replica, token: TokenId) -> Result<Arc<Account>, Error> {
         let current = replica.consensus.access_revision();
-        let known = self.0.read().get(&token).cloned();
+        let known = self.known.read().get(&token).cloned();
         let account = match known.filter(|account| account.access == current) {
             Some(account) => account,
             None => {
@@ -251,7 +269,7 @@ impl Accounts {
                 let Some(account) = found?.map(Arc::new) else {
                     return Err(unauthenticated("the token was revoked or has expired"));
                 };
-                let mut known = self.0.write();
+                let mut known = self.known.write();
                 if known.len() >= MAX_ACCOUNTS {
                     known.clear();
                 }
@@ -311,7 +329,7 @@ impl Service {
                     return rejected("no token has the key of this certificate");
                 }
                 let id = TokenId::from(&hash);
-                self.audit_login(caller, id);
+                self.audit.record_login(caller, id);
                 return Ok(Identity::Token(id));
             }
             if let Some(key) = caller.key {
@@ -353,7 +371,7 @@ impl Service {
             }
         }
         let id = TokenId::from(&hash);
-        self.audit_login(caller, id);
+        self.audit.record_login(caller, id);
         Ok(Identity::Token(id))
     }
 
@@ -364,19 +382,11 @@ impl Service {
         caller: Caller,
         connection: CancellationToken,
     ) -> Option<AbortOnDropHandle<()>> {
-        let (key, replica) = (caller.key?, Arc::clone(self.replica.get()?));
+        let (key, replica) = (caller.key?, Arc::clone(self.lifecycle.joined()?));
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
             replica.raft.keyring().key_revoked(key).await;
             connection.cancel();
         })))
-    }
-
-    /// Returns the user of a sender, unless the sender has all rights or its token is not valid any more.
-    pub(crate) fn account(&self, sender: Identity) -> Option<Arc<Account>> {
-        match sender {
-            Identity::Cluster => None,
-            Identity::Token(token) => self.accounts.find(self.replica.get()?, token).ok(),
-        }
     }
 
     /// Checks the rights of the sender of a request.

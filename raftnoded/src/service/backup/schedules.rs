@@ -86,7 +86,7 @@ impl Service {
         let mut running: HashMap<String, AbortOnDropHandle<()>> = HashMap::new();
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let Some(replica) = self.replica.get() else {
+            let Some(replica) = self.lifecycle.joined() else {
                 continue;
             };
             running.retain(|_, task| !task.is_finished());
@@ -117,7 +117,9 @@ impl Service {
     /// Claims a backup and makes it, unless another member was faster.
     async fn back_up(&self, name: &str, due: u64, is_manual: bool) {
         // A member that stops waits until the upload is aborted.
-        let (Ok(_admitted), Some(replica)) = (self.begin_request(), self.replica.get()) else {
+        let (Ok(_admitted), Some(replica)) =
+            (self.lifecycle.begin_request(), self.lifecycle.joined())
+        else {
             return;
         };
         let member = replica.consensus.node_id();
@@ -129,7 +131,7 @@ impl Service {
             return;
         };
         tracing::info!(schedule = name, "backup started");
-        let (sent, stop) = (AtomicU64::new(0), self.stopping.child_token());
+        let (sent, stop) = (AtomicU64::new(0), self.lifecycle.stopping().child_token());
         // `object_store` panics at some replies and credentials.
         let making =
             AssertUnwindSafe(self.make(replica, &schedule, &running, is_manual, &sent, &stop));
@@ -161,7 +163,7 @@ impl Service {
         };
         // There may be no leader now. If the result was stored and only the reply was lost, the next
         // attempt is rejected.
-        while !self.stopping.is_cancelled() {
+        while !self.lifecycle.stopping().is_cancelled() {
             match self.change_schedule(name, result.clone()).await {
                 Ok(_) | Err(Error::Rejected(_)) => return,
                 Err(_) => tokio::time::sleep(LOOK_EVERY).await,

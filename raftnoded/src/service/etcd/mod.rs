@@ -26,7 +26,7 @@ use std::{
 };
 
 use common::{
-    Client, Error, Rejection,
+    Error, Rejection,
     protocol::etcd::{DEFAULT_NAMESPACE, Txn},
     types::{Member, NodeId, Revision, Role},
 };
@@ -93,12 +93,15 @@ impl Service {
             revision,
             term: replica.consensus.term(),
         };
-        self.replica.get().map(of).unwrap_or_default()
+        self.lifecycle.joined().map(of).unwrap_or_default()
     }
 
     /// Returns the highest revision that this member has applied, or has told a client.
     pub(crate) fn etcd_revision(&self) -> Revision {
-        let applied = self.replica.get().map_or(0, |it| it.consensus.applied());
+        let applied = self
+            .lifecycle
+            .joined()
+            .map_or(0, |it| it.consensus.applied());
         applied.max(self.etcd.announced.load(Relaxed))
     }
 
@@ -115,13 +118,13 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether the leader rejects new data for lack of memory or disk space. `client` has all rights.
-    pub(crate) async fn is_full(&self, client: &Client) -> Result<bool, Error> {
+    /// Returns whether the leader rejects new data for lack of memory or disk space.
+    pub(crate) async fn is_full(&self) -> Result<bool, Error> {
         let consensus = &self.replica()?.consensus;
         let Some(leader) = consensus.leader().filter(|_| !consensus.leads()) else {
             return Ok(consensus.free_space().read_only().is_some());
         };
-        let found = self.survey(client, |it| it.id == leader.id).await?;
+        let found = self.census.survey(|it| it.id == leader.id).await?;
         let report = found.first().and_then(Other::current);
         Ok(report.is_some_and(|it| it.status.read_only.is_some()))
     }
@@ -134,11 +137,10 @@ impl Service {
         Ok(self.replica()?.consensus.members())
     }
 
-    /// Returns the state of this member. The size is 0 unless the sender may see the namespace. `client` has all rights.
+    /// Returns the state of this member. The size is 0 unless the sender may see the namespace.
     pub(crate) async fn etcd_member_state(
         &self,
         (sender, namespace): (Identity, &str),
-        client: &Client,
     ) -> Result<MemberState, Error> {
         let (permit, replica) = (self.permit(sender, Need::Token).await?, self.replica()?);
         let mut size = match etcd::size(&*replica.engine.snapshot(), namespace) {
@@ -148,7 +150,7 @@ impl Service {
             Err(error) if !error.is_refusal() => return Err(error.into()),
             Ok(_) | Err(_) => etcd::Size::default(),
         };
-        size.is_full |= self.is_full(client).await?;
+        size.is_full |= self.is_full().await?;
         let view = replica.consensus.view();
         Ok(MemberState {
             leader: replica.consensus.leader().map(|it| it.id),

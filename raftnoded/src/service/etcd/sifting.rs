@@ -54,7 +54,7 @@ impl Service {
     /// Runs the scans. Never returns.
     pub async fn sift_histories(self: Arc<Self>) {
         let sifting = &self.etcd.sifting;
-        while let Some(replica) = self.replica.get() {
+        while let Some(replica) = self.lifecycle.joined() {
             sifting.added.notified().await;
             let waiting = std::mem::take(&mut *sifting.waiting.lock());
             for (namespace, mut requests) in waiting {

@@ -182,7 +182,7 @@ impl Watches {
         account: &Account,
     ) -> Result<Self, Error> {
         // A member that stops ends the stream, and does not wait for it.
-        drop(service.begin_request()?);
+        drop(service.lifecycle.begin_request()?);
         let (queue, woken) = mpsc::unbounded_channel();
         Ok(Self {
             replica: Arc::clone(service.replica()?),

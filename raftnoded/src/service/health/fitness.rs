@@ -1,7 +1,7 @@
 //! The verdict on whether this member is fit to keep clients that wait.
 //!
 //! A client that waits sends nothing, so it cannot notice a sick member. Each such wait therefore runs through
-//! [`Service::wait`], in every protocol. The protocol only turns the [`Dismissal`] into its way to say "go elsewhere".
+//! [`Fitness::wait`], in every protocol. The protocol only turns the [`Dismissal`] into its way to say "go elsewhere".
 //!
 //! An ordinary write is not such a wait. A member that is cut off cannot tell whether the others work. If they do not,
 //! a reconnect would not help, and the client would lose the outcome of its write.
@@ -23,7 +23,7 @@ use tokio::{sync::watch, time::sleep};
 
 use crate::{
     process::deadline,
-    service::{Replica, Service},
+    service::{Replica, lifecycle::Lifecycle},
 };
 
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
@@ -145,7 +145,9 @@ struct Record {
     respite: Respite,
 }
 
-pub(in crate::service) struct Fitness {
+/// Judges this member, and ends the waits of its clients.
+pub(crate) struct Fitness {
+    lifecycle: Arc<Lifecycle>,
     verdict: watch::Sender<Option<Unfit>>,
     sheds: watch::Sender<bool>,
     record: Mutex<Record>,
@@ -153,18 +155,17 @@ pub(in crate::service) struct Fitness {
     cannot_forward: AtomicBool,
 }
 
-impl Default for Fitness {
-    fn default() -> Self {
+impl Fitness {
+    pub(in crate::service) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
         Self {
+            lifecycle: Arc::clone(lifecycle),
             verdict: watch::Sender::new(Some(Unfit::Starting)),
             sheds: watch::Sender::new(false),
             record: Mutex::default(),
             cannot_forward: AtomicBool::new(false),
         }
     }
-}
 
-impl Service {
     /// Waits for `work` on behalf of a client. Drops it if the member is unfit, or at the deadline of the client.
     pub(crate) async fn wait<T>(
         &self,
@@ -172,7 +173,7 @@ impl Service {
         work: impl Future<Output = T>,
     ) -> Result<T, Dismissal> {
         // A stream that always has a message must end, too.
-        let end = stay.end(*self.fitness.verdict.borrow());
+        let end = stay.end(*self.verdict.borrow());
         if let Some((_, dismissal)) = end.filter(|(at, _)| *at <= Instant::now()) {
             return Err(dismissal);
         }
@@ -184,7 +185,7 @@ impl Service {
     }
 
     async fn dismissal(&self, stay: Stay) -> Dismissal {
-        let mut verdict = self.fitness.verdict.subscribe();
+        let mut verdict = self.verdict.subscribe();
         loop {
             let end = stay.end(*verdict.borrow_and_update());
             let ended = async {
@@ -201,42 +202,37 @@ impl Service {
         }
     }
 
-    /// Waits until this member is fit. Only [`Service::wait`] ends that otherwise.
+    /// Waits until this member is fit. Only [`Fitness::wait`] ends that otherwise.
     pub(crate) async fn fit(&self) {
         if self.unfit().is_some() {
-            let mut verdict = self.fitness.verdict.subscribe();
+            let mut verdict = self.verdict.subscribe();
             let _ = verdict.wait_for(Option::is_none).await;
         }
     }
 
     /// Returns why this member is unfit, if it is.
     pub(crate) fn unfit(&self) -> Option<Unfit> {
-        let verdict = *self.fitness.verdict.borrow();
+        let verdict = *self.verdict.borrow();
         // It may have just recovered.
         verdict.and_then(|_| self.judge())
     }
 
     /// Returns whether clients should replace their connections to this member.
     pub(crate) fn sheds_connections(&self) -> bool {
-        *self.fitness.sheds.borrow()
+        *self.sheds.borrow()
     }
 
     /// Waits until [`Self::sheds_connections`] has this value.
     pub(crate) async fn await_shedding(&self, sheds: bool) {
         // The sender is in `self`.
-        let _ = self
-            .fitness
-            .sheds
-            .subscribe()
-            .wait_for(|now| *now == sheds)
-            .await;
+        let _ = self.sheds.subscribe().wait_for(|now| *now == sheds).await;
     }
 
     /// Checks the connection on which `client` forwards writes, while new connections to the leader fail.
     pub(crate) async fn check_forwarding(self: Arc<Self>, client: Client) {
         loop {
             sleep(JUDGE_EVERY).await;
-            let Some(raft) = self.replica.get().map(|replica| &replica.raft) else {
+            let Some(raft) = self.lifecycle.joined().map(|replica| &replica.raft) else {
                 continue;
             };
             let fails = raft.links().doubts_link_to_leader()
@@ -244,7 +240,7 @@ impl Service {
                     .with_timeout(raft.consensus().timeouts().commit())
                     .reaches_leader()
                     .await;
-            self.fitness.cannot_forward.store(fails, Ordering::Relaxed);
+            self.cannot_forward.store(fails, Ordering::Relaxed);
         }
     }
 
@@ -263,7 +259,7 @@ impl Service {
 
     /// Publishes a new verdict, and returns it.
     pub(in crate::service) fn judge(&self) -> Option<Unfit> {
-        let mut record = self.fitness.record.lock();
+        let mut record = self.record.lock();
         let verdict = self.examine(&mut record);
         let is_sick = matches!(
             verdict,
@@ -271,14 +267,13 @@ impl Service {
         );
         let sheds = is_sick
             && self
-                .replica
-                .get()
+                .lifecycle
+                .joined()
                 .is_some_and(|replica| !replica.raft.links().is_majority_down());
         // This comes first, so that a client retries its wait on a new connection.
-        self.fitness
-            .sheds
+        self.sheds
             .send_if_modified(|known| std::mem::replace(known, sheds) != sheds);
-        self.fitness.verdict.send_if_modified(|known| {
+        self.verdict.send_if_modified(|known| {
             let before = std::mem::replace(known, verdict);
             match (before, verdict) {
                 _ if before == verdict => return false,
@@ -294,11 +289,11 @@ impl Service {
     }
 
     fn examine(&self, record: &mut Record) -> Option<Unfit> {
-        if self.requests.is_closed() {
+        if self.lifecycle.is_closed() {
             return Some(Unfit::Stopping);
         }
-        let replica = self.replica.get();
-        let Some(replica) = replica.filter(|_| self.ready.load(Ordering::Acquire)) else {
+        let replica = self.lifecycle.joined();
+        let Some(replica) = replica.filter(|_| self.lifecycle.is_ready()) else {
             return Some(Unfit::Starting);
         };
         let Replica {
@@ -317,7 +312,7 @@ impl Service {
             Some(at) if now - at > failover => Some(Unfit::CutOff),
             Some(_) => {
                 let is_unreachable = unreachable.iter().any(|(id, _)| Some(*id) == leader);
-                let has_failed = self.fitness.cannot_forward.load(Ordering::Relaxed);
+                let has_failed = self.cannot_forward.load(Ordering::Relaxed);
                 (is_unreachable && has_failed).then_some(Unfit::CannotForward)
             }
         };

@@ -24,12 +24,12 @@ impl Service {
             let message = "--fsync never: a power cut can lose acknowledged writes";
             problems.push(Problem::new(ProblemCode::FsyncOff, message));
         }
-        if let Some(replica) = self.replica.get() {
+        if let Some(replica) = self.lifecycle.joined() {
             problems.extend(replica.raft.problems());
             problems.extend(erasure(replica.raft.eraser().erase_status(), &status.name));
             problems.extend(lost_contact(status));
             problems.extend(unresolved_name(status));
-        } else if let Some(problem) = self.start_problem() {
+        } else if let Some(problem) = self.lifecycle.start_problem() {
             problems.push(problem);
         } else if self.node.disk.level() == Level::Exhausted {
             let message = "the disk is full, and the start may wait for space";
@@ -48,7 +48,7 @@ impl Service {
             problems.push(Problem::new(ProblemCode::ConnectionLimit, message));
         }
         // These concern the whole cluster, so one member is enough to report them.
-        if let Some(replica) = self.leading() {
+        if let Some(replica) = self.lifecycle.leading() {
             problems.extend(schedules::problems(replica));
             problems.extend(usage.alarms);
         }

@@ -213,7 +213,7 @@ impl Service {
         if request.diagnostics {
             activity.diagnostics = Some(self.diagnostics());
         }
-        let Some(replica) = self.replica.get() else {
+        let Some(replica) = self.lifecycle.joined() else {
             return Ok(activity);
         };
         activity.elections = replica.consensus.elections();

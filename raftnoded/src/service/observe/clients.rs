@@ -117,11 +117,11 @@ impl Service {
     /// its user.
     pub(crate) fn clients(&self, viewer: Identity) -> Vec<ConnectedClient> {
         let sees_all = self.may(viewer, &Need::Grant(Grant::Monitor));
-        let own = self.account(viewer).map(|account| account.user);
+        let own = self.accounts.of(viewer).map(|account| account.user);
         let open: Vec<_> = self.clients.open.lock().values().cloned().collect();
         let describe = |visit: Arc<Visit>| {
             let labels = visit.labels.lock().clone();
-            let account = labels.sender.and_then(|sender| self.account(sender));
+            let account = labels.sender.and_then(|sender| self.accounts.of(sender));
             let is_own = own.is_some() && own == account.as_ref().map(|it| it.user);
             let mut client = ConnectedClient::default();
             client.id = visit.id;

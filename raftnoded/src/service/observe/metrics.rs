@@ -174,7 +174,7 @@ impl Service {
 
     fn add_cluster(&self, metrics: &mut Metrics, status: &MemberStatus) {
         let leads = status.role == Role::Leader && status.leader == Some(status.id);
-        let replica = self.replica.get();
+        let replica = self.lifecycle.joined();
         let elections = replica.map(|replica| replica.consensus.election_totals());
         let elections = elections.unwrap_or_default();
         metrics
@@ -190,7 +190,7 @@ impl Service {
             /// Voters to which the member cannot connect.
             raftnode_unreachable_voters = self.unreachable_voters().len();
             /// How far the wall clock is ahead of the date of the cluster, in seconds.
-            raftnode_clock_offset_seconds = self.replica.get().map_or(0.0, |it| it.consensus.date().offset());
+            raftnode_clock_offset_seconds = self.lifecycle.joined().map_or(0.0, |it| it.consensus.date().offset());
             /// 1 if /readyz succeeds.
             raftnode_ready = u8::from(self.check_ready(false).is_ok());
             /// Current Raft term.
@@ -219,7 +219,7 @@ impl Service {
             "raftnode_failures_tolerated",
             "Voters that can fail now without an outage. Only the leader reports it.",
         );
-        if let Some(replica) = self.replica.get().filter(|_| leads) {
+        if let Some(replica) = self.lifecycle.joined().filter(|_| leads) {
             tolerated.add(&[], replica.raft.replication().failures_tolerated());
         }
     }
@@ -237,8 +237,8 @@ impl Service {
             "1 for the next step of an upgrade. Only the leader reports it.",
         );
         if let Some(next) = self
-            .replica
-            .get()
+            .lifecycle
+            .joined()
             .and_then(|it| it.raft.upgrade().upgrade_step())
         {
             for step in UpgradeStep::VARIANTS {
@@ -248,7 +248,7 @@ impl Service {
     }
 
     fn add_log(&self, metrics: &mut Metrics, status: &MemberStatus) {
-        let replica = self.replica.get();
+        let replica = self.lifecycle.joined();
         samples!(metrics.gauge {
             /// Index of the last log entry.
             raftnode_log_last_index = status.last_log;
@@ -395,7 +395,7 @@ impl Service {
     }
 
     fn add_backups(&self, metrics: &mut Metrics) {
-        let leader = self.leading();
+        let leader = self.lifecycle.leading();
         let schedules = leader.map_or_else(Vec::new, |replica| schedules::all(replica));
         let mut add = |name, help: &str, value: fn(&ScheduleInfo) -> Option<u64>| {
             let mut metric = metrics.gauge(name, &format!("{help} Only the leader reports it."));

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::histories;
 use crate::{
     engine::Reader,
-    service::Service,
+    service::lifecycle::Lifecycle,
     state_machine::{StoreError, access_list, caches, count_leases_and_sessions, namespaces},
 };
 
@@ -57,29 +57,36 @@ pub(crate) struct Usage {
 }
 
 /// The result of the last check.
-#[derive(Default)]
-pub(crate) struct LatestUsage(Mutex<Usage>);
-
-impl LatestUsage {
-    pub(crate) fn get(&self) -> Usage {
-        self.0.lock().clone()
-    }
+pub(crate) struct LatestUsage {
+    lifecycle: Arc<Lifecycle>,
+    usage: Mutex<Usage>,
 }
 
-impl Service {
+impl LatestUsage {
+    pub(in crate::service) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
+        Self {
+            lifecycle: Arc::clone(lifecycle),
+            usage: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn get(&self) -> Usage {
+        self.usage.lock().clone()
+    }
+
     /// Checks the quotas regularly. Never returns.
-    pub(crate) async fn measure_quotas(self: Arc<Self>) {
+    pub(crate) async fn measure_regularly(self: Arc<Self>) {
         let mut logged = histories::Logged::default();
         loop {
             let began = Instant::now();
-            if let Some(replica) = self.replica.get() {
+            if let Some(replica) = self.lifecycle.joined() {
                 let (view, now) = (replica.engine.snapshot(), replica.consensus.clock());
                 let date = replica.consensus.date().millis();
                 let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
                 // If the state cannot be read, the member stops elsewhere.
                 if let Ok(Ok((usage, cuts))) = checked.await {
                     logged.log(cuts);
-                    *self.usage.0.lock() = usage;
+                    *self.usage.lock() = usage;
                 }
             }
             tokio::time::sleep(INTERVAL.max(began.elapsed() * SHARE)).await;

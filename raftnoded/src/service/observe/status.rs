@@ -1,6 +1,6 @@
 //! The status of a member.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::time::Duration;
 
 use common::{
     Error, compat,
@@ -38,10 +38,10 @@ impl Service {
         let pools = self.budget.gauges();
         details.waiting_for_memory = pools.iter().map(|pool| pool.delayed as u64).sum();
         details.unreachable_voters = self.unreachable_voters();
-        details.unfit = self.unfit().map(|it| it.to_string());
+        details.unfit = self.fitness.unfit().map(|it| it.to_string());
         details.allowance_ms = self.allowance().as_millis() as u64;
         details.redis_address = self.node.redis_address.clone();
-        if let Some(replica) = self.replica.get() {
+        if let Some(replica) = self.lifecycle.joined() {
             let erasure = replica.raft.eraser().erase_status();
             details.level = replica.consensus.level();
             details.memory_bytes = replica.engine.memory_bytes();
@@ -56,14 +56,14 @@ impl Service {
     }
 
     pub(super) fn unreachable_voters(&self) -> Vec<(u64, String)> {
-        self.replica
-            .get()
+        self.lifecycle
+            .joined()
             .map_or_else(Vec::new, |it| it.raft.links().unreachable_voters())
     }
 
     /// Returns the next step of an upgrade, for clients that know no levels.
     pub(crate) fn upgrade_notice(&self) -> Option<String> {
-        let step = self.replica.get()?.raft.upgrade().upgrade_step()?;
+        let step = self.lifecycle.joined()?.raft.upgrade().upgrade_step()?;
         let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
         (step == UpgradeStep::Finish).then(|| notice.to_owned())
     }
@@ -90,14 +90,14 @@ impl Service {
         let node = &self.node;
         let mut status = MemberStatus {
             name: node.name.clone(),
-            role: self.role(),
+            role: self.lifecycle.role(),
             store: node.store.to_string(),
             durable: node.config.fsync == Fsync::Always,
             client_address: node.client_address.clone(),
             peer_address: node.peer_address.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            uptime: self.started.elapsed(),
-            ready: self.ready.load(Ordering::Acquire) && !self.requests.is_closed(),
+            uptime: self.lifecycle.uptime(),
+            ready: self.lifecycle.is_ready() && !self.lifecycle.is_closed(),
             disk: Some(Disk {
                 total: node.disk.total(),
                 free: node.disk.free(),
@@ -105,7 +105,7 @@ impl Service {
             formats: formats(),
             ..MemberStatus::default()
         };
-        if let Some(replica) = self.replica.get() {
+        if let Some(replica) = self.lifecycle.joined() {
             fill(&mut status, replica);
         }
         let problems = self.problems(&status);
@@ -118,7 +118,10 @@ impl Service {
     /// # Errors
     /// The reason.
     pub fn check_live(&self) -> Result<(), String> {
-        let waiting = self.replica.get().map(|it| it.consensus.log().waiting());
+        let waiting = self
+            .lifecycle
+            .joined()
+            .map(|it| it.consensus.log().waiting());
         if let Some(long) = waiting.filter(|waiting| *waiting > SYNC_TIMEOUT) {
             let seconds = long.as_secs();
             return Err(format!("the disk has not responded for {seconds} s"));
@@ -133,8 +136,8 @@ impl Service {
     /// The reason.
     pub fn check_ready(&self, stale: bool) -> Result<(), String> {
         let name = &self.node.name;
-        match self.judge() {
-            Some(Unfit::Starting) if !self.ready.load(Ordering::Acquire) => Err(format!(
+        match self.fitness.judge() {
+            Some(Unfit::Starting) if !self.lifecycle.is_ready() => Err(format!(
                 "{name} has not read its data yet, or does not belong to a cluster yet"
             )),
             Some(unfit) if !stale || unfit == Unfit::Stopping => Err(format!("{name} {unfit}")),

@@ -30,7 +30,7 @@ impl Service {
             caches: self.usage.get().caches,
             notified: Notified::default(),
         };
-        if let Some(replica) = self.replica.get() {
+        if let Some(replica) = self.lifecycle.joined() {
             summary.peak_memory = replica.consensus.free_space().memory().peak();
             summary.cache = state_machine::describe_cache(&*replica.engine, namespace)?;
             summary.notified = state_machine::notified(&*replica.engine, namespace)?;

@@ -2,17 +2,19 @@
 //!
 //! A member asks for its client, who may lack the right to monitor the others, or a route to them.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use common::{
-    Client, ClientConfig,
     client::Report,
     types::{Member, ScrubStatus},
 };
 use futures::future::join_all;
 use tokio::sync::Mutex;
 
-use super::{Replica, Service};
+use super::{Replica, census::Census};
 
 /// How long a member may take to reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -23,14 +25,24 @@ const SHARED_FOR: Duration = Duration::from_millis(150);
 /// A member that lacks an older entry, and gets no snapshot, is stuck.
 const MAX_BEHIND: Duration = Duration::from_secs(30);
 
-/// The last answers, and when they arrived.
-#[derive(Default)]
-pub(super) struct Survey(Mutex<Option<(Instant, Vec<ScrubStatus>)>>);
+/// Collects the progress of an erasure.
+pub(super) struct ErasureSurvey {
+    census: Arc<Census>,
+    /// The last answers, and when they arrived.
+    last: Mutex<Option<(Instant, Vec<ScrubStatus>)>>,
+}
 
-impl Service {
+impl ErasureSurvey {
+    pub(super) fn new(census: &Arc<Census>) -> Self {
+        Self {
+            census: Arc::clone(census),
+            last: Mutex::default(),
+        }
+    }
+
     /// Returns the progress of each member, also of learners.
-    pub(super) async fn survey_scrub(&self, replica: &Replica) -> Vec<ScrubStatus> {
-        let mut last = self.survey.0.lock().await;
+    pub(super) async fn progress(&self, replica: &Replica) -> Vec<ScrubStatus> {
+        let mut last = self.last.lock().await;
         if let Some((_, answers)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
             return answers.clone();
         }
@@ -41,7 +53,7 @@ impl Service {
             .map(|member| async move {
                 let mut status = match member.id == replica.consensus.node_id() {
                     true => replica.raft.eraser().erase_status(),
-                    false => self.scrub_status_of(replica, &member).await,
+                    false => self.progress_of(replica, &member).await,
                 };
                 status.member = member.name;
                 status
@@ -51,19 +63,13 @@ impl Service {
         answers
     }
 
-    async fn scrub_status_of(&self, replica: &Replica, member: &Member) -> ScrubStatus {
-        let address = member.client_address.as_str();
-        let mut config = ClientConfig::new([address]);
-        config.credentials = self.keys().map(|keys| keys.credentials().clone());
-        let report = Client::new(config)
-            .report_of(address, TIMEOUT + self.allowance())
-            .await;
-        let is_member = |it: &Report| {
-            it.status.id == member.id
-                && it.status.cluster_id == format!("{:032x}", replica.cluster_id)
-        };
+    async fn progress_of(&self, replica: &Replica, member: &Member) -> ScrubStatus {
+        let timeout = TIMEOUT + replica.consensus.allowance();
+        let report = self.census.status_of(member, timeout).await;
+        let is_member =
+            |report: &Report| report.status.cluster_id == format!("{:032x}", replica.cluster_id);
         let mut status = ScrubStatus::default();
-        let Some(report) = report.ok().filter(is_member) else {
+        let Some(report) = report.filter(is_member) else {
             status.problem =
                 Some("it does not respond; start it, or remove it and wipe its disk".to_owned());
             return status;
