@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::Client;
 use crate::{
+    compat::if_supported,
     error::Error,
     protocol::{
         Cache, CacheInfo, CacheInfos, DescribeCaches, Description, ListCaches, SetEviction,
@@ -28,24 +29,17 @@ impl Client {
     /// Returns the namespaces that evict keys. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
     pub async fn caches(&self, consistency: Consistency) -> Result<Vec<Cache>, Error> {
-        match self.ask(ListCaches, consistency).await {
-            Err(Error::UpgradeRequired { .. }) => Ok(Vec::new()),
-            result => result,
-        }
+        let reply = self.ask(ListCaches, consistency).await;
+        Ok(if_supported(reply)?.unwrap_or_default())
     }
 
     /// Returns the policy and the counts of each cache. Only `raftnoded` and `raftctl` may use it.
     #[doc(hidden)]
     pub async fn describe_caches(&self, consistency: Consistency) -> Result<CacheInfos, Error> {
-        match self.ask(DescribeCaches, consistency).await {
-            Err(Error::UpgradeRequired { .. }) => {}
-            result => return result,
+        match if_supported(self.ask(DescribeCaches, consistency).await)? {
+            Some(caches) => Ok(caches),
+            None => self.describe_basic_caches(consistency).await,
         }
-        let mut all = CacheInfos::new();
-        for cache in self.caches(consistency).await? {
-            all.entry(cache.namespace).or_default().evicted = cache.evicted;
-        }
-        Ok(all)
     }
 
     /// Starts to count the keys that a namespace evicts. Only `raftnoded` and `raftctl` may use it.

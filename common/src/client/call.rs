@@ -1,9 +1,9 @@
-//! One request, from its first attempt to its reply: what is retried, and what an error means.
+//! One request, from its first attempt to its reply. [`retry`](super::retry) decides what follows an error.
 
 use std::{
     future::{Future, pending},
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use tarpc::{client::RpcError, context};
@@ -12,6 +12,7 @@ use super::{
     Client, Writes,
     link::Link,
     local::Line,
+    retry::{Kind, MAX_BACKOFF, Outlook, Retries},
     session::{Sessions, Ticket},
 };
 use crate::{
@@ -26,12 +27,6 @@ use crate::{
         Tag, WriteCommand,
     },
 };
-
-/// The first pause before a retry. It doubles each time up to [`MAX_BACKOFF`].
-pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(2);
-
-/// The longest pause before a retry.
-const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The shortest time for an attempt that can be repeated at another member. A member that hangs must
 /// not use up the whole timeout.
@@ -57,19 +52,6 @@ const READ_CHECK: Duration = Duration::from_millis(500);
 
 /// The timeout of a write that has none.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// The effect of a retry.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    /// Write a second time.
-    Write,
-    /// Return the first reply: the write has a tag.
-    Once,
-    /// Have the same effect as one attempt.
-    Idempotent,
-    /// Read.
-    Read(Consistency),
-}
 
 impl Client {
     /// Applies a command and returns its reply.
@@ -180,18 +162,15 @@ impl Client {
         consistency: Consistency,
     ) -> Result<HistoryReply, Error> {
         match (self.send_history(query, consistency).await, query) {
-            // Release 0.2 knows only dates.
             (Err(Error::UpgradeRequired { .. }), HistoryQuery::At(Moment::Ago(ago), query)) => {
-                let date = SystemTime::now().checked_sub(*ago).unwrap_or(UNIX_EPOCH);
-                let dated = HistoryQuery::At(date.into(), query.clone());
                 // Boxed to keep the request's future small.
-                Box::pin(async move { self.send_history(&dated, consistency).await }).await
+                Box::pin(self.read_by_date(*ago, query, consistency)).await
             }
             (reply, _) => reply,
         }
     }
 
-    async fn send_history(
+    pub(super) async fn send_history(
         &self,
         query: &HistoryQuery,
         consistency: Consistency,
@@ -440,10 +419,7 @@ impl Client {
         let stale = matches!(kind, Kind::Read(consistency) if consistency.is_stale());
         // Members whose state was too old for this read.
         let mut too_old = Vec::new();
-        let mut backoff = MIN_BACKOFF;
-        let mut last = None;
-        // Why an earlier attempt of this write may have been applied, if it may.
-        let mut doubt = None;
+        let mut retries = Retries::new(kind);
         // The cluster of the last attempt.
         let mut restored_at = 0;
         // How many attempts in a row have used up their time.
@@ -455,7 +431,7 @@ impl Client {
                     let searching = self.router.link(stale, &too_old);
                     match tokio::time::timeout_at(deadline.into(), searching).await {
                         Ok(routed) => routed,
-                        Err(_) => return Err(doubt.unwrap_or_else(|| self.not_sent(last))),
+                        Err(_) => return Err(self.not_sent(retries.give_up())),
                     }
                 }
             };
@@ -463,12 +439,16 @@ impl Client {
                 Err(error) => error,
                 // Without time for a reply, the outcome of a write would be unknown.
                 Ok(_) if Instant::now() >= deadline => {
-                    return Err(doubt.unwrap_or_else(|| self.not_sent(last)));
+                    return Err(self.not_sent(retries.give_up()));
                 }
-                Ok(_) if doubt.is_none() && self.is_withdrawn() => return Err(self.not_sent(last)),
+                Ok(_) if !retries.is_in_doubt() && self.is_withdrawn() => {
+                    return Err(self.not_sent(retries.give_up()));
+                }
                 // The backup may lack the first reply, although others have seen the write.
                 Ok(link)
-                    if doubt.is_some() && kind == Kind::Once && link.restored_at != restored_at =>
+                    if retries.is_in_doubt()
+                        && kind == Kind::Once
+                        && link.restored_at != restored_at =>
                 {
                     let reason =
                         "an attempt was interrupted, then the cluster was restored".to_owned();
@@ -517,63 +497,27 @@ impl Client {
                             if !late || link.replies() == replies {
                                 self.router.forget(&link, late);
                             }
-                            match (self.interrupted(kind, &broken), &last) {
-                                // The error before says more than that the time is up.
-                                (Error::DeadlineExceeded { .. }, Some(_))
-                                    if Instant::now() >= deadline =>
-                                {
-                                    return Err(self.not_sent(last));
-                                }
-                                (error, _) => error,
+                            let is_over =
+                                late && matches!(kind, Kind::Read(_)) && Instant::now() >= deadline;
+                            // The error before says more than that the time is up.
+                            if is_over && retries.has_retried() {
+                                return Err(self.not_sent(retries.give_up()));
                             }
+                            self.interrupted(kind, &broken)
                         }
                     }
                 }
             };
-            match &error {
-                Error::OutcomeUnknown { .. } if kind != Kind::Write => doubt = Some(error.clone()),
-                Error::Locked { .. } if self.reports_locks => return Err(doubt.unwrap_or(error)),
-                // The last attempt had too little time to find the lock again.
-                Error::NoLeader { .. } | Error::DeadlineExceeded { .. }
-                    if matches!(last, Some(Error::Locked { .. }))
-                        && Instant::now() + MAX_BACKOFF >= deadline =>
-                {
-                    return Err(doubt.unwrap_or_else(|| self.not_sent(last)));
-                }
-                error if doubt.is_some() && error.is_attempt_error() => {
-                    let reason = format!("an attempt was interrupted, then: {error}");
-                    return Err(Error::OutcomeUnknown { reason });
-                }
-                Error::DeadlineExceeded { .. }
-                    if kind == Kind::Write
-                        || (matches!(kind, Kind::Read(_)) && Instant::now() >= deadline) =>
-                {
-                    return Err(error);
-                }
-                error if !error.is_retryable() => return Err(error.clone()),
-                _ => {}
-            }
-            if self.router.config.relay {
-                return Err(self.final_error(error));
-            }
-            let pause = match &error {
-                Error::Overloaded { retry_after, .. } => (*retry_after).max(backoff),
-                // The next attempt goes to another member.
-                Error::TooStale { .. } if too_old.len() < self.router.addresses().len() => {
-                    Duration::ZERO
-                }
-                Error::NotLeader { leader: Some(_) } | Error::ShuttingDown if last.is_none() => {
-                    Duration::ZERO
-                }
-                _ => backoff,
+            let outlook = Outlook {
+                time_left: deadline.saturating_duration_since(Instant::now()),
+                is_relay: self.router.config.relay,
+                reports_locks: self.reports_locks,
+                has_other_member: stale && too_old.len() < self.router.addresses().len(),
             };
-            // A member may request any pause, even one that does not fit into an instant.
-            if pause >= deadline.saturating_duration_since(Instant::now()) {
-                return Err(doubt.unwrap_or_else(|| self.final_error(error)));
-            }
+            let pause = retries
+                .next(error, outlook)
+                .map_err(|error| self.final_error(error))?;
             tokio::time::sleep(pause).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
-            last = Some(error);
         }
     }
 

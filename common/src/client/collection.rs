@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::Client;
 use crate::{
+    compat::if_supported,
     error::Error,
     protocol::{
         HasLargeHashes, Mutation, OnCollection, ReadGroups, Rows, Run, SetLargeHashes, Step,
@@ -48,17 +49,9 @@ impl Client {
             read: read.clone(),
             rows,
         };
-        match self.ask_at(groups, moment, consistency).await {
-            // Such a cluster has no groups.
-            Err(Error::UpgradeRequired { .. }) => {
-                let read = ReadElements { limit: 1, ..read };
-                let entry = self.elements(read, moment, consistency).await?.entry;
-                Ok(ElementPage {
-                    entry,
-                    ..ElementPage::default()
-                })
-            }
-            page => Ok(*page?),
+        match if_supported(self.ask_at(groups, moment, consistency).await)? {
+            Some(page) => Ok(*page),
+            None => self.page_without_groups(read, moment, consistency).await,
         }
     }
 
@@ -122,10 +115,8 @@ impl Client {
     pub async fn has_large_hashes(&self, namespace: &str) -> Result<bool, Error> {
         let namespace = namespace.to_owned();
         let query = HasLargeHashes { namespace };
-        match self.ask(query, Consistency::Linearizable).await {
-            Err(Error::UpgradeRequired { .. }) => Ok(false),
-            result => result,
-        }
+        let reply = self.ask(query, Consistency::Linearizable).await;
+        Ok(if_supported(reply)?.unwrap_or_default())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Client;
 use crate::{
+    compat::if_supported,
     error::Error,
     protocol::etcd::{self, ListTenants, Tenants},
     types::{Consistency, CreateNamespace, NamespaceInfo},
@@ -22,9 +23,7 @@ impl Client {
     /// Returns the etcd namespaces, and the tokens that name one. Only `raftctl` may use it.
     #[doc(hidden)]
     pub async fn etcd_tenants(&self, consistency: Consistency) -> Result<Tenants, Error> {
-        match self.ask(ListTenants, consistency).await {
-            Err(Error::UpgradeRequired { .. }) => Ok(Tenants::default()),
-            result => result,
-        }
+        let reply = self.ask(ListTenants, consistency).await;
+        Ok(if_supported(reply)?.unwrap_or_default())
     }
 }

@@ -101,7 +101,7 @@ impl Client {
                 Ok(control) => control,
                 // It may have failed, and another one is elected.
                 Err(error) if error.is_retryable() && Instant::now() < deadline => {
-                    tokio::time::sleep(super::call::MIN_BACKOFF).await;
+                    tokio::time::sleep(super::retry::MIN_BACKOFF).await;
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -119,7 +119,7 @@ impl Client {
                     });
                 }
             }
-            tokio::time::sleep(super::call::MIN_BACKOFF).await;
+            tokio::time::sleep(super::retry::MIN_BACKOFF).await;
         }
     }
 
@@ -138,7 +138,7 @@ impl Client {
             if Instant::now() >= deadline || !error.is_retryable() {
                 return Err(error);
             }
-            tokio::time::sleep(super::call::MIN_BACKOFF).await;
+            tokio::time::sleep(super::retry::MIN_BACKOFF).await;
         }
     }
 }

@@ -4,6 +4,7 @@
 
 use super::Client;
 use crate::{
+    compat::if_supported,
     error::Error,
     protocol::{
         Command, Payload, ReadSteps, Run, Step, StepResult, TypedList, TypedPage, TypedPut,
@@ -101,10 +102,8 @@ impl Client {
     pub async fn get_typed(&self, get: &Get) -> Result<(Option<Entry>, Option<ValueType>), Error> {
         // A reply is cut only after a large value, so the type comes first.
         let steps = vec![Step::GetType(get.clone()), Step::Get(get.clone())];
-        let results = match self.ask(ReadSteps(steps), Consistency::Linearizable).await {
-            Err(Error::UpgradeRequired { .. }) => Vec::new(),
-            reply => reply?.results,
-        };
+        let reply = self.ask(ReadSteps(steps), Consistency::Linearizable).await;
+        let results = if_supported(reply)?.map_or_else(Vec::new, |reply| reply.results);
         match <[StepResult; 2]>::try_from(results) {
             Ok([StepResult::Type(value_type), StepResult::Entry(Some(entry))])
                 if entry.bloom.is_none() && entry.collection().is_none() =>
@@ -127,14 +126,10 @@ impl Client {
         moment: Option<Moment>,
         consistency: Consistency,
     ) -> Result<TypedPage, Error> {
-        match self
-            .ask_at(TypedList(list.clone()), moment, consistency)
-            .await
-        {
-            Err(Error::UpgradeRequired { .. }) => {
-                Ok(self.ask_at(list, moment, consistency).await?.into())
-            }
-            page => page,
+        let typed = self.ask_at(TypedList(list.clone()), moment, consistency);
+        match if_supported(typed.await)? {
+            Some(page) => Ok(page),
+            None => Ok(self.ask_at(list, moment, consistency).await?.into()),
         }
     }
 }
