@@ -6,13 +6,14 @@
 //! as a prompt or a pipe on stdin, runs on a separate thread, so that Ctrl-C always works.
 //!
 //! A module imports only from those after it: [`cli`] and [`commands`], which know each other, then [`tui`],
-//! [`cluster`], [`formats`], [`connection`], [`system`] and [`output`].
+//! [`operations`], [`cluster`], [`formats`], [`connection`], [`system`] and [`output`].
 
 mod cli;
 mod cluster;
 mod commands;
 mod connection;
 mod formats;
+mod operations;
 mod output;
 mod system;
 mod tui;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use common::{
     Client, json,
-    types::{Collection, CollectionKind, Consistency, Element, Moment, ReadElements},
+    types::{Consistency, Element, Moment, ReadElements},
 };
 
 use crate::{
@@ -11,7 +11,8 @@ use crate::{
     connection::folder,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone,
-        text::{base64, escape, grouped, quote},
+        describe::fields,
+        text::{base64, quote},
     },
 };
 
@@ -36,21 +37,6 @@ impl PageArgs {
     pub(super) fn is_given(&self) -> bool {
         self.limit.is_some() || self.page.is_some() || self.all
     }
-}
-
-/// Describes a collection: `list of 3`.
-pub(crate) fn summary(collection: Collection) -> String {
-    let kind = match collection.kind {
-        CollectionKind::SortedSet => "sorted set",
-        kind => kind.as_str(),
-    };
-    format!("{kind} of {}", grouped(collection.length))
-}
-
-/// Formats the fields of an item in a stream, with escapes: `a=1 b=2`.
-pub(crate) fn fields(fields: &[(Bytes, Bytes)]) -> String {
-    let field = |(name, value): &(Bytes, Bytes)| format!("{}={}", escape(name), escape(value));
-    fields.iter().map(field).collect::<Vec<_>>().join(" ")
 }
 
 /// Prints elements, and the token of the next page if there is one.

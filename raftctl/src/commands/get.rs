@@ -4,9 +4,9 @@ use std::io::{self, IsTerminal};
 
 use bytes::Bytes;
 use common::{
-    Client, Error, Rejection,
+    Error, Rejection,
     json::{Bloom, Collection},
-    types::{Consistency, Entry, Get, Moment, ReadQuery, Staleness},
+    types::{Entry, Get, Staleness},
 };
 use serde_json::json;
 
@@ -19,7 +19,7 @@ use crate::{
     cli::args::{KeyArgs, PastArgs, ReadArgs, bytes},
     connection::folder,
     output::{
-        Failure, Format, Output, Record, Tone, Value,
+        Failure, Format, Output, Record, Tone, Value, describe,
         text::{base64, escape_for_terminal, hex},
     },
 };
@@ -131,19 +131,6 @@ fn print_value(value: &Bytes, output: &Output) -> Result<(), Failure> {
     }
 }
 
-/// Reads a past state, or the current one.
-pub(super) async fn read<Q: ReadQuery>(
-    client: &Client,
-    query: Q,
-    moment: Option<Moment>,
-    consistency: Consistency,
-) -> Result<Q::Reply, Error> {
-    match moment {
-        Some(moment) => client.read_at(query, moment, consistency).await,
-        None => client.read(query, consistency).await,
-    }
-}
-
 /// Returns an entry as `raftctl ls` prints it.
 pub(super) fn entry(namespace: &str, entry: &Entry) -> Record {
     let value = match entry.bloom.is_some() || entry.collection().is_some() {
@@ -157,7 +144,7 @@ pub(super) fn entry(namespace: &str, entry: &Entry) -> Record {
 fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) -> Record {
     let filter = entry.bloom.as_deref().map(bloom::summary);
     let collection = entry.collection();
-    let summary = filter.or_else(|| collection.map(elements::summary));
+    let summary = filter.or_else(|| collection.map(describe::summary));
     Record::new()
         .json("namespace", namespace)
         .field("key", &entry.key)

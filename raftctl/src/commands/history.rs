@@ -127,11 +127,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let purged = purge(&space, namespace, key.as_ref(), invocation).await;
         let revision = purged.map_err(|failure| if_deleted(failure, namespace, *wait))?;
         if *wait {
-            scrub(&space, namespace, Some(revision), invocation).await?;
+            erase_files(&space, namespace, Some(revision), invocation).await?;
         }
         revision
     } else {
-        scrub(&space, namespace, None, invocation).await?
+        erase_files(&space, namespace, None, invocation).await?
     };
     report(namespace, key.as_ref(), revision, *wait, invocation)
 }
@@ -312,7 +312,7 @@ fn if_deleted(failure: Failure, namespace: &str, wait: bool) -> Failure {
 }
 
 /// Waits until the erased values have left all files. `purged` is the revision of the purge before, if there was one.
-async fn scrub(
+async fn erase_files(
     space: &Namespace,
     namespace: &str,
     purged: Option<Revision>,
@@ -321,12 +321,12 @@ async fn scrub(
     let bar = invocation
         .output
         .progress(None, "{spinner} {elapsed}  {wide_msg}");
-    let scrubbing = space.scrub(|left| {
+    let erasing = space.scrub(|left| {
         let members: Vec<_> = left.iter().map(|it| escape(it.to_string())).collect();
         bar.set_message(members.join("; "));
         bar.tick();
     });
-    let result = scrubbing.await;
+    let result = erasing.await;
     bar.finish_and_clear();
     result.map_err(|error| {
         let done = match (purged, &error) {
@@ -344,7 +344,7 @@ fn report(
     namespace: &str,
     key: Option<&Bytes>,
     revision: Revision,
-    is_scrubbed: bool,
+    is_erased: bool,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let output = &invocation.output;
@@ -354,7 +354,7 @@ fn report(
         .field("revision", Value::Id(revision));
     output.done_as(&record, format!("purged  revision {revision}"))?;
     output.flush()?;
-    let files = match is_scrubbed {
+    let files = match is_erased {
         true => {
             "erased values have left the files of every member, but not earlier backups".to_owned()
         }

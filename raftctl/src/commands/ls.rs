@@ -5,11 +5,12 @@ use common::types::{List, Moment, Revision};
 
 use super::{
     Invocation,
-    get::{entry, read, staleness},
+    get::{entry, staleness},
 };
 use crate::{
     cli::args::{PastArgs, ReadArgs, bytes, parse_page},
     connection::typo,
+    operations::state::read,
     output::{Failure, Format, Record, Table, Tone, Value, text::base64},
 };
 

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     cli::args::{GRANTS, GrantsArgs},
-    output::{Failure, Record, Tone, shell::word},
+    output::{Failure, Record, Tone, describe::words, shell::word},
 };
 
 /// The subcommands of `raftctl user`.
@@ -204,10 +204,4 @@ pub(super) async fn remove(
     let client = invocation.connect().await?;
     client.write(ChangeAccess::Remove(grantee)).await?;
     invocation.output.done_as(&record, text)
-}
-
-/// Returns grants as they are typed.
-pub(crate) fn words(grants: &[Grant]) -> String {
-    let grants: Vec<String> = grants.iter().map(Grant::to_string).collect();
-    grants.join(" ")
 }

@@ -2,8 +2,8 @@
 
 use common::{Client, types::WhoAmI};
 
-use super::{Invocation, user::words};
-use crate::output::{Failure, Record, Tone};
+use super::Invocation;
+use crate::output::{Failure, Record, Tone, describe::words};
 
 pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
     let client = invocation.connect().await?;

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use common::{
     Client, Error,
+    compat::if_supported,
     protocol::{Browse, BrowsePage, Window},
     types::{Consistency, List, Revision},
 };
@@ -14,9 +15,8 @@ pub(crate) async fn page(
     query: Browse,
     consistency: Consistency,
 ) -> Result<BrowsePage, Error> {
-    match client.ask(query.clone(), consistency).await {
-        Err(Error::UpgradeRequired { .. }) => {}
-        page => return page,
+    if let Some(page) = if_supported(client.ask(query.clone(), consistency).await)? {
+        return Ok(page);
     }
     let list = |start: Option<Bytes>, end: Option<Bytes>, reverse: bool| List {
         namespace: query.namespace.clone(),

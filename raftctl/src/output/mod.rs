@@ -2,6 +2,7 @@
 //!
 //! Data goes to stdout, as [`Record`]s in one of three formats. Everything else goes to stderr.
 
+pub(crate) mod describe;
 pub(crate) mod diff;
 pub(crate) mod error;
 mod record;

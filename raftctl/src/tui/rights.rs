@@ -11,7 +11,7 @@ use common::{
     types::{Grant, Scope, Sender},
 };
 
-use crate::commands::user::words;
+use crate::output::describe::words;
 
 /// The time between two questions, if the first one got no reply or is outdated.
 const RETRY: Duration = Duration::from_secs(1);

@@ -1,7 +1,6 @@
 //! `raftctl export`: writes a namespace at one revision as JSON lines, or as configuration.
 
 mod config;
-pub(crate) mod lines;
 mod reload;
 pub(super) mod select;
 mod watch;
@@ -19,6 +18,7 @@ use common::types::{Revision, WatchTarget};
 use super::Invocation;
 use crate::{
     cli::args::{PastArgs, bytes},
+    operations::export,
     output::{
         self, Failure, Output, Record, Value,
         text::{counted, quote},
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let mut file = Destination::open(args.path())?;
     let is_file = file.is_file();
     let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
-    let export = lines::Export {
+    let export = export::Export {
         client: &client,
         namespace: &args.namespace,
         targets: &[WatchTarget::Prefix(args.prefix.clone().unwrap_or_default())],

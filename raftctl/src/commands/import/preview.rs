@@ -5,9 +5,10 @@ use common::{Client, types::Lifetime};
 
 use super::{Args, OnConflict, check::Check, source::Reader};
 use crate::{
-    commands::elements::summary,
     formats::Item,
-    output::{Failure, Output, Record, Table, Tone, Value, text::counted, warning},
+    output::{
+        Failure, Output, Record, Table, Tone, Value, describe::summary, text::counted, warning,
+    },
 };
 
 /// Lists the keys that an import would add or change. Then fails if the cluster would refuse one.

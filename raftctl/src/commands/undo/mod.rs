@@ -24,6 +24,7 @@ use crate::{
         folder::{self, Takes},
         large,
     },
+    operations::undo::{Changes, Plan, changed},
     output::{
         self, Exit, Failure, Format, Output, Record,
         shell::{option, word},
@@ -86,6 +87,15 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    fn changes(&self) -> Changes {
+        match (self.to, self.revision) {
+            (Some(moment), _) => Changes::After(moment),
+            // The revision of a pipeline may have further changes of the key.
+            (None, None) if self.key.is_some() => Changes::Latest(None),
+            (None, revision) => Changes::Revision(revision),
+        }
+    }
+
     /// Rejects what an empty variable makes of a command. A script must not revert the writes of other clients.
     fn check(&self, is_confirmed: bool) -> Result<(), Failure> {
         let named = self.key.as_ref().or(self.prefix.as_ref());
@@ -146,65 +156,28 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// An undo. Without a revision or a moment, it reverts the latest change.
+/// An undo, as the command line names it.
 struct Undo<'a> {
     scope: Scope<'a>,
-    revision: Option<Revision>,
-    to: Option<Moment>,
+    changes: Changes,
     unchanged_since: Option<Revision>,
 }
 
-/// What an undo would do.
-struct Plan {
-    preview: UndoPreview,
-    /// Whether the cluster is not upgraded. It then reports only the effects, and reverts only whole revisions.
-    is_basic: bool,
-}
-
 impl Undo<'_> {
+    /// Returns a request for the keys, which does not name the changes yet.
     fn request(&self, client: &Client) -> UndoRequest {
-        let mut request = client
+        let request = client
             .namespace(self.scope.namespace)
             .undo_of(self.scope.target.clone());
-        if let Some(revision) = self.revision {
-            request = request.revision(revision);
+        match self.unchanged_since {
+            Some(revision) => request.unless_changed_since(revision),
+            None => request,
         }
-        if let Some(moment) = self.to {
-            request = request.to(moment);
-        }
-        if let Some(revision) = self.unchanged_since {
-            request = request.unless_changed_since(revision);
-        }
-        request
     }
 
     async fn plan(&self, client: &Client, invocation: &Invocation) -> Result<Plan, Error> {
-        let plan = async |client: Client| {
-            let request = self.request(&client);
-            let (preview, is_basic) = match request.preview().await {
-                Err(Error::UpgradeRequired { .. }) => {
-                    let mut preview = UndoPreview::default();
-                    preview.effects = request.dry_run().await?;
-                    (preview, true)
-                }
-                preview => (preview?, false),
-            };
-            Ok(Plan { preview, is_basic })
-        };
+        let plan = async |client: Client| Plan::read(self.request(&client), self.changes).await;
         invocation.scan(client, "checking the undo", plan).await
-    }
-
-    /// Makes the undo do what a plan says, or fail.
-    fn pin(&mut self, plan: &Plan) {
-        let effects = &plan.preview.effects;
-        let is_key = matches!(self.scope.target, WatchTarget::Key(_));
-        // The revision of a pipeline may have further changes of a key.
-        if self.to.is_some() || (is_key && self.revision.is_none() && !plan.is_basic) {
-            self.to = self.to.and(Some(effects.undone.into()));
-            self.unchanged_since = Some(effects.revision);
-        } else {
-            self.revision = Some(effects.undone);
-        }
     }
 
     /// Adds the advice for this undo to an error.
@@ -213,7 +186,7 @@ impl Undo<'_> {
         result: Result<T, Error>,
         invocation: &Invocation,
     ) -> Result<T, Failure> {
-        match (result, self.to) {
+        match (result, self.changes.moment()) {
             (Ok(reply), _) => Ok(reply),
             (Err(error @ Error::PreviewOutdated { later, .. }), _) => {
                 let from = format!("--from {}", later.saturating_sub(1));
@@ -245,7 +218,7 @@ impl Undo<'_> {
                     return Err(Failure::Api(error).with_other_hint(&hint));
                 }
                 let young = creation::explain(&error, &client).await;
-                Err(young.unwrap_or_else(|| failure(error, self.revision)))
+                Err(young.unwrap_or_else(|| failure(error, self.changes.revision())))
             }
         }
     }
@@ -262,20 +235,25 @@ impl Undo<'_> {
         let (namespace, effects) = (scope.namespace, &preview.effects);
         // JSON has the skipped keys in its record, and stderr may have to hold an error.
         let is_json = output.format() == Format::Json;
-        let sample = match self.to {
+        let sample = match self.changes.moment() {
             _ if is_json || changed(effects) == 0 => report::Sample::new(),
             Some(_) => {
                 let sample = report::sample_of_moment(client, scope, effects);
                 output.spin("comparing", sample).await
             }
             None => {
-                report::sample_of_revision(client, namespace, effects, self.revision.is_none())
-                    .await
+                report::sample_of_revision(
+                    client,
+                    namespace,
+                    effects,
+                    self.changes.revision().is_none(),
+                )
+                .await
             }
         };
         let from = format!("--from {}", effects.undone);
         let diff = scope.command(&invocation.program, "diff", &from);
-        let text = |style| match self.to {
+        let text = |style| match self.changes.moment() {
             Some(_) if changed(effects) == 0 => unchanged(effects),
             Some(_) => report::plan_of_moment(preview, &sample, &diff, style),
             None => report::plan_of_revision(effects, &sample, style),
@@ -303,7 +281,7 @@ impl Undo<'_> {
     fn effect(&self, preview: &UndoPreview) -> String {
         let keys = counted(changed(&preview.effects), "key");
         let undone = preview.effects.undone;
-        let what = match (self.to, self.revision) {
+        let what = match (self.changes.moment(), self.changes.revision()) {
             (Some(_), _) => format!("discards all changes after revision {undone} to {keys}"),
             (None, Some(_)) => format!("reverts what revision {undone} did to {keys}"),
             (None, None) => format!("reverts the latest change of {keys}"),
@@ -313,7 +291,7 @@ impl Undo<'_> {
 
     /// Fails if the undo can change no key. Keys that already have the state of `--to` are no failure.
     fn require_effect(&self, effects: &UndoReply, output: &Output) -> Result<(), Failure> {
-        if changed(effects) > 0 || (self.to.is_some() && effects.skipped == 0) {
+        if changed(effects) > 0 || (self.changes.moment().is_some() && effects.skipped == 0) {
             return Ok(());
         }
         if output.format() != Format::Json {
@@ -326,7 +304,7 @@ impl Undo<'_> {
         let text = || match changed(reply) {
             _ if output.is_quiet() => String::new(),
             0 => unchanged(reply),
-            _ => report::summary(reply, self.to.is_some()),
+            _ => report::summary(reply, self.changes.moment().is_some()),
         };
         output.print_as(&report::record(self.scope.namespace, reply, false), text)?;
         output.flush()
@@ -339,26 +317,26 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     args.check(is_confirmed)?;
     let mut undo = Undo {
         scope: Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref()),
-        revision: args.revision,
-        to: args.to,
+        changes: args.changes(),
         unchanged_since: args.unless_changed_since,
     };
     let client = invocation.connect().await?;
     let client = invocation.for_many_keys(&client).await?;
-    let (mut keys, mut shown_skips) = (None, 0);
+    let mut previewed = None;
+    let mut shown_skips = 0;
     // Nobody would see this preview, and a busy namespace would always outdate it.
-    if !(is_confirmed && undo.to.is_some()) {
+    if !(is_confirmed && undo.changes.moment().is_some()) {
         let mut plan = undo.plan(&client, invocation).await;
-        if let (Err(error), Some(to)) = (&plan, undo.to)
+        if let (Err(error), Some(to)) = (&plan, undo.changes.moment())
             && let Some(empty) = creation::empty_state(to, error, &client, output).await
         {
-            undo.to = Some(empty);
+            undo.changes = Changes::After(empty);
             plan = undo.plan(&client, invocation).await;
         }
         let plan = undo.explain(plan, invocation).await?;
         let effects = &plan.preview.effects;
         undo.require_effect(effects, output)?;
-        undo.pin(&plan);
+        undo.changes = plan.changes;
         if changed(effects) == 0 {
             undo.scope.note_folder(&client, output).await;
             if !args.dry_run {
@@ -371,7 +349,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         }
         if args.dry_run {
             output.remark("this was a dry run; nothing was changed");
-            if undo.to.is_some() && changed(effects) > 0 {
+            if undo.changes.moment().is_some() && changed(effects) > 0 {
                 let options = format!(
                     "--to {} --unless-changed-since {}",
                     effects.undone, effects.revision
@@ -385,18 +363,22 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             .prompt
             .confirm(undo.effect(&plan.preview))
             .await?;
-        keys = Some(changed(effects));
+        previewed = Some(plan.preview.effects);
     }
+    let request = match &previewed {
+        Some(effects) => undo.changes.pin(undo.request(&client), effects),
+        None => undo.changes.select(undo.request(&client)),
+    };
 
     let prefix = undo.scope.target.prefix();
     let change = large::Change {
         space: client.namespace(&args.namespace),
         prefix,
         is_undo: true,
-        keys,
+        keys: previewed.as_ref().map(changed),
     };
     let evictions = client.count_evictions(&args.namespace).await;
-    let reply = change.run(undo.request(&client), output).await;
+    let reply = change.run(request, output).await;
     let reply = undo.explain(reply, invocation).await?;
     undo.require_effect(&reply, output)?;
     undo.print(&reply, output)?;
@@ -429,10 +411,6 @@ fn failure(error: Error, revision: Option<Revision>) -> Failure {
         ),
         error => Failure::of_change(error, revision),
     }
-}
-
-fn changed(reply: &UndoReply) -> u64 {
-    reply.restored + reply.deleted
 }
 
 fn nothing_restorable(plan: &UndoReply) -> Failure {

@@ -12,10 +12,13 @@ use common::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::{AT_RISK, Invocation, Scope, Undo, changed};
-use crate::output::{
-    Exit, Failure, Output, PROGRESS,
-    text::{counted, quote},
+use super::{AT_RISK, Invocation, Scope, Undo};
+use crate::{
+    operations::undo::{Changes, changed},
+    output::{
+        Exit, Failure, Output, PROGRESS,
+        text::{counted, quote},
+    },
 };
 
 /// The leader trims a history that exceeds its size within this time.
@@ -80,11 +83,14 @@ impl Written<'_> {
         invocation: &Invocation,
     ) -> Option<Offer> {
         let (first, before) = (self.first, self.first.saturating_sub(1));
-        let (revision, to, options) = match self.extent {
-            Extent::One => (Some(first), None, format!("--revision {first}")),
+        let (changes, options) = match self.extent {
+            Extent::One => (
+                Changes::Revision(Some(first)),
+                format!("--revision {first}"),
+            ),
             Extent::Several(_) => {
                 let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
-                (None, Some(before.into()), format!("--to {before}"))
+                (Changes::After(before.into()), format!("--to {before}"))
             }
         };
         let command = scope.command(&invocation.program, "undo", &options);
@@ -100,8 +106,7 @@ impl Written<'_> {
         }
         let undo = Undo {
             scope,
-            revision,
-            to,
+            changes,
             unchanged_since: None,
         };
         let not_kept = "this cannot be undone: the history could not keep it".to_owned();

@@ -10,11 +10,14 @@ use common::{
 };
 use futures::StreamExt;
 
-use super::{Scope, changed};
-use crate::output::{
-    self, Record, Style, Table, Tone, Value,
-    diff::{self, Kind, Line},
-    text::{counted, escape, grouped, quote},
+use super::Scope;
+use crate::{
+    operations::undo::{self, changed},
+    output::{
+        self, Record, Style, Table, Tone, Value,
+        diff::{self, Kind, Line},
+        text::{counted, escape, grouped, quote},
+    },
 };
 
 /// The maximum number of keys, and that of lines of a diff, that people see before the question.
@@ -210,13 +213,7 @@ pub(super) fn plan_of_revision(plan: &UndoReply, sample: &Sample, style: Style) 
 }
 
 pub(super) fn summary(reply: &UndoReply, is_to: bool) -> String {
-    let counts = [
-        ("restored", reply.restored),
-        ("deleted", reply.deleted),
-        ("skipped", reply.skipped),
-    ];
-    let counts = counts.into_iter().filter(|(_, count)| *count > 0);
-    let counts: String = counts
+    let counts: String = undo::summary(reply)
         .map(|(name, count)| format!("  {name} {}", grouped(count)))
         .collect();
     let (undone, revision) = (reply.undone, reply.revision);

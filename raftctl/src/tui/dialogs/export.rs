@@ -13,7 +13,7 @@ use super::{
     selection::{Purpose, Selection},
 };
 use crate::{
-    commands::export::lines::Export,
+    operations::export::Export,
     output::{Failure, Format, Output},
     system::file::Destination,
     tui::{

@@ -7,9 +7,12 @@ use common::{
 
 use super::{
     field, open,
-    undo::{self, Changes, Subject},
+    undo::{self, Subject},
 };
-use crate::tui::{Dashboard, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog};
+use crate::{
+    operations::undo::Changes,
+    tui::{Dashboard, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog},
+};
 
 /// Lists the differences of the keys with the prefix.
 pub(crate) fn diff(it: &mut Dashboard) {

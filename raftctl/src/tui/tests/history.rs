@@ -6,9 +6,12 @@ use common::types::{
 };
 
 use super::*;
-use crate::tui::{
-    dialogs::undo::{self, Action, Changes, Plan},
-    screens::history::{Scope, since},
+use crate::{
+    operations::undo::Changes,
+    tui::{
+        dialogs::undo::{self, Action, Plan},
+        screens::history::{Scope, since},
+    },
 };
 
 /// Returns a put of `user:1039`. Revisions are a minute apart.

@@ -9,11 +9,14 @@ mod wording;
 use common::{Error, types::WatchTarget};
 
 use super::{inform, open};
-use crate::tui::{
-    Dashboard, Screen, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog,
+use crate::{
+    operations::undo::Changes,
+    tui::{
+        Dashboard, Screen, screens::history::Scope, text::parse_prefix, widgets::dialog::Dialog,
+    },
 };
 pub(crate) use own::{Action, Actions};
-pub(crate) use plan::{Changes, Plan};
+pub(crate) use plan::Plan;
 
 /// The keys of an undo.
 #[derive(Clone)]

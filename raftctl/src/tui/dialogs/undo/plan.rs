@@ -1,29 +1,20 @@
-//! The requests of an undo: its dry run, and the undo that does exactly that.
+//! The plan of an undo, with a sample of its values for the dialog.
 
 use bytes::Bytes;
 use common::{
     Client, Error,
-    client::{Namespace, UndoRequest},
-    types::{
-        DiffEntry, Difference, EventKind, Moment, Revision, UndoPreview, UndoReply, WatchTarget,
-    },
+    client::Namespace,
+    types::{DiffEntry, Difference, EventKind, Revision, UndoPreview, UndoReply, WatchTarget},
 };
 
 use super::Subject;
-use crate::connection::patience::for_many_keys;
+use crate::{
+    connection::patience::for_many_keys,
+    operations::undo::{self, Changes, changed},
+};
 
 /// The number of differences that are read with their values.
 const SAMPLE: u32 = 10;
-
-/// The changes that an undo reverts.
-#[derive(Clone, Copy)]
-pub(crate) enum Changes {
-    /// The latest one of a key, which must have this revision if there is one. A revision may have several.
-    Latest(Option<Revision>),
-    /// All of this revision, or of the latest one.
-    Revision(Option<Revision>),
-    After(Moment),
-}
 
 /// The result of a dry run.
 #[derive(Clone)]
@@ -54,21 +45,12 @@ impl Plan {
         Self::read(client, subject, changes).await
     }
 
-    async fn read(client: Client, subject: Subject, mut changes: Changes) -> Result<Self, Error> {
+    async fn read(client: Client, subject: Subject, changes: Changes) -> Result<Self, Error> {
         let space = for_many_keys(&client).await?.namespace(&subject.namespace);
         let undo = space.undo_of(subject.target.clone());
-        let preview = match changes {
-            Changes::Revision(revision) => of_revision(undo, revision).await?,
-            Changes::Latest(revision) => match undo.preview().await {
-                Ok(preview) if revision.is_none_or(|it| it == preview.effects.undone) => preview,
-                Ok(_) | Err(Error::UpgradeRequired { .. }) => {
-                    changes = Changes::Revision(revision);
-                    of_revision(undo, revision).await?
-                }
-                Err(error) => return Err(error),
-            },
-            Changes::After(moment) => undo.to(moment).preview().await?,
-        };
+        let undo::Plan {
+            changes, preview, ..
+        } = undo::Plan::read(undo, changes).await?;
         let (target, effects) = (&subject.target, &preview.effects);
         let between = |from: Revision, to: Revision| {
             let diff = space.diff_of(target.clone(), from).to(to);
@@ -90,20 +72,14 @@ impl Plan {
 
     /// Returns whether the undo would change no key.
     pub(super) fn is_empty(&self) -> bool {
-        self.preview.effects.restored == 0 && self.preview.effects.deleted == 0
+        changed(&self.preview.effects) == 0
     }
 
     pub(super) async fn run(&self, client: &Client) -> Result<UndoReply, Error> {
         let (subject, shown) = (&self.subject, &self.preview.effects);
         let space = for_many_keys(client).await?.namespace(&subject.namespace);
         let undo = space.undo_of(subject.target.clone());
-        let undo = match self.changes {
-            // It overwrites no later change, so other keys with the prefix may change after the preview.
-            Changes::Revision(_) => undo.revision(shown.undone),
-            Changes::Latest(_) => undo.unless_changed_since(shown.revision),
-            Changes::After(_) => undo.to(shown.undone).unless_changed_since(shown.revision),
-        };
-        undo.await
+        self.changes.pin(undo, shown).await
     }
 }
 
@@ -131,22 +107,4 @@ async fn latest(
         difference
     });
     Ok(differences.collect())
-}
-
-/// Previews the undo of a revision. An older cluster reports only its effects.
-async fn of_revision(
-    mut undo: UndoRequest,
-    revision: Option<Revision>,
-) -> Result<UndoPreview, Error> {
-    if let Some(revision) = revision {
-        undo = undo.revision(revision);
-    }
-    match undo.preview().await {
-        Err(Error::UpgradeRequired { .. }) => {
-            let mut preview = UndoPreview::default();
-            preview.effects = undo.dry_run().await?;
-            Ok(preview)
-        }
-        preview => preview,
-    }
 }

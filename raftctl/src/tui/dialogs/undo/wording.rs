@@ -7,8 +7,9 @@ use common::{
     types::{DiffEntry, Difference, UndoEffect, UndoPreview, UndoReply, WatchTarget},
 };
 
-use super::{Changes, Plan, Subject};
+use super::{Plan, Subject};
 use crate::{
+    operations::undo::{self, Changes},
     output::{Failure, diff::Kind, error::arguments},
     tui::{
         dialogs::Preview,
@@ -44,7 +45,7 @@ impl Display for Subject {
 pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
     let (preview, effects) = (&plan.preview, &plan.preview.effects);
     let (revision, time) = (effects.undone, text::clock(effects.at_ms, now));
-    let changed = effects.restored.saturating_add(effects.deleted);
+    let changed = undo::changed(effects);
     let changes = counted(preview.changes, "change");
     let (mut lines, mut warnings) = (Vec::new(), Vec::new());
     match plan.changes {
@@ -168,14 +169,8 @@ pub(super) fn result(changes: Changes, reply: &UndoReply) -> String {
         Changes::After(_) => format!("rolled back to revision {}", reply.undone),
         _ => format!("undid revision {}", reply.undone),
     };
-    for (count, what) in [
-        (reply.restored, "restored"),
-        (reply.deleted, "deleted"),
-        (reply.skipped, "skipped"),
-    ] {
-        if count > 0 {
-            text += &format!("  {what} {}", counted(count, "key"));
-        }
+    for (what, count) in undo::summary(reply) {
+        text += &format!("  {what} {}", counted(count, "key"));
     }
     format!("{text}  revision {}", reply.revision)
 }

@@ -6,7 +6,7 @@ use common::types::{AccessList, ChangeAccess, Grant, Grantee, ListAccess};
 
 use super::{Field, INTERVAL, Item, Kind, Listing, Need};
 use crate::{
-    commands::user::words,
+    output::describe::words,
     tui::{
         Dashboard,
         bindings::{Run, keys},

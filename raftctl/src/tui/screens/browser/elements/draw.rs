@@ -10,7 +10,7 @@ use ratatui::{
 
 use super::{Elements, Listed};
 use crate::{
-    commands::elements::summary,
+    output::describe::summary,
     tui::{
         Shared,
         screens::browser::pattern,

@@ -11,7 +11,7 @@ use common::{protocol::GroupRow, types::Element};
 use regex::bytes::Regex;
 
 use crate::{
-    commands::elements::fields,
+    output::describe::fields,
     tui::text::{self, escape, grouped, rounded},
 };
 

@@ -11,8 +11,8 @@ use common::{
     },
 };
 
+use super::state;
 use crate::{
-    commands::get,
     connection::large,
     formats::jsonl::Writer,
     output::{Exit, Failure, Output},
@@ -272,7 +272,7 @@ async fn write_blocks(
                 view,
                 ..blocks.clone()
             };
-            get::read(client, blocks, moment, Default::default()).await
+            state::read(client, blocks, moment, Default::default()).await
         };
         let page = state.read(read).await?;
         let Some(last) = page.last() else {

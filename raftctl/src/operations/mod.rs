@@ -1,0 +1,5 @@
+//! Work of several requests that the commands and the dashboard share. It asks no questions.
+
+pub(crate) mod export;
+pub(crate) mod state;
+pub(crate) mod undo;
