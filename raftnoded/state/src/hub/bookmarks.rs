@@ -23,30 +23,54 @@ pub struct Bookmarks(Arc<Mutex<Pages>>);
 
 #[derive(Default)]
 struct Pages {
-    /// Each has the number of its last addition.
-    by_cursor: HashMap<u64, (u64, Bookmark)>,
-    added: u64,
-    /// The size of the bookmarks of each namespace, and their cursors by those numbers.
-    namespaces: BTreeMap<String, (usize, BTreeMap<u64, u64>)>,
+    by_cursor: HashMap<u64, Kept>,
+    namespaces: BTreeMap<String, Share>,
+    /// The latest sequence number.
+    sequence: u64,
     bytes: usize,
 }
 
+struct Kept {
+    bookmark: Bookmark,
+    /// Orders the bookmarks by age. Adding one again gives it a new number.
+    sequence: u64,
+}
+
+/// The bookmarks of one namespace.
+#[derive(Default)]
+struct Share {
+    bytes: usize,
+    /// Their cursors by sequence number, so the oldest is first.
+    cursors: BTreeMap<u64, u64>,
+}
+
 impl Pages {
-    /// Forgets one bookmark. The search for the largest namespace is rare, because the `busy` one is usually large.
-    fn forget_one(&mut self, busy: &str) -> Option<()> {
-        let share = self.bytes / self.namespaces.len();
-        let own = self
+    /// Returns the namespace that must forget a bookmark. The search for the largest one is rare, because the `busy`
+    /// one is usually large.
+    fn next_to_shrink(&self, busy: &str) -> Option<String> {
+        let average = self.bytes / self.namespaces.len();
+        if let Some(share) = self.namespaces.get(busy)
+            && share.bytes >= average
+            && share.cursors.len() > 1
+        {
+            return Some(busy.to_owned());
+        }
+        let (name, _) = self
             .namespaces
-            .get_key_value(busy)
-            .filter(|(_, it)| it.0 >= share && it.1.len() > 1);
-        let name = own
-            .or_else(|| self.namespaces.iter().max_by_key(|(_, it)| it.0))?
-            .0
-            .clone();
-        let (bytes, cursors) = self.namespaces.get_mut(&name)?;
-        let freed = size(&self.by_cursor.remove(&cursors.pop_first()?.1)?.1);
-        (*bytes, self.bytes) = (*bytes - freed, self.bytes - freed);
-        if cursors.is_empty() {
+            .iter()
+            .max_by_key(|(_, share)| share.bytes)?;
+        Some(name.clone())
+    }
+
+    fn forget_one(&mut self, busy: &str) -> Option<()> {
+        let name = self.next_to_shrink(busy)?;
+        let share = self.namespaces.get_mut(&name)?;
+        let (_, cursor) = share.cursors.pop_first()?;
+        let oldest = self.by_cursor.remove(&cursor)?;
+        let freed = size(&oldest.bookmark);
+        share.bytes -= freed;
+        self.bytes -= freed;
+        if share.cursors.is_empty() {
             self.namespaces.remove(&name);
         }
         Some(())
@@ -61,12 +85,14 @@ impl Bookmarks {
     /// Adds a bookmark, or makes it the newest one.
     pub fn add(&self, bookmark: &Bookmark) {
         let all = &mut *self.0.lock();
-        all.added += 1;
-        if let Some((number, known)) = all.by_cursor.get_mut(&bookmark.cursor)
-            && let Some((_, cursors)) = all.namespaces.get_mut(&known.namespace)
+        all.sequence += 1;
+        let sequence = all.sequence;
+        if let Some(known) = all.by_cursor.get_mut(&bookmark.cursor)
+            && let Some(share) = all.namespaces.get_mut(&known.bookmark.namespace)
         {
-            cursors.remove(&std::mem::replace(number, all.added));
-            cursors.insert(all.added, known.cursor);
+            share.cursors.remove(&known.sequence);
+            share.cursors.insert(sequence, bookmark.cursor);
+            known.sequence = sequence;
             return;
         }
         let copy = Bookmark {
@@ -74,18 +100,27 @@ impl Bookmarks {
             page: Bytes::copy_from_slice(&bookmark.page),
             ..bookmark.clone()
         };
-        all.by_cursor.insert(bookmark.cursor, (all.added, copy));
-        let (bytes, cursors) = all
+        let kept = Kept {
+            bookmark: copy,
+            sequence,
+        };
+        all.by_cursor.insert(bookmark.cursor, kept);
+        let share = all
             .namespaces
             .entry(bookmark.namespace.clone())
             .or_default();
-        cursors.insert(all.added, bookmark.cursor);
-        (*bytes, all.bytes) = (*bytes + size(bookmark), all.bytes + size(bookmark));
+        share.cursors.insert(sequence, bookmark.cursor);
+        share.bytes += size(bookmark);
+        all.bytes += size(bookmark);
         while all.bytes > MAX_BYTES && all.forget_one(&bookmark.namespace).is_some() {}
     }
 
     pub fn find(&self, cursor: u64) -> Option<Bookmark> {
-        self.0.lock().by_cursor.get(&cursor).map(|it| it.1.clone())
+        self.0
+            .lock()
+            .by_cursor
+            .get(&cursor)
+            .map(|kept| kept.bookmark.clone())
     }
 }
 
