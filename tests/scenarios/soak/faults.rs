@@ -1,20 +1,34 @@
 //! The faults of the soak test, and their probabilities.
 
-use rand::{RngExt, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
 use super::devices::{self, Devices};
-use crate::harness::{faults::disks::Filler, run::Run};
+use crate::harness::{
+    faults::{
+        disks::Filler,
+        list::Fault::{self, *},
+    },
+    run::Run,
+};
 
-/// A fault that can be injected.
-pub(super) struct Fault {
-    /// Used when the fault is skipped.
-    name: &'static str,
-    /// Relative probability.
-    weight: u32,
-    overlap: Overlap,
-    /// Returns why the fault is not possible on this machine.
-    needs: fn(&Devices) -> Result<(), String>,
-    kind: Kind,
+/// The members that get a fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Victims {
+    Leader,
+    Follower,
+    Majority,
+    All,
+}
+
+/// An event that the soak test can cause.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Injection {
+    Fault(Fault, Victims),
+    ResetWithinFrame,
+    KillAtFailpoint,
+    FailSync,
+    /// Makes a follower need a snapshot.
+    LeaveBehind,
 }
 
 /// Which other faults may be active at the same time.
@@ -25,33 +39,6 @@ enum Overlap {
     NoNetwork,
     /// None, because its effect needs running members.
     None,
-}
-
-#[derive(Clone, Copy)]
-enum Kind {
-    KillLeader,
-    KillFollower,
-    KillMajority,
-    KillAll,
-    PauseLeader,
-    PauseFollower,
-    PauseMajority,
-    IsolateLeader,
-    IsolateFollower,
-    MuteLeader,
-    DeafenLeader,
-    Delay,
-    Reset,
-    CutPowerOfLeader,
-    CutPowerOfMajority,
-    CutPowerOfAll,
-    FillLeader,
-    FillMajority,
-    ChangeClock,
-    KillAtFailpoint,
-    FailSync,
-    LeaveBehind,
-    ReplaceDisk,
 }
 
 /// An active fault, with what is needed to end it.
@@ -66,102 +53,49 @@ pub(super) enum Active {
     WrongClock,
 }
 
-const fn any_time(name: &'static str, weight: u32, kind: Kind) -> Fault {
-    Fault {
-        name,
-        weight,
-        overlap: Overlap::Any,
-        needs: |_| Ok(()),
-        kind,
+/// Returns who gets a fault, with relative probabilities.
+fn weights(fault: Fault) -> &'static [(Victims, u32)] {
+    use Victims::*;
+    match fault {
+        Killed => &[(Leader, 4), (Follower, 2), (Majority, 1), (All, 1)],
+        Frozen => &[(Leader, 4), (Follower, 2), (Majority, 1)],
+        PowerCut => &[(Leader, 2), (Majority, 1), (All, 2)],
+        Isolated => &[(Leader, 4), (Follower, 2)],
+        BrokenLink => &[(Leader, 2), (Follower, 2)],
+        FullDisk => &[(Leader, 1), (Majority, 1)],
+        LostDisk => &[(Follower, 1)],
+        // These two choose their own victims.
+        Delayed | WrongClock => &[(All, 2)],
+        // Only storms have these.
+        Stopped | Suspended | Moved | Deaf | Mute | SlowLinks | SlowDisk | StalledDisk
+        | LittleMemory | DamagedFile => &[],
     }
 }
 
-const fn network(name: &'static str, weight: u32, kind: Kind) -> Fault {
-    Fault {
-        overlap: Overlap::NoNetwork,
-        ..any_time(name, weight, kind)
-    }
-}
-
-const fn disk(name: &'static str, weight: u32, kind: Kind) -> Fault {
-    Fault {
-        needs: Devices::has_disks,
-        ..any_time(name, weight, kind)
-    }
-}
-
-const fn alone(
-    name: &'static str,
-    weight: u32,
-    kind: Kind,
-    needs: fn(&Devices) -> Result<(), String>,
-) -> Fault {
-    Fault {
-        overlap: Overlap::None,
-        needs,
-        ..any_time(name, weight, kind)
-    }
-}
-
-const FAULTS: &[Fault] = &[
-    any_time("kill the leader", 4, Kind::KillLeader),
-    any_time("kill a follower", 2, Kind::KillFollower),
-    any_time("kill a majority", 1, Kind::KillMajority),
-    any_time("kill all members", 1, Kind::KillAll),
-    any_time("pause the leader", 4, Kind::PauseLeader),
-    any_time("pause a follower", 2, Kind::PauseFollower),
-    any_time("pause a majority", 1, Kind::PauseMajority),
-    network("isolate the leader", 4, Kind::IsolateLeader),
-    network("isolate a follower", 2, Kind::IsolateFollower),
-    network("cut the link from the leader", 2, Kind::MuteLeader),
-    network("cut the link to the leader", 2, Kind::DeafenLeader),
-    network("delay all links", 2, Kind::Delay),
-    network("reset a connection within a frame", 2, Kind::Reset),
-    disk("cut the power of the leader", 2, Kind::CutPowerOfLeader),
-    disk("cut the power of a majority", 1, Kind::CutPowerOfMajority),
-    disk("cut the power of all members", 2, Kind::CutPowerOfAll),
-    alone(
-        "fill the leader's disk",
-        1,
-        Kind::FillLeader,
-        Devices::has_disks,
-    ),
-    alone(
-        "fill the disks of a majority",
-        1,
-        Kind::FillMajority,
-        Devices::has_disks,
-    ),
-    alone("change a clock", 2, Kind::ChangeClock, Devices::has_clock),
-    alone("kill at a failpoint", 3, Kind::KillAtFailpoint, |_| Ok(())),
-    alone("fail a sync of the log", 2, Kind::FailSync, |_| Ok(())),
-    alone(
-        "make a follower need a snapshot",
-        2,
-        Kind::LeaveBehind,
-        |_| Ok(()),
-    ),
-    alone("replace a disk", 1, Kind::ReplaceDisk, |_| Ok(())),
-];
-
-/// Chooses a random fault. `first` is a fault that is active already.
-pub(super) fn choose(rng: &mut StdRng, first: Option<&Fault>) -> &'static Fault {
-    let fits = |fault: &Fault| {
-        first.is_none_or(|first| {
-            let both = first.overlap == Overlap::NoNetwork && fault.overlap == Overlap::NoNetwork;
-            fault.overlap != Overlap::None && !both
-        })
-    };
-    let eligible = || FAULTS.iter().filter(|fault| fits(fault));
-    let sum = eligible().map(|fault| fault.weight).sum();
-    let mut position = rng.random_range(0..sum);
-    for fault in eligible() {
-        if position < fault.weight {
-            return fault;
+/// Chooses a random injection. `first` is one that is active already.
+pub(super) fn choose(rng: &mut StdRng, first: Option<Injection>) -> Injection {
+    let mut all = vec![
+        (Injection::ResetWithinFrame, 2),
+        (Injection::KillAtFailpoint, 3),
+        (Injection::FailSync, 2),
+        (Injection::LeaveBehind, 2),
+    ];
+    for fault in Fault::ALL {
+        for (victims, weight) in weights(fault) {
+            all.push((Injection::Fault(fault, *victims), *weight));
         }
-        position -= fault.weight;
     }
-    unreachable!("the position is below the sum of all weights")
+    if let Some(first) = first {
+        all.retain(|(second, _)| match second.overlap() {
+            Overlap::Any => true,
+            Overlap::NoNetwork => first.overlap() != Overlap::NoNetwork,
+            Overlap::None => false,
+        });
+    }
+    let (chosen, _) = all
+        .choose_weighted(rng, |(_, weight)| *weight)
+        .expect("an injection");
+    *chosen
 }
 
 /// Returns the leader, followed by the other members in random order.
@@ -173,86 +107,77 @@ async fn shuffled(run: &mut Run) -> Vec<usize> {
     [leader].into_iter().chain(others).collect()
 }
 
-impl Fault {
+impl Injection {
+    fn overlap(self) -> Overlap {
+        match self {
+            Self::Fault(Killed | Frozen | PowerCut, _) => Overlap::Any,
+            Self::Fault(Isolated | BrokenLink | Delayed, _) | Self::ResetWithinFrame => {
+                Overlap::NoNetwork
+            }
+            _ => Overlap::None,
+        }
+    }
+
     /// Returns whether another fault may start before this one ends.
-    pub(super) fn may_overlap(&self) -> bool {
-        self.overlap != Overlap::None
+    pub(super) fn may_overlap(self) -> bool {
+        self.overlap() != Overlap::None
     }
 
     /// Starts the fault, as far as an active one permits it. Returns what has to be ended.
-    pub(super) async fn start(&self, run: &mut Run, devices: &mut Devices) -> Vec<Active> {
-        if let Err(why) = (self.needs)(devices) {
-            run.skip(self.name, &why);
+    pub(super) async fn start(self, run: &mut Run, devices: &mut Devices) -> Vec<Active> {
+        let possible = match self {
+            Self::Fault(PowerCut | FullDisk, _) => devices.has_disks(),
+            Self::Fault(WrongClock, _) => devices.has_clock(),
+            _ => Ok(()),
+        };
+        if let Err(why) = possible {
+            run.skip(&format!("{self:?}"), &why);
             return Vec::new();
         }
         let members = shuffled(run).await;
-        let (leader, follower) = (members[0], members[1]);
-        let majority = members.len() / 2 + 1;
-        let running = |members: &[usize]| -> Vec<usize> {
-            let all = members.iter().copied();
-            all.filter(|index| run.cluster.members()[*index].is_running())
-                .collect()
+        let follower = members[1];
+        let select = |victims| match victims {
+            Victims::Leader => &members[..1],
+            Victims::Follower => &members[1..2],
+            Victims::Majority => &members[..=members.len() / 2],
+            Victims::All => &members[..],
         };
-        match self.kind {
-            Kind::KillLeader => kill(run, &members[..1]).await,
-            Kind::KillFollower => kill(run, &members[1..2]).await,
-            Kind::KillMajority => kill(run, &members[..majority]).await,
-            Kind::KillAll => kill(run, &members).await,
-            Kind::PauseLeader => pause(run, &members[..1]).await,
-            Kind::PauseFollower => pause(run, &members[1..2]).await,
-            Kind::PauseMajority => pause(run, &members[..majority]).await,
-            Kind::CutPowerOfLeader => {
-                let members = running(&members[..1]);
-                devices.cut_power(run, members)
+        match self {
+            Self::Fault(Killed, victims) => kill(run, select(victims)).await,
+            Self::Fault(Frozen, victims) => pause(run, select(victims)).await,
+            Self::Fault(PowerCut, victims) => {
+                let mut running = select(victims).to_vec();
+                running.retain(|index| run.cluster.members()[*index].is_running());
+                devices.cut_power(run, running)
             }
-            Kind::CutPowerOfMajority => {
-                let members = running(&members[..majority]);
-                devices.cut_power(run, members)
-            }
-            Kind::CutPowerOfAll => {
-                let members = running(&members);
-                devices.cut_power(run, members)
-            }
-            Kind::FillLeader => devices.fill(run, vec![leader]).await,
-            Kind::FillMajority => devices.fill(run, members[..majority].to_vec()).await,
-            Kind::ChangeClock => devices.change_clock(run).await,
-            Kind::KillAtFailpoint => {
+            Self::Fault(FullDisk, victims) => devices.fill(run, select(victims).to_vec()).await,
+            Self::Fault(WrongClock, _) => devices.change_clock(run).await,
+            Self::Fault(LostDisk, _) => devices.replace_disk(run, follower).await,
+            Self::KillAtFailpoint => {
                 let victim = run.rng.random_range(0..members.len());
                 devices::kill_at_failpoint(run, victim).await
             }
-            Kind::FailSync => devices::fail_sync(run, follower).await,
-            Kind::LeaveBehind => devices::leave_follower_behind(run, follower).await,
-            Kind::ReplaceDisk => devices.replace_disk(run, follower).await,
-            Kind::IsolateLeader
-            | Kind::IsolateFollower
-            | Kind::MuteLeader
-            | Kind::DeafenLeader
-            | Kind::Delay
-            | Kind::Reset => self.start_in_network(run, &members).await,
+            Self::FailSync => devices::fail_sync(run, follower).await,
+            Self::LeaveBehind => devices::leave_follower_behind(run, follower).await,
+            Self::Fault(..) | Self::ResetWithinFrame => self.start_in_network(run, members).await,
         }
     }
 
-    async fn start_in_network(&self, run: &mut Run, members: &[usize]) -> Vec<Active> {
+    async fn start_in_network(self, run: &mut Run, mut members: Vec<usize>) -> Vec<Active> {
         // Only running members send messages that a fault can affect.
-        let active: Vec<usize> = members
-            .iter()
-            .copied()
-            .filter(|index| is_active(run, *index))
-            .collect();
-        let [leader, follower, ..] = active[..] else {
-            run.note(format!(
-                "skipped while other members are down: {}",
-                self.name
-            ));
+        members.retain(|index| is_active(run, *index));
+        let [leader, follower, ..] = members[..] else {
+            run.note(format!("skipped while other members are down: {self:?}"));
             return Vec::new();
         };
-        match self.kind {
-            Kind::IsolateLeader => run.isolate(leader).await,
-            Kind::IsolateFollower => run.isolate(follower).await,
-            Kind::MuteLeader => run.cut_one_way(leader, follower).await,
-            Kind::DeafenLeader => run.cut_one_way(follower, leader).await,
-            Kind::Delay => run.delay().await,
-            _ => run.reset_in_a_frame(leader, follower).await,
+        match self {
+            Self::Fault(Isolated, Victims::Leader) => run.isolate(leader).await,
+            Self::Fault(Isolated, Victims::Follower) => run.isolate(follower).await,
+            Self::Fault(BrokenLink, Victims::Leader) => run.cut_one_way(leader, follower).await,
+            Self::Fault(BrokenLink, Victims::Follower) => run.cut_one_way(follower, leader).await,
+            Self::Fault(Delayed, _) => run.delay().await,
+            Self::ResetWithinFrame => run.reset_in_a_frame(leader, follower).await,
+            _ => panic!("{self:?} has a weight, but no way to start"),
         }
         vec![Active::Network]
     }

@@ -10,8 +10,11 @@ use futures::future::join_all;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
-use super::{Storm, faults::Fault, operator::BULK, plan::one_of};
-use crate::harness::simulation::{tell, trap};
+use super::{Storm, operator::BULK, plan::one_of};
+use crate::harness::{
+    faults::list::Fault,
+    simulation::{tell, trap},
+};
 
 /// The number in one storm.
 const AMBUSHES: usize = 3;

@@ -8,7 +8,8 @@ use std::time::Duration;
 use common::types::{MemberStatus, Role};
 use tokio::time::{Instant, sleep};
 
-use super::{PROGRESS_WITHIN, Promise, SOUND_WITHIN, Storm, TICK, faults::Fault};
+use super::{PROGRESS_WITHIN, Promise, SOUND_WITHIN, Storm, TICK};
+use crate::harness::faults::list::Fault;
 
 /// The time between two looks for a new leader.
 const GLANCE: Duration = Duration::from_millis(20);

@@ -3,8 +3,8 @@
 use rand::RngExt;
 use tokio::time::Instant;
 
-use super::{PROGRESS_WITHIN, Promise, SOUND_WITHIN, Storm, TICK, faults::Fault, plan::one_of};
-use crate::harness::simulation::tell;
+use super::{PROGRESS_WITHIN, Promise, SOUND_WITHIN, Storm, TICK, plan::one_of};
+use crate::harness::{faults::list::Fault, simulation::tell};
 
 impl Storm {
     pub(super) async fn call_the_bluff(&mut self) {

@@ -2,12 +2,18 @@
 
 use std::{fs, time::Duration};
 
-use rand::{RngExt, seq::IndexedRandom, seq::IteratorRandom};
+use rand::{
+    RngExt,
+    seq::{IndexedRandom, IteratorRandom},
+};
 use simulator::{Crash, Ending, Link, Machine};
 use tokio::time::{Instant, timeout};
 
 use super::{Promise, Storm};
-use crate::harness::simulation::{change_link, machine, tell};
+use crate::harness::{
+    faults::list::Fault::{self, *},
+    simulation::{change_link, machine, tell},
+};
 
 /// The exit code of a member that refuses its data.
 const REFUSES_DATA: u8 = 3;
@@ -24,64 +30,7 @@ const DELAY: Duration = Duration::from_millis(30);
 /// The most that [`Fault::Delayed`] adds to a round trip.
 pub(super) const LONGEST_DETOUR: Duration = DELAY.saturating_mul(2 * MAX_DEGREE);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
-    Killed,
-    /// It loses power, which tears the writes that were not synced.
-    PowerCut,
-    Stopped,
-    Frozen,
-    /// It is frozen, and its clock stands still as well.
-    Suspended,
-    /// It restarts, with another address if it has a host name.
-    Moved,
-    /// It is cut off from the other members, but not from its clients.
-    Isolated,
-    /// Nothing arrives from the other members.
-    Deaf,
-    /// Nothing arrives at the other members.
-    Mute,
-    /// Nothing arrives at the next member.
-    BrokenLink,
-    Delayed,
-    SlowLinks,
-    SlowDisk,
-    StalledDisk,
-    FullDisk,
-    WrongClock,
-    /// It has less memory than the data needs.
-    LittleMemory,
-    /// A bit of its log, its snapshot or its identity flips.
-    DamagedFile,
-    /// Its disk is replaced by an empty one.
-    LostDisk,
-}
-
-use Fault::*;
-
 impl Fault {
-    pub(super) const ALL: [Self; 19] = [
-        Killed,
-        PowerCut,
-        Stopped,
-        Frozen,
-        Suspended,
-        Moved,
-        Isolated,
-        Deaf,
-        Mute,
-        BrokenLink,
-        Delayed,
-        SlowLinks,
-        SlowDisk,
-        StalledDisk,
-        FullDisk,
-        WrongClock,
-        LittleMemory,
-        DamagedFile,
-        LostDisk,
-    ];
-
     /// Returns whether it stops or restarts the process. A member has one such fault at a time.
     pub(super) fn concerns_process(self) -> bool {
         self.ends_process()

@@ -9,8 +9,9 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::{PROGRESS_WITHIN, Promise, Storm, TICK, faults::Fault, plan::one_of};
+use super::{PROGRESS_WITHIN, Promise, Storm, TICK, plan::one_of};
 use crate::harness::{
+    faults::list::Fault,
     grpc::{Failed, Grpc, messages::Watch},
     simulation::tell,
 };

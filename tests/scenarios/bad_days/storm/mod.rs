@@ -44,13 +44,14 @@ use tokio::{
 use super::search::BROKEN;
 use crate::harness::{
     cluster::{Cluster, client_config, client_of},
+    faults::list::Fault,
     history::Recorder,
     run::{panicked, state},
     simulation::{compact_often, machine, tell},
     workload::Workloads,
 };
 use clients::{Clients, Kind};
-use faults::{Active, Fault};
+use faults::Active;
 use plan::{Disaster, Focus, Plan, Task};
 use probes::Probes;
 use weather::Weather;

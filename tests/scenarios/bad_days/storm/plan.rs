@@ -6,12 +6,11 @@ use std::fmt;
 
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
-use super::{
-    clients::Kind,
-    faults::{Fault, LONGEST_DETOUR},
-    weather::Weather,
+use super::{clients::Kind, faults::LONGEST_DETOUR, weather::Weather};
+use crate::harness::{
+    cluster::{Access, FAST_ELECTIONS},
+    faults::list::Fault,
 };
-use crate::harness::cluster::{Access, FAST_ELECTIONS};
 
 /// An accident of the whole cluster, before the faults begin. It loses acknowledged writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
