@@ -91,6 +91,7 @@ use read::ReadView;
 use route::Forwarder;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
+pub(crate) use admission::requeue::{TakenJobs, is_from_worker};
 pub(crate) use api::RpcConnection;
 pub(crate) use census::Other;
 pub(crate) use health::fitness::{Dismissal, Fitness, Stay, Unfit};

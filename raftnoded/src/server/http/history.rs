@@ -152,16 +152,16 @@ pub(super) async fn purge(
     _: NoBody,
 ) -> Result<Json<Purged>, Problem> {
     let space = steps.main().namespace(namespace);
-    let scrub = async |Timeout(wait)| {
+    let erase = async |Timeout(wait)| {
         let mut left = Vec::new();
-        let scrubbing = space.scrub(|members| left = members.to_vec());
-        let result = tokio::time::timeout(wait, scrubbing).await;
+        let erasing = space.scrub(|members| left = members.to_vec());
+        let result = tokio::time::timeout(wait, erasing).await;
         result.unwrap_or_else(|_| Err(Error::not_erased(&left)))
     };
     let (revision, wait) = match (options.key, options.all, options.wait) {
         (Some(key), false, wait) => (space.purge_key_history(key).await?, wait),
         (None, true, wait) => (space.purge_history().await?, wait),
-        (None, false, Some(wait)) => (scrub(wait).await?, None),
+        (None, false, Some(wait)) => (erase(wait).await?, None),
         (Some(_), true, _) | (None, false, None) => {
             return Err(Problem::invalid(
                 "give either key, to erase the past values of a key, or all, to erase the whole history",
@@ -169,7 +169,7 @@ pub(super) async fn purge(
         }
     };
     if let Some(wait) = wait {
-        scrub(wait).await?;
+        erase(wait).await?;
     }
     Ok(Json(Purged {
         revision: revision.into(),

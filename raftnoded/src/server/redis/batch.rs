@@ -44,7 +44,6 @@ use super::{
     Failed, Outcome,
     connection::Connection,
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
-    requeue::is_from_worker,
 };
 use crate::{
     limits::MAX_COMMAND_BYTES,
@@ -54,7 +53,7 @@ use crate::{
     },
     service::{
         budget::{ALLOWANCE, Use},
-        returned_values,
+        is_from_worker, returned_values,
     },
 };
 
@@ -291,7 +290,7 @@ impl Connection<'_> {
             }
         };
         let (steps, bytes) = (&work.steps[command.clone()], work.steps.size(command));
-        if steps.len() != 1 || !self.redeem(steps, bytes) {
+        if steps.len() != 1 || !self.jobs.redeem(&self.server.gateway.service, steps, bytes) {
             return Ok(refusal);
         }
         // Boxed to keep the connection's future small.
@@ -313,7 +312,7 @@ impl Connection<'_> {
     /// Makes the reply to a command from the next results.
     pub(super) async fn answer(&mut self, call: Call, results: &mut Results) -> io::Result<Reply> {
         if let Some(result) = results.0.front() {
-            self.earn(result);
+            self.jobs.earn(result);
         }
         if !call.takes_long(results) {
             return Ok(call.answer(results));

@@ -23,7 +23,6 @@ use super::{
     shedding::Shedding,
 };
 use crate::{
-    hub::Credit,
     process::{connections::PendingLogin, patience::Patience},
     redis::{
         commands::{Draft, Steps, downgrade},
@@ -32,7 +31,7 @@ use crate::{
     },
     server::{peer::Newcomer, rpc::HELLO_TIMEOUT},
     service::{
-        Caller, Identity, Protocol, Visit,
+        Caller, Identity, Protocol, TakenJobs, Visit,
         budget::{Purpose, Reserved, Usage, Use},
     },
 };
@@ -46,8 +45,7 @@ pub(super) struct Connection<'a> {
     pub(super) backend: Arc<Backend>,
     pub(super) link: Link,
     pub(super) session: Session,
-    /// The bytes that it may [store in the overdraft](super::requeue).
-    pub(super) credit: Credit,
+    pub(super) jobs: TakenJobs,
     /// Cancelled when the member stops.
     pub(super) stopping: CancellationToken,
     /// Tells [`attend`](Self::attend) that a request takes long.
@@ -104,7 +102,7 @@ impl<'a> Connection<'a> {
             backend: Arc::clone(&server.backends.cluster),
             link,
             session,
-            credit: Credit::default(),
+            jobs: TakenJobs::default(),
             stopping,
             patience: Patience::new(CHECK_EVERY),
             caller,

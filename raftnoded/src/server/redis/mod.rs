@@ -28,7 +28,6 @@ mod link;
 mod messages;
 mod outcome;
 mod pipeline;
-mod requeue;
 mod sentinel;
 mod session;
 mod shedding;

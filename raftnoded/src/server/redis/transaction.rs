@@ -314,10 +314,13 @@ impl Connection<'_> {
                 steps,
                 all_or_none: true,
             };
-            let again = self.may_return_job(&run.steps).then(|| run.clone());
+            let again = self.jobs.may_return_job(&run.steps).then(|| run.clone());
             return match (self.submit(run).await, again) {
                 (Err(Failed::Reply(full)), Some(mut run))
-                    if full.is_full() && self.redeem(&run.steps, bytes) =>
+                    if full.is_full()
+                        && self
+                            .jobs
+                            .redeem(&self.server.gateway.service, &run.steps, bytes) =>
                 {
                     run.steps.push(Step::Requeue(Requeue));
                     self.submit(run).await
@@ -384,6 +387,17 @@ impl Connection<'_> {
         let keys: Vec<_> = writes.keys().cloned().collect();
         let found = self.look_up(backend, namespace, &keys).await?;
         check_growth(&space, &writes, &found).map_err(|rejection| Reply::from(&rejection).into())
+    }
+
+    /// Repeats a step that was refused for lack of room, now with the overdraft. Returns its result.
+    pub(super) async fn requeue(&mut self, step: Step) -> Outcome<Option<StepResult>> {
+        let run = Run {
+            steps: vec![step, Step::Requeue(Requeue)],
+            all_or_none: true,
+            ..Run::default()
+        };
+        let results = self.run_all_or_none(run).await?;
+        Ok(results.into_iter().flatten().next())
     }
 }
 

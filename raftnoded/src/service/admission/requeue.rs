@@ -12,12 +12,11 @@
 //! | changes a collection in another way | if the connection has [`Credit`] |
 
 use common::{
-    protocol::{Answer, End, Feature, Mutation, Requeue, Run, Step, StepResult},
+    protocol::{Answer, End, Feature, Mutation, Step, StepResult},
     types::{CollectionKind, Element},
 };
 
-use super::{Outcome, connection::Connection};
-use crate::hub::Credit;
+use crate::{hub::Credit, service::Service};
 
 /// The sender of a step that may store a job, as far as the step shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,13 +69,20 @@ fn rfind<const N: usize>(bytes: &[u8], part: &[u8; N]) -> Option<usize> {
 }
 
 /// Returns whether only a worker sends a step.
-pub(super) fn is_from_worker(step: &Step) -> bool {
+pub(crate) fn is_from_worker(step: &Step) -> bool {
     sender(step) == Some(Sender::Worker)
 }
 
-impl Connection<'_> {
+/// The jobs that a connection has taken, and may put back.
+#[derive(Default)]
+pub(crate) struct TakenJobs {
+    credit: Credit,
+}
+
+impl TakenJobs {
     /// Adds to the credit if the result of a command is a job.
-    pub(super) fn earn(&mut self, result: &StepResult) {
+    #[expect(clippy::wildcard_enum_match_arm, reason = "few results have a job")]
+    pub(crate) fn earn(&mut self, result: &StepResult) {
         let is_of_sidekiq = |job: &[u8]| sidekiq_fields(job).is_some();
         // Sidekiq's workers need no credit, and a job that adds new jobs would fill the overdraft with it. Its
         // scheduler needs credit for the jobs that it has just fetched from a sorted set, and for no others.
@@ -105,7 +111,7 @@ impl Connection<'_> {
     }
 
     /// Returns whether it is worth asking to [`redeem`](Self::redeem) steps.
-    pub(super) fn may_return_job(&self, steps: &[Step]) -> bool {
+    pub(crate) fn may_return_job(&self, steps: &[Step]) -> bool {
         let has_credit = self.credit != Credit::default();
         let may_return =
             |step: &Step| sender(step).is_some() || (has_credit && matches!(step, Step::Mutate(_)));
@@ -113,8 +119,8 @@ impl Connection<'_> {
     }
 
     /// Returns whether refused steps with a size of `bytes` return a job. It spends the credit that they need.
-    pub(super) fn redeem(&mut self, steps: &[Step], bytes: usize) -> bool {
-        let (service, bytes) = (&self.server.gateway.service, bytes as u64);
+    pub(crate) fn redeem(&mut self, service: &Service, steps: &[Step], bytes: usize) -> bool {
+        let bytes = bytes as u64;
         if !self.may_return_job(steps) || !service.has(Feature::NetEffects) {
             return false;
         }
@@ -129,16 +135,5 @@ impl Connection<'_> {
             }
             None => self.credit.spend(0, bytes),
         }
-    }
-
-    /// Repeats a step that was refused for lack of room, now with the overdraft. Returns its result.
-    pub(super) async fn requeue(&mut self, step: Step) -> Outcome<Option<StepResult>> {
-        let run = Run {
-            steps: vec![step, Step::Requeue(Requeue)],
-            all_or_none: true,
-            ..Run::default()
-        };
-        let results = self.run_all_or_none(run).await?;
-        Ok(results.into_iter().flatten().next())
     }
 }

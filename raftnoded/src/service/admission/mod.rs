@@ -8,8 +8,12 @@
 //! [`Shape`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
 //! always judged so, because their requests show no cost.
 //!
+//! A Redis client cannot say that a write returns a job, so [`requeue`] infers it.
+//!
 //! Only memory and disks count here. The quotas of namespaces decide the result of a log entry, so the state machine
 //! checks them.
+
+pub(super) mod requeue;
 
 use common::{
     Error,
