@@ -1,11 +1,11 @@
-//! Tests of `.cargo/test-runner`, which ends a test program that hangs.
+//! Tests of `scripts/test-runner`, which ends a test program that hangs.
 
 use std::process::Command;
 
 use super::cluster::{Run, finish};
 
 fn watch(seconds: &str, script: &str) -> Run {
-    let runner = concat!(env!("CARGO_MANIFEST_DIR"), "/../.cargo/test-runner");
+    let runner = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/test-runner");
     finish(
         Command::new(runner).args([seconds, "sh", "-c", script]),
         None,

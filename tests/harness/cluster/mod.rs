@@ -81,7 +81,7 @@ pub(crate) fn program(name: impl AsRef<Path>) -> PathBuf {
         .join(name);
     assert!(
         path.exists(),
-        "{} is missing: run `cargo build --workspace` first",
+        "{} is missing: run `cargo test` for the whole workspace, which builds it",
         path.display()
     );
     path

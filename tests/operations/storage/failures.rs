@@ -111,6 +111,7 @@ async fn a_failure_on_a_follower_is_an_alarm_until_a_backup_succeeds() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(feature = "cloud"), ignore = "needs the feature cloud")]
 async fn a_failing_or_hanging_schedule_stops_no_other() {
     let shared = tempfile::tempdir().expect("directory");
     let silent = TcpListener::bind("127.0.0.1:0").expect("port");
