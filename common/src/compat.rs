@@ -1,7 +1,7 @@
 //! Understands members of earlier releases.
 //!
-//! Releases up to 0.4 have no [`ProblemCode`]. They send sentences, and search them for words. Their errors cannot gain a
-//! field either. This is the only place that may look for a problem in a text.
+//! Releases up to 0.4 have no [`ProblemCode`]. They send sentences, and search them for words. Their errors cannot gain
+//! a field either. This is the only place that may look for a problem in a text.
 
 use crate::{
     Error,

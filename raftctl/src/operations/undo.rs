@@ -1,7 +1,7 @@
 //! The two steps of an undo: a preview, and a request that does exactly what the preview has shown.
 //!
-//! "The latest change" and "ten minutes ago" mean something else by the time that the user confirms. So a [`Plan`] replaces
-//! them by revisions, and the [pinned](Changes::pin) request fails if it would revert anything newer.
+//! "The latest change" and "ten minutes ago" mean something else by the time that the user confirms. So a [`Plan`]
+//! replaces them by revisions, and the [pinned](Changes::pin) request fails if it would revert anything newer.
 
 use common::{
     Error,

@@ -130,7 +130,6 @@ impl Node {
         let observing = move |member| observe(member, ready.clone());
         let consensus = raft.consensus();
         let observer = restarting("logging elections", consensus, observing);
-
         // Until the end: a backup that is interrupted removes what it has uploaded.
         let _backups = restarting("backups", &self.service, Service::make_backups);
 

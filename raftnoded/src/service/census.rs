@@ -95,7 +95,6 @@ impl Census {
     /// Asks a member over a kept connection.
     async fn ask<T>(
         &self,
-
         member: &Member,
         ask: impl AsyncFnOnce(&mut Observer) -> Result<T, Error>,
     ) -> Option<T> {
@@ -120,7 +119,8 @@ impl Census {
         let report = self.status_of(member, timeout).await;
         self.others.send_modify(|others| {
             if let Some(other) = others.get_mut(&member.id) {
-                (other.asked, other.answered) = (None, Some((Instant::now(), report.is_some())));
+                other.asked = None;
+                other.answered = Some((Instant::now(), report.is_some()));
                 other.report = report.map(Arc::new).or(other.report.take());
             }
         });
@@ -139,7 +139,6 @@ impl Census {
     /// Returns topics with the number of their subscribers in the cluster. A member that is down has none.
     pub(crate) async fn count_subscribers(
         &self,
-
         list: &ListTopics,
     ) -> Result<BTreeMap<Bytes, u64>, Error> {
         let members = self.other_members()?;
@@ -165,7 +164,6 @@ impl Census {
     /// A slow member keeps its earlier status. The caller waits for it only if it would otherwise learn nothing.
     pub(crate) async fn survey(
         self: &Arc<Self>,
-
         is_wanted: impl Fn(&Member) -> bool,
     ) -> Result<Vec<Other>, Error> {
         let requests = self.start_survey(&is_wanted)?;
@@ -196,13 +194,11 @@ impl Census {
     /// Starts the requests that are not running yet. Returns when that of each wanted member began.
     fn start_survey(
         self: &Arc<Self>,
-
         is_wanted: &impl Fn(&Member) -> bool,
     ) -> Result<BTreeMap<NodeId, Instant>, Error> {
         let members = self.other_members()?;
         let mut requests = BTreeMap::new();
         let allowance = self.lifecycle.replica()?.consensus.allowance();
-
         // A pause inflates the allowance for a while, and clients wait for this verdict.
         let timeout = Timeouts::CALL.min(STATUS_TIMEOUT + allowance);
         self.others.send_modify(|others| {

@@ -6,9 +6,6 @@
 //! This is only a shortcut. If anything is in the way, the read goes to the leader: the member lags or fails, the leader
 //! changes or runs release 0.1, or a key has expired and the log does not say so yet.
 
-#[cfg(feature = "failpoints")]
-use crate::process::failpoint::{self, Switch};
-
 use std::{
     sync::{
         Arc,
@@ -24,6 +21,8 @@ use common::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Service, access::Need, read, route::Forwarder};
+#[cfg(feature = "failpoints")]
+use crate::process::failpoint::{self, Switch};
 use crate::{
     process::{overlap::serve_rounds, tasks},
     raft::{Consensus, RaftMember},

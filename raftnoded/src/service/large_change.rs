@@ -38,9 +38,10 @@ pub(super) const POLL_EVERY: Duration = Duration::from_millis(5);
 /// Returns the large changes that this member must run. If the state cannot be read, it stops when it applies the next
 /// entry.
 fn due(replica: &Replica) -> Vec<LargeChange> {
-    match replica.consensus.leads() {
-        true => state_machine::large_changes(&*replica.engine).unwrap_or_default(),
-        false => Vec::new(),
+    if replica.consensus.leads() {
+        state_machine::large_changes(&*replica.engine).unwrap_or_default()
+    } else {
+        Vec::new()
     }
 }
 
@@ -55,7 +56,8 @@ struct Shared {
 
 /// Runs a large change until it is complete, or another member leads. Returns its revision.
 async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
-    let (mut restoring, mut may_copy) = (None, true);
+    let mut restoring = None;
+    let mut may_copy = true;
     while let Some(current) = due(replica).into_iter().find(|it| it.revision == revision) {
         let space = replica.consensus.free_space();
         let step = match current.unplanned() {
@@ -107,7 +109,8 @@ async fn decide<'a>(
     restoring: &mut Option<MutexGuard<'a, ()>>,
 ) -> Result<Decision, Error> {
     let planning = shared.planners.run(|| {
-        let (view, revert) = (replica.engine.bulk_snapshot(), revert.clone());
+        let view = replica.engine.bulk_snapshot();
+        let revert = revert.clone();
         let date = replica.consensus.date().millis();
         move || state_machine::plan_revert(&*view, &revert, date, PIECE_KEYS)
     });
@@ -147,7 +150,8 @@ impl LargeChanges {
             restoring: Mutex::new(()),
             planners: Threads::new(2),
         };
-        let (mut running, mut revisions) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut running = FuturesUnordered::new();
+        let mut revisions = BTreeSet::new();
         while let Some(replica) = self.lifecycle.joined() {
             for large in due(replica)
                 .iter()

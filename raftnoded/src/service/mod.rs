@@ -246,7 +246,6 @@ impl Service {
         Arc::new_cyclic(|own| Self {
             forwarder: Forwarder::new(node.keys.as_deref()),
             follower_reads: OnceLock::new(),
-
             etcd: etcd::Shared::default(),
             scripts: Scripts::new(&node.config.redis_databases.0),
             own: own.clone(),

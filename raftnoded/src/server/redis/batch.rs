@@ -260,7 +260,7 @@ impl Connection<'_> {
     /// Like [`fetch`](Self::fetch), but returns an error that concerns only this command.
     ///
     /// A full cluster rejects a request with any step that adds data. Reads and deletes must still work, so
-    /// the command then runs alone. A worker may also [`requeue`](super::requeue) a job.
+    /// the command then runs alone. A worker may also [`requeue`](crate::service::TakenJobs) a job.
     async fn fetch_or_refuse(
         &mut self,
         work: &mut Work,

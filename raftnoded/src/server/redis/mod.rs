@@ -6,7 +6,6 @@
 //!   [`link`] its socket.
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
 //! - [`attend`]: withdraws the commands of a client that has left. [`shedding`] sends an idle one away.
-//! - [`requeue`]: lets a worker put a job back into a full cluster.
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions. [`sources`] adds the messages of the cluster
 //!   itself, such as those of [`sentinel`].
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].

@@ -139,9 +139,15 @@ impl Line {
     }
 
     fn log(&self) {
-        let (user, token, subject) = (&self.user, &self.token, &self.subject);
-        let (result, revision, omitted) = (&self.result, self.revision, self.omitted);
-        let (from, protocol, action) = (&self.from, self.protocol, self.action);
+        let user = &self.user;
+        let token = &self.token;
+        let subject = &self.subject;
+        let result = &self.result;
+        let revision = self.revision;
+        let omitted = self.omitted;
+        let from = &self.from;
+        let protocol = self.protocol;
+        let action = self.action;
         tracing::info!(target: "audit", user, token, from, protocol, subject, result, revision, omitted, "{action}");
     }
 

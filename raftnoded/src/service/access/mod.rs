@@ -278,9 +278,10 @@ impl Accounts {
             }
         };
         let now = replica.consensus.clock();
-        match account.ends.is_some_and(|ends| ends <= now) {
-            true => Err(unauthenticated("the token has expired")),
-            false => Ok(account),
+        if account.ends.is_some_and(|ends| ends <= now) {
+            Err(unauthenticated("the token has expired"))
+        } else {
+            Ok(account)
         }
     }
 }
@@ -382,7 +383,8 @@ impl Service {
         caller: Caller,
         connection: CancellationToken,
     ) -> Option<AbortOnDropHandle<()>> {
-        let (key, replica) = (caller.key?, Arc::clone(self.lifecycle.joined()?));
+        let key = caller.key?;
+        let replica = Arc::clone(self.lifecycle.joined()?);
         Some(AbortOnDropHandle::new(tokio::spawn(async move {
             replica.raft.keyring().key_revoked(key).await;
             connection.cancel();
@@ -520,14 +522,15 @@ impl Service {
         let QueryReply::Revision(revision) = latest.await? else {
             return Err(internal("the leader replied to another query"));
         };
-        match self
+        if self
             .replica()?
             .consensus
             .wait_for_applied(revision, call.reply_deadline())
             .await
         {
-            true => Ok(()),
-            false => Err(Error::DeadlineExceeded { timeout }),
+            Ok(())
+        } else {
+            Err(Error::DeadlineExceeded { timeout })
         }
     }
 }

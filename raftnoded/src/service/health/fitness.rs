@@ -304,7 +304,8 @@ impl Fitness {
         record.current_at = age
             .and_then(|age| now.checked_sub(age))
             .max(record.current_at);
-        let (leader, unreachable) = (consensus.view().leader, raft.links().unreachable_voters());
+        let leader = consensus.view().leader;
+        let unreachable = raft.links().unreachable_voters();
         let failover = consensus.timeouts().failover();
         let verdict = match record.current_at {
             None => Some(Unfit::Starting),

@@ -80,7 +80,8 @@ impl LatestUsage {
         loop {
             let began = Instant::now();
             if let Some(replica) = self.lifecycle.joined() {
-                let (view, now) = (replica.engine.snapshot(), replica.consensus.clock());
+                let view = replica.engine.snapshot();
+                let now = replica.consensus.clock();
                 let date = replica.consensus.date().millis();
                 let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
                 // If the state cannot be read, the member stops elsewhere.
@@ -99,7 +100,8 @@ fn measure(
     now: u64,
     date: u64,
 ) -> Result<(Usage, Vec<histories::Cut>), StoreError> {
-    let (all, access) = (namespaces(view)?, access_list(view, now)?);
+    let all = namespaces(view)?;
+    let access = access_list(view, now)?;
     let [leases, sessions] = count_leases_and_sessions(view);
     let caches = caches(view)?;
     let nearly_full = all.iter().flat_map(|space| match caches.get(&space.name) {
@@ -165,7 +167,8 @@ fn notices(namespace: &NamespaceInfo) -> Vec<Problem> {
 }
 
 fn alarm(token: &TokenInfo) -> Option<Problem> {
-    let (user, left) = (token.user.as_ref()?, token.remaining?);
+    let user = token.user.as_ref()?;
+    let left = token.remaining?;
     (left <= EXPIRES_SOON && token.ttl > Some(EXPIRES_SOON)).then(|| {
         let id = token.id;
         let message = format!("token {id} of user {user} expires in {}", rounded(left));

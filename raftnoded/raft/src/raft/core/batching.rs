@@ -231,7 +231,7 @@ impl Batcher {
         }
     }
 
-    pub(crate) fn waiting_bytes(&self) -> usize {
+    pub(super) fn waiting_bytes(&self) -> usize {
         self.queue.bytes.load(Relaxed)
     }
 

@@ -1,7 +1,7 @@
 //! The handle of openraft, with the log, the state and the peers that it drives.
 //!
-//! [`Consensus`] answers the questions that every other part has: who leads, who the members are, and what is applied. It
-//! also lends them the layers below. It knows none of those parts, and has none of their state.
+//! [`Consensus`] answers the questions that every other part has: who leads, who the members are, and what is applied.
+//! It also lends them the layers below. It knows none of those parts, and has none of their state.
 
 use std::{
     collections::BTreeMap,
@@ -43,7 +43,7 @@ use crate::{
             log::LogStore,
             machine::{self, Machine, Progress, RaftHandle, files::SnapshotFiles},
         },
-        timing::{Timing, stretch, timeouts::Timeouts},
+        timing::{Timeouts, Timing, stretch},
         types::{
             AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TypeConfig,
             blocking::run_blocking,
@@ -106,7 +106,8 @@ impl Consensus {
         space: Arc<FreeSpace>,
     ) -> Result<Arc<Self>, Failure> {
         let id = settings.member;
-        let (progress, clock) = (machine.progress(), machine.clock());
+        let progress = machine.progress();
+        let clock = machine.clock();
         let peers = Peers::default();
         let timing = Arc::new(Timing::new(id.node, settings.election_timeout));
         log.report_to(Arc::clone(&timing));
@@ -149,9 +150,9 @@ impl Consensus {
         essential("standby connections", standby);
         let date = Date::default();
         let own_log = log.clone();
-
         let new_proof = move || {
-            let (state, context) = (Arc::clone(&context.engine), Arc::clone(&context));
+            let state = Arc::clone(&context.engine);
+            let context = Arc::clone(&context);
             TermProof::new(
                 id.node,
                 own_log.clone(),
@@ -201,10 +202,8 @@ impl Consensus {
     /// that change: until it is complete, the cluster needs a majority of them.
     pub fn members(&self) -> Vec<Member> {
         let metrics = self.server_state();
-        let (committed, latest) = (
-            &metrics.committed_membership_config,
-            &metrics.membership_config,
-        );
+        let committed = &metrics.committed_membership_config;
+        let latest = &metrics.membership_config;
         let configs = committed.membership().get_joint_config();
         let configs = match configs.first() {
             Some(voters) if !voters.is_empty() => configs,
@@ -321,7 +320,8 @@ impl Consensus {
 
     /// Returns whether the date has jumped after the last log entry.
     pub fn has_new_jump(&self) -> bool {
-        let (clock, date) = (&self.clock, &self.date);
+        let clock = &self.clock;
+        let date = &self.date;
         date.has_jumped() && clock.due_jump(clock.now(), date.millis()).is_some()
     }
 
@@ -615,7 +615,7 @@ impl Consensus {
     }
 }
 
-pub(crate) fn start_failure(error: impl std::fmt::Display) -> Failure {
+fn start_failure(error: impl std::fmt::Display) -> Failure {
     let message = format!("cannot start from the log and state on disk: {error}");
     Failure::new(1, message)
 }

@@ -61,9 +61,10 @@ impl Contact {
             metrics.last_applied.map(|id| id.committed_leader_id().term)
                 == Some(metrics.current_term)
         };
-        match self.consensus.leads() && has_taken_over() {
-            true => self.since_quorum(),
-            false => self.freshness.age(self.consensus.applied(), Instant::now()),
+        if self.consensus.leads() && has_taken_over() {
+            self.since_quorum()
+        } else {
+            self.freshness.age(self.consensus.applied(), Instant::now())
         }
     }
 

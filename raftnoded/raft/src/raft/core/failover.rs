@@ -304,9 +304,11 @@ mod tests {
 
     #[test]
     fn the_winner_runs_until_it_has_committed_an_entry() {
-        let (old, won) = (Vote::new_committed(2, 3), Vote::new_committed(3, 1));
+        let old = Vote::new_committed(2, 3);
+        let won = Vote::new_committed(3, 1);
         let deposed = Vote::new(4, 2);
-        let (before, after) = (Some(log_id(2, 7)), Some(log_id(3, 8)));
+        let before = Some(log_id(2, 7));
+        let after = Some(log_id(3, 8));
         for now in [old, won, deposed] {
             assert!(!is_settled(1, &old, &now, before), "{now}");
         }

@@ -78,7 +78,8 @@ impl Keyring {
         if self.consensus.keys().map(Keys::ca) != Some(token.ca()) {
             return false;
         }
-        let (hash, joins) = (token.hash(), kind == TokenKind::Join);
+        let hash = token.hash();
+        let joins = kind == TokenKind::Join;
         // If the state cannot be read, the member stops when it applies the next entry.
         state_machine::has_token(
             &**self.consensus.engine(),

@@ -109,7 +109,8 @@ impl Links {
             .peers()
             .address(to)
             .unwrap_or_else(|| info.peer_address.clone());
-        let (cluster, mut asked) = (self.consensus.id().cluster, Instant::now());
+        let cluster = self.consensus.id().cluster;
+        let mut asked = Instant::now();
         let call = async |request| {
             let called = protocol::call(
                 self.consensus.keys(),
@@ -227,7 +228,7 @@ impl Links {
     }
 
     /// Returns whether one of these voters cannot connect to another one.
-    pub(crate) fn has_broken_link(&self, voters: &BTreeSet<u64>) -> bool {
+    pub(super) fn has_broken_link(&self, voters: &BTreeSet<u64>) -> bool {
         let mut all = voters.iter().map(|id| self.consensus.peers().checks(*id));
         all.any(|it| it.failures >= FAILURES || it.reported.iter().any(|to| voters.contains(to)))
     }

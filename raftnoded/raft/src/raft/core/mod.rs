@@ -1,7 +1,7 @@
 //! Runs openraft: writes, reads and elections.
 //!
-//! [`consensus`] has the handle of openraft. In front of it, [`batching`] queues the writes, and [`reads`] the reads. The
-//! other parts watch it, and each answers one question:
+//! [`consensus`] has the handle of openraft. In front of it, [`batching`] queues the writes, and [`reads`] the reads.
+//! The other parts watch it, and each answers one question:
 //!
 //! | part | question |
 //! | --- | --- |

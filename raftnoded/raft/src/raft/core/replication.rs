@@ -161,9 +161,10 @@ impl Replication {
         voters.retain(|member| member.voter);
         let able = &able & &voters.iter().map(|it| it.id).collect();
         // The members that remain may be unable to elect a leader.
-        match self.links.has_broken_link(&able) {
-            true => 0,
-            false => able.len().saturating_sub(quorum(voters.len())),
+        if self.links.has_broken_link(&able) {
+            0
+        } else {
+            able.len().saturating_sub(quorum(voters.len()))
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{process::failure::Failure, raft::types::MemberId, tls::Keys};
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub member: MemberId,
-    /// See [`NodeInfo::boot`].
+    /// See [`NodeInfo::boot`](crate::raft::NodeInfo::boot).
     pub boot: u64,
     pub client_address: String,
     pub peer_address: String,
@@ -21,7 +21,7 @@ pub struct Settings {
     /// The keys of other members, as last known.
     pub member_keys: Vec<(u64, KeyHash)>,
     pub heartbeat: Duration,
-    /// The lower bound of the election timeout. See [`timing`].
+    /// The lower bound of the election timeout. See [`timing`](crate::raft::timing).
     pub election_timeout: Duration,
     /// How many append requests may be unanswered on one connection.
     pub append_in_flight: usize,

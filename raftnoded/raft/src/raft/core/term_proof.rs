@@ -4,9 +4,9 @@
 //! after the read began. If they are a majority with the leader, and none of them has voted in a later term, that is the
 //! proof. It needs no clock.
 //!
-//! A follower that asks for the read index sends its own term, which suffices with up to three voters. For reads that the
-//! leader serves, a [`TermProof`] asks as few voters as it needs. They answer without openraft, whose heartbeats are most
-//! of the work of a single read.
+//! A follower that asks for the read index sends its own term, which suffices with up to three voters. For reads that
+//! the leader serves, a [`TermProof`] asks as few voters as it needs. They answer without openraft, whose heartbeats
+//! are most of the work of a single read.
 
 use std::sync::Arc;
 
@@ -113,7 +113,7 @@ impl<C: AskTerm> TermProof<C> {
     }
 
     /// Prefers other voters to those that have not answered the last question.
-    pub(crate) fn replace_failed(&mut self) {
+    pub(super) fn replace_failed(&mut self) {
         self.voters.sort_by_key(|voter| voter.has_failed);
         for voter in &mut self.voters {
             voter.has_failed = false;

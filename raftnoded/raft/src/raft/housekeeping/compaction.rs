@@ -60,7 +60,8 @@ impl Compactor {
     /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last
     /// one purged.
     pub(crate) async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
-        let (began, goal) = (Instant::now(), self.consensus.applied());
+        let began = Instant::now();
+        let goal = self.consensus.applied();
         let durable = || self.consensus.progress().durable();
         while durable() <= goal {
             let asked = self.consensus.raft().trigger().snapshot().await;

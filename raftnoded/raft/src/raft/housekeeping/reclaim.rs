@@ -98,14 +98,10 @@ impl Reclaimer {
     pub async fn measure_regularly(self: Arc<Self>) {
         let mut last = 0;
         loop {
-            let (engine, files) = (
-                Arc::clone(self.consensus.engine()),
-                self.consensus.files().clone(),
-            );
-            let (space, is_incremental) = (
-                Arc::clone(self.consensus.free_space()),
-                self.is_incremental(),
-            );
+            let engine = Arc::clone(self.consensus.engine());
+            let files = self.consensus.files().clone();
+            let space = Arc::clone(self.consensus.free_space());
+            let is_incremental = self.is_incremental();
             let counted = space.pending_bytes();
             let unapplied = self
                 .consensus
@@ -135,7 +131,8 @@ impl Reclaimer {
     pub async fn reclaim_regularly(self: Arc<Self>) {
         // The applied index and the size of the state before the last complete pass.
         let mut reclaimed = None;
-        let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
+        let mut ended = Instant::now();
+        let mut took = Duration::ZERO;
         let mut largest = 0;
         loop {
             sleep(CHECK_EVERY).await;
@@ -160,18 +157,17 @@ impl Reclaimer {
             if ended.elapsed() < pause(level, took) {
                 continue;
             }
-            let (applied, size) = (
-                self.consensus.applied(),
-                self.consensus.engine().persist_bytes(),
-            );
+            let applied = self.consensus.applied();
+            let size = self.consensus.engine().persist_bytes();
             if self.consensus.free_space().disk().spare() == 0 {
                 self.shorten_log(durable).await;
             }
             let may_gain = reclaimed.is_none_or(|(index, bytes): (u64, u64)| {
                 let gain = self.consensus.log().bytes_from(durable) + bytes.saturating_sub(size);
-                match self.is_incremental() {
-                    true => applied > index || ended.elapsed() > REPEAT_AFTER,
-                    false => applied > index && gain >= MIN_GAIN,
+                if self.is_incremental() {
+                    applied > index || ended.elapsed() > REPEAT_AFTER
+                } else {
+                    applied > index && gain >= MIN_GAIN
                 }
             });
             // A whole snapshot is worth a try if it barely fits, because nothing else frees space.
@@ -189,7 +185,8 @@ impl Reclaimer {
             took = Duration::ZERO;
             match self.reclaim(applied).await {
                 Ok(()) => {
-                    (reclaimed, took) = (Some((applied, size)), began.elapsed());
+                    reclaimed = Some((applied, size));
+                    took = began.elapsed();
                     sleep(CHECK_EVERY).await;
                     // The log is purged by now, and the disk is measured again.
                     self.voter_space.note_reclaimed(applied);
@@ -258,10 +255,8 @@ impl Reclaimer {
         }
         loop {
             sleep(RESUME_EVERY).await;
-            let (engine, files) = (
-                Arc::clone(self.consensus.engine()),
-                self.consensus.files().clone(),
-            );
+            let engine = Arc::clone(self.consensus.engine());
+            let files = self.consensus.files().clone();
             let disk = self.consensus.free_space().disk();
             let resume = move || -> io::Result<bool> {
                 let bytes = engine.persist_bytes() + MIN_GAIN;
@@ -315,7 +310,8 @@ impl Reclaimer {
             }
             wait(since, "the snapshot").await?;
         }
-        let (mut next, mut since) = (self.consensus.engine().compact(), Instant::now());
+        let mut next = self.consensus.engine().compact();
+        let mut since = Instant::now();
         while let Some(mut compaction) = next {
             if self.consensus.free_space().disk().level() == Level::Exhausted {
                 return Err(io::ErrorKind::StorageFull.into());

@@ -73,15 +73,11 @@ impl Retention {
     }
 
     fn outlook(&mut self, purgeable: Option<u64>) -> Outlook {
-        let (now, written, purged) = (
-            Instant::now(),
-            self.consensus.log().written(),
-            self.consensus.purged(),
-        );
-        let (compaction, segment) = (
-            self.consensus.settings().compaction,
-            self.consensus.log().segment_bytes(),
-        );
+        let now = Instant::now();
+        let written = self.consensus.log().written();
+        let purged = self.consensus.purged();
+        let compaction = self.consensus.settings().compaction;
+        let segment = self.consensus.log().segment_bytes();
         let entries = self
             .consensus
             .log()

@@ -87,18 +87,15 @@ impl VoterSpace {
 
     /// Measures this member.
     pub(crate) fn capacity(&self) -> Capacity {
-        let (disk, memory, applied) = (
-            self.consensus.free_space().disk(),
-            self.consensus.free_space().memory(),
-            self.consensus.applied(),
-        );
+        let disk = self.consensus.free_space().disk();
+        let memory = self.consensus.free_space().memory();
+        let applied = self.consensus.applied();
         let pressure = self.pressure.lock();
         let has_lasted = |since: Option<Instant>| since.is_some_and(|it| it.elapsed() >= GRACE);
-        let (has_tables, free) = (
-            self.consensus.engine().may_block(),
-            disk.free()
-                .saturating_sub(disk.threshold(reserve::EXHAUSTED)),
-        );
+        let has_tables = self.consensus.engine().may_block();
+        let free = disk
+            .free()
+            .saturating_sub(disk.threshold(reserve::EXHAUSTED));
         let of_disk = disk
             .lacking()
             .zip(pressure.reclaimed)
@@ -130,9 +127,12 @@ impl VoterSpace {
 
     /// Returns the last known capacity of each voter. One that is down must still fit when it returns.
     fn capacities(&self) -> Vec<(u64, Capacity)> {
-        let known = |id| match id == self.consensus.node_id() {
-            true => Some((id, self.capacity())),
-            false => Some((id, self.consensus.peers().capacity(id)?)),
+        let known = |id| {
+            if id == self.consensus.node_id() {
+                Some((id, self.capacity()))
+            } else {
+                Some((id, self.consensus.peers().capacity(id)?))
+            }
         };
         let membership = self.consensus.server_state().membership_config;
         membership.voter_ids().filter_map(known).collect()
@@ -167,7 +167,8 @@ impl VoterSpace {
     /// Returns the largest lack that caches and histories can end, and the id of its voter. It must have been measured
     /// after the entry `relieved`. Blocks.
     pub fn lack(&self, relieved: u64) -> Result<Option<(u64, Lack)>, EngineError> {
-        let (lags, mut lacks) = (self.replication.lags(), Vec::new());
+        let lags = self.replication.lags();
+        let mut lacks = Vec::new();
         for (id, capacity) in self.capacities() {
             let lag = lags.iter().find(|lag| lag.id == id);
             if lag.is_some_and(|lag| !self.consensus.peers().is_measured(lag.id)) {

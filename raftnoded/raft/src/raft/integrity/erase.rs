@@ -98,9 +98,10 @@ impl Eraser {
         let mut status = ScrubStatus::default();
         status.scrubbed = progress.erased;
         if erasure.requested > progress.erased {
-            let waiting = match erasure.clean > progress.erased {
-                true => "waiting to start",
-                false => "clearing kept replies and deleted keys",
+            let waiting = if erasure.clean > progress.erased {
+                "waiting to start"
+            } else {
+                "clearing kept replies and deleted keys"
             };
             status.stage = progress.stage.clone().or_else(|| Some(waiting.to_owned()));
             status.problem = progress
@@ -177,9 +178,10 @@ impl Eraser {
 
     async fn renew_files(&self, revision: u64, set_aside: &Path) -> io::Result<()> {
         let needed = self.consensus.log().segment_bytes()
-            + match self.consensus.settings().compaction.incremental {
-                true => self.consensus.state_bytes().min(REWRITE_BYTES),
-                false => self.consensus.engine().memory_bytes(),
+            + if self.consensus.settings().compaction.incremental {
+                self.consensus.state_bytes().min(REWRITE_BYTES)
+            } else {
+                self.consensus.engine().memory_bytes()
             };
         if !self.consensus.free_space().has(needed) {
             let size = needed.div_ceil(1 << 20);
@@ -204,12 +206,13 @@ impl Eraser {
         {
             self.wait_for("a snapshot from the leader", since).await?;
         }
-        let (files, cluster) = (self.consensus.files().clone(), self.consensus.id().cluster);
+        let files = self.consensus.files().clone();
+        let cluster = self.consensus.id().cluster;
         run_blocking(move || files.set_erased(cluster, revision)).await?
     }
 
     /// Replaces all files of the log, without reading them.
-    pub(crate) async fn renew_log(&self) -> io::Result<()> {
+    pub(super) async fn renew_log(&self) -> io::Result<()> {
         let renewed = self.replace_log().await;
         self.pass.lock().stage = None;
         renewed
@@ -217,16 +220,15 @@ impl Eraser {
 
     async fn replace_log(&self) -> io::Result<()> {
         // The engine shows a received snapshot before its installation is complete.
-        let (shown, since) = (
-            state_machine::applied(&**self.consensus.engine()).map_err(io::Error::other)?,
-            Instant::now(),
-        );
+        let shown = state_machine::applied(&**self.consensus.engine()).map_err(io::Error::other)?;
+        let since = Instant::now();
         while shown.is_some_and(|it| self.consensus.applied() < it.index) {
             self.wait_for("a snapshot from the leader", since).await?;
         }
         let log = self.consensus.log().clone();
         let segment = run_blocking(move || log.retire_files()).await??;
-        let (last, since) = (self.consensus.log().last_index(), Instant::now());
+        let last = self.consensus.log().last_index();
+        let since = Instant::now();
         // A new leader may drop the last entries.
         while self.consensus.applied() < last.min(self.consensus.log().last_index()) {
             self.wait_for("the leader", since).await?;
@@ -268,7 +270,8 @@ impl Eraser {
     }
 
     async fn rewrite_engine(&self) -> io::Result<()> {
-        let (mut next, mut since) = (self.consensus.engine().rewrite(), Instant::now());
+        let mut next = self.consensus.engine().rewrite();
+        let mut since = Instant::now();
         while let Some(mut rewrite) = next {
             let step;
             (step, next) = run_blocking(move || (rewrite.step(), Some(rewrite))).await?;

@@ -52,9 +52,10 @@ struct Shortfall {
 impl Shortfall {
     /// Returns the space for another offer. It is less if the leader's data has shrunk.
     fn space_for(self, offered: u64) -> u64 {
-        let share = match offered < self.offered {
-            true => offered as f64 / self.offered as f64,
-            false => 1.0,
+        let share = if offered < self.offered {
+            offered as f64 / self.offered as f64
+        } else {
+            1.0
         };
         offered.max((self.needed as f64 * share) as u64)
     }
@@ -241,7 +242,8 @@ impl SnapshotReceiver {
         connection: &mut SnapshotConnection,
         file: Incoming,
     ) -> Result<TempPath, Failure> {
-        let (from, direction) = (arrival.from, TransferDirection::Receiving);
+        let from = arrival.from;
+        let direction = TransferDirection::Receiving;
         let transfer = self
             .consensus
             .peers()
@@ -262,10 +264,8 @@ impl SnapshotReceiver {
 
     /// Checks a snapshot before openraft sees it, which trusts it.
     async fn verify(&self, path: TempPath) -> Result<(TempPath, SnapshotMeta), Failure> {
-        let (cluster_id, space) = (
-            self.consensus.id().cluster,
-            Arc::clone(self.consensus.free_space()),
-        );
+        let cluster_id = self.consensus.id().cluster;
+        let space = Arc::clone(self.consensus.free_space());
         let verify = move || -> Result<_, Failure> {
             let (header, size) = chunks::verify(&path)?;
             let admitted = space.memory().admit_snapshot(size.records, size.bytes);

@@ -222,7 +222,8 @@ mod tests {
 
     #[test]
     fn a_handover_counts_only_for_the_leader_of_the_term_before() {
-        let (leader, candidate) = (Vote::new_committed(4, 1), Vote::new(5, 2));
+        let leader = Vote::new_committed(4, 1);
+        let candidate = Vote::new(5, 2);
         assert_eq!(handing_over(&candidate, Some(leader)), Some(leader));
         let others = [3, 5, 6].map(|term| Vote::new_committed(term, 3));
         for own in others.into_iter().chain([Vote::new(4, 1)]) {

@@ -1,7 +1,7 @@
 //! Creates the parts of a member, and runs their tasks.
 //!
-//! Each part gets those that it uses as arguments, so [`RaftMember::assemble`] shows all dependencies, and none can form a
-//! cycle.
+//! Each part gets those that it uses as arguments, so [`RaftMember::assemble`] shows all dependencies, and none can
+//! form a cycle.
 
 mod callers;
 mod channels;

@@ -109,7 +109,7 @@ impl PeerServer {
         self.keys.as_deref()
     }
 
-    pub(crate) fn set_phase(&self, phase: Phase) {
+    pub(super) fn set_phase(&self, phase: Phase) {
         *self.phase.write() = phase;
     }
 
@@ -132,7 +132,7 @@ impl PeerServer {
     }
 
     /// Describes this node as it is now.
-    pub(crate) fn node_info(&self) -> NodeInfo {
+    pub(super) fn node_info(&self) -> NodeInfo {
         let mut node = NodeInfo::clone(&self.node);
         match self.phase() {
             Phase::Starting | Phase::Damaged => {}

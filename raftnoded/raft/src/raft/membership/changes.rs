@@ -1,7 +1,7 @@
 //! Commits membership changes, one at a time.
 //!
-//! A change takes its turn, and depends on the membership that it was decided for. openraft rejects it if there is another
-//! one by then. Between requests, the leader takes the next step of the [`plan`](super::plan).
+//! A change takes its turn, and depends on the membership that it was decided for. openraft rejects it if there is
+//! another one by then. Between requests, the leader takes the next step of the [`plan`](super::plan).
 
 use std::{
     collections::{BTreeMap, BTreeSet},

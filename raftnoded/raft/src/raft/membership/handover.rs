@@ -1,6 +1,7 @@
 //! Passes leadership on without waiting for an election timeout.
 //!
-//! The leader names a successor, which runs for leader at once. If that one does not take over in time, the next is tried.
+//! The leader names a successor, which runs for leader at once. If that one does not take over in time, the next is
+//! tried.
 
 use std::{
     collections::BTreeSet,

@@ -1,8 +1,8 @@
 //! Looks for news about the membership that the log does not bring.
 //!
-//! A member that was removed, or whose peers have moved, only notices silence. So it
-//! [asks the other nodes](crate::raft::peer::discovery) while it hears no leader. A member whose own addresses have changed
-//! tells the others until the membership has them.
+//! A member that was removed, or whose peers have moved, only notices silence. So it [asks the other
+//! nodes](crate::raft::peer::discovery) while it hears no leader. A member whose own addresses have changed tells the
+//! others until the membership has them.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -127,7 +127,8 @@ impl Lookout {
             }
             if !addresses.is_empty() {
                 let is_member = |key| self.keyring.is_member_key(key);
-                let (keys, cluster) = (self.consensus.keys(), self.consensus.id().cluster);
+                let keys = self.consensus.keys();
+                let cluster = self.consensus.id().cluster;
                 let nodes = survey(keys, is_member, cluster, addresses, Timeouts::CALL).await;
                 if let Some(reason) =
                     stop_reason(self.consensus.id(), self.consensus.settings().boot, &nodes)
@@ -181,10 +182,8 @@ impl Lookout {
     /// false if the leader rejects them.
     async fn update_own_addresses(&self) -> bool {
         let members = self.consensus.effective_members();
-        let (client, peer) = (
-            &self.consensus.settings().client_address,
-            &self.consensus.settings().peer_address,
-        );
+        let client = &self.consensus.settings().client_address;
+        let peer = &self.consensus.settings().peer_address;
         let outdated = members.get(&self.consensus.node_id()).is_some_and(|known| {
             known.incarnation == self.consensus.id().incarnation
                 && ((&known.client_address, &known.peer_address) != (client, peer)

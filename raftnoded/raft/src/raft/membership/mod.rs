@@ -1,8 +1,8 @@
 //! Membership changes, made by the leader.
 //!
-//! The membership itself has the [`TargetRole`] of each member. A request changes target roles and
-//! addresses. Then every leader works towards them, one step at a time ([`plan`]). So a leader that
-//! dies during a change leaves nothing half done.
+//! The membership itself has the [target role](super::types::TargetRole) of each member. A request changes target roles
+//! and addresses. Then every leader works towards them, one step at a time ([`plan`]). So a leader that dies during a
+//! change leaves nothing half done.
 //!
 //! A node is added as a learner first, and told afterwards. It gets a new id, and votes once it has
 //! caught up.
@@ -14,7 +14,7 @@ pub(crate) mod lookout;
 pub(crate) mod notifier;
 mod plan;
 pub(crate) mod proposals;
-pub(super) mod requests;
+pub(crate) mod requests;
 mod situation;
 pub(crate) mod upgrade;
 

@@ -71,7 +71,8 @@ impl Notifier {
     /// Tells a waiting node that it is a member.
     pub(super) async fn admit(&self, id: u64, info: &MemberInfo) {
         let address = &info.peer_address;
-        let (keys, expected) = (self.consensus.keys(), Expected::member(info));
+        let keys = self.consensus.keys();
+        let expected = Expected::member(info);
         let found = identify(keys, address, expected, Timeouts::CALL);
         let found = found.await.node();
         if !found.is_ok_and(|node| {
@@ -120,13 +121,15 @@ impl Notifier {
                 continue;
             };
             tracing::info!(id, name = info.name, "member removed");
-            let (address, expected) = (info.peer_address.clone(), Expected::member(info));
+            let address = info.peer_address.clone();
+            let expected = Expected::member(info);
             let keys = self.consensus.settings().keys.clone();
             let request = Request::Dismiss(self.join_grant(id, info.incarnation).member);
             tokio::spawn(async move {
                 let until = Instant::now() + DISMISS_FOR;
                 while Instant::now() < until {
-                    let (keys, request) = (keys.as_deref(), request.clone());
+                    let keys = keys.as_deref();
+                    let request = request.clone();
                     let asked = protocol::ask(keys, &address, expected, request, Timeouts::CALL);
                     if asked.await.is_ok() {
                         return;
@@ -138,7 +141,7 @@ impl Notifier {
     }
 
     /// Takes the first two steps for a node that joins.
-    pub(crate) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
+    pub(super) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
         let level = self.required.get().max(self.consensus.level());
         if !Feature::Levels.at_level(level) {
             return Ok(());

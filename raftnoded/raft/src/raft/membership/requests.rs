@@ -433,7 +433,8 @@ impl Requests {
         known: &MemberInfo,
         request: &SetMemberRequest,
     ) -> Result<(), Error> {
-        let (id, name) = (request.id, &known.name);
+        let id = request.id;
+        let name = &known.name;
         let new = |address: &Option<String>, old: &String| address.clone().filter(|it| it != old);
         if let Some(address) = new(&request.peer_address, &known.peer_address) {
             match self.identify_member(&address, known).await {

@@ -27,7 +27,6 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
     };
     let has_caught_up = |id: &u64| {
         let matched = consensus.peers().matched(*id, term);
-
         matched.is_some_and(|last| replication.has_caught_up(last.index()))
     };
     let mut situation = ClusterView {

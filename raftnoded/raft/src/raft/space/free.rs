@@ -9,7 +9,8 @@
 //!
 //! - It rejects entries that add data a little earlier, so that it keeps room for a snapshot.
 //! - The leader's deletes keep no values in a history.
-//! - When the data has shrunk, the leader [sends a snapshot](crate::raft::housekeeping::reclaim) in place of the entries that do not fit.
+//! - When the data has shrunk, the leader [sends a snapshot](crate::raft::housekeeping::reclaim) in place of the
+//!   entries that do not fit.
 
 use std::{
     sync::{

@@ -1,6 +1,6 @@
 //! The invariants of the log, the vote and the snapshot, as assertions.
 //!
-//! Each is checked before the change that could break it. A panic stops this member with sound files, and the others
+//! Each is checked before the change that could break it. A panic leaves the files sound, and the other members
 //! continue. Going on could lose acknowledged writes, or elect two leaders.
 
 use std::cmp::Ordering;

@@ -9,7 +9,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::timeouts::{FARTHEST, SLOWEST, Timeouts};
+use super::{
+    Timeouts,
+    timeouts::{FARTHEST, SLOWEST},
+};
 
 /// A member that has not replied for this long no longer counts. Each link is checked much more often.
 const MEMORY: Duration = Duration::from_secs(10);

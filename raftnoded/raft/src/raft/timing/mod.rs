@@ -8,7 +8,7 @@
 
 mod estimate;
 pub(super) mod stretch;
-pub(super) mod timeouts;
+mod timeouts;
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},

@@ -1,8 +1,8 @@
 //! Checks that the log of this member is a part of the cluster's log: at the start, if a leader contradicts it, and
 //! before a snapshot replaces it.
 //!
-//! It asks the others for one entry, by its [`Mark`]. A command has its date, so two logs that have parted never agree on
-//! a later one.
+//! It asks the others for one entry, by its [`Mark`]. A command has its date, so two logs that have parted never agree
+//! on a later one.
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
@@ -126,8 +126,10 @@ impl LogCheck {
             self.verdicts.set_entry_dispute(BTreeSet::new());
             return true;
         };
-        let (members, question) = (self.verdicts.comparable_members(), Question::Entry(mark));
-        let (mut content, mut lacking) = (vec![self.consensus.node_id()], Vec::new());
+        let members = self.verdicts.comparable_members();
+        let question = Question::Entry(mark);
+        let mut content = vec![self.consensus.node_id()];
+        let mut lacking = Vec::new();
         let mut opponents = BTreeSet::new();
         for (id, answer) in self.verdicts.ask_all(&members, &question, timeout).await {
             match answer {
@@ -153,7 +155,6 @@ impl LogCheck {
         if self.verdicts.set_entry_dispute(opponents.clone()) {
             tracing::error!(index, members = ?opponents, "members differ in their logs");
         }
-
         if self.verdicts.are_majority(&lacking) {
             self.verdicts.condemn(vec![self.consensus.node_id()]).await;
         }
@@ -165,7 +166,8 @@ impl LogCheck {
         let Ok(Some(mark)) = self.consensus.log().mark(self.consensus.applied()).await else {
             return false;
         };
-        let (mut members, question) = (self.consensus.effective_members(), Question::Entry(mark));
+        let mut members = self.consensus.effective_members();
+        let question = Question::Entry(mark);
         members.retain(|id, _| *id == leader);
         let mut answers = self.verdicts.ask_all(&members, &question, TIMEOUT).await;
         match answers.remove(&leader) {

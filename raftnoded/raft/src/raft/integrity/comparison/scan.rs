@@ -197,8 +197,11 @@ impl Scanner {
 
     pub(crate) async fn scan_regularly(self: Arc<Self>) {
         // The scan after the start is repeated until it has met a majority.
-        let (mut is_owed, mut first) = (true, None);
-        let (mut due, mut retry, mut failures) = (Instant::now(), FIRST_RETRY, 0);
+        let mut is_owed = true;
+        let mut first = None;
+        let mut due = Instant::now();
+        let mut retry = FIRST_RETRY;
+        let mut failures = 0;
         loop {
             let is_requested = timeout(CHECK_EVERY, self.scan_requested()).await.is_ok();
             let is_current = self
@@ -228,14 +231,17 @@ impl Scanner {
             }
             self.state.send_modify(|state| {
                 if !is_owed {
-                    (state.has_scanned, state.awaited) = (true, None);
+                    state.has_scanned = true;
+                    state.awaited = None;
                 }
                 state.obstacle = failure.clone().filter(|_| failures >= FAILURES);
-                (state.latest.is_running, state.latest.failure) = (false, failure);
+                state.latest.is_running = false;
+                state.latest.failure = failure;
             });
-            (due, retry) = match is_owed {
-                true => (Instant::now() + retry, INTERVAL.min(retry * 2)),
-                false => (Instant::now() + INTERVAL, FIRST_RETRY),
+            (due, retry) = if is_owed {
+                (Instant::now() + retry, INTERVAL.min(retry * 2))
+            } else {
+                (Instant::now() + INTERVAL, FIRST_RETRY)
             };
         }
     }
@@ -378,9 +384,10 @@ impl Scanner {
         let work = work.max().unwrap_or_default().min(ANSWER_TIMEOUT);
         let awaited = self.state.borrow().awaited;
         let is_awaited = awaited.is_some_and(|since| since.elapsed() < MAX_WAIT);
-        scan.pause = match is_awaited || scan.began.elapsed() < scan.hurry_for {
-            true => work,
-            false => work * PAUSE,
+        scan.pause = if is_awaited || scan.began.elapsed() < scan.hurry_for {
+            work
+        } else {
+            work * PAUSE
         };
         answers
     }

@@ -35,7 +35,8 @@ pub(super) type Members = BTreeMap<u64, MemberInfo>;
 /// Tells the members at some addresses that one of them differs.
 pub async fn announce_difference(keys: Option<&Keys>, member: MemberId, addresses: &[String]) {
     let telling = addresses.iter().map(|address| {
-        let (expected, request) = (Expected::Certified, Request::Differs(member));
+        let expected = Expected::Certified;
+        let request = Request::Differs(member);
         protocol::ask(keys, address, expected, request, Timeouts::CALL)
     });
     join_all(Vec::from_iter(telling)).await;
@@ -100,11 +101,9 @@ impl Verdicts {
             // The sender is in `self`.
             let _ = state.wait_for(|it| it.differing != stored).await;
             let ids = state.borrow().differing.clone();
-            let (files, cluster, copy) = (
-                self.consensus.files().clone(),
-                self.consensus.id().cluster,
-                ids.clone(),
-            );
+            let files = self.consensus.files().clone();
+            let cluster = self.consensus.id().cluster;
+            let copy = ids.clone();
             match run_blocking(move || files.set_differing(cluster, &copy)).await {
                 Ok(Ok(())) => stored = ids,
                 // The verdict stays in memory, and a full disk has its own alarm.
@@ -157,7 +156,8 @@ impl Verdicts {
 
     /// Returns the other members that are not known to differ.
     pub(super) fn comparable_members(&self) -> Members {
-        let (mut members, differing) = (self.consensus.effective_members(), self.differing());
+        let mut members = self.consensus.effective_members();
+        let differing = self.differing();
         members.retain(|id, _| *id != self.consensus.node_id() && !differing.contains(id));
         members
     }
@@ -188,7 +188,8 @@ impl Verdicts {
                 to: self.member_id(*id, info),
                 question: question.clone(),
             };
-            let (address, expected) = (&info.peer_address, Expected::member(info));
+            let address = &info.peer_address;
+            let expected = Expected::member(info);
             let reply =
                 protocol::ask(self.consensus.keys(), address, expected, request, timeout).await;
             let answer = match reply {

@@ -68,10 +68,8 @@ impl Donor {
         mut connection: Connection<SnapshotReply, SnapshotFrame>,
     ) -> io::Result<()> {
         tracing::info!(peer = to, "sending the state to a damaged member");
-        let (view, cluster_id) = (
-            self.consensus.engine().bulk_snapshot(),
-            self.consensus.id().cluster,
-        );
+        let view = self.consensus.engine().bulk_snapshot();
+        let cluster_id = self.consensus.id().cluster;
         // After the view, so that its term is at least that of the leader that committed the state.
         let vote = self
             .consensus

@@ -131,11 +131,9 @@ impl FileCheck {
         {
             return Err(io::Error::other("the disk has no room for a snapshot"));
         }
-        let (files, view, cluster) = (
-            self.consensus.files().clone(),
-            self.consensus.engine().snapshot(),
-            self.consensus.id().cluster,
-        );
+        let files = self.consensus.files().clone();
+        let view = self.consensus.engine().snapshot();
+        let cluster = self.consensus.id().cluster;
         let save = move || {
             let applied = state_machine::applied(&*view).map_err(io::Error::other)?;
             files.save(view, cluster, applied.map_or(0, |it| it.index + 1))
@@ -144,9 +142,11 @@ impl FileCheck {
     }
 
     async fn verify_log(&self) -> io::Result<()> {
-        let (mut next, last) = (Some(0), self.consensus.log().active_segment());
+        let mut next = Some(0);
+        let last = self.consensus.log().active_segment();
         while let Some(segment) = next.filter(|it| *it < last) {
-            let (log, began) = (self.consensus.log().clone(), Instant::now());
+            let log = self.consensus.log().clone();
+            let began = Instant::now();
             next = run_blocking(move || log.verify_after(segment)).await??;
             sleep(began.elapsed() * PAUSE).await;
         }

@@ -84,7 +84,7 @@ impl Upgrade {
     }
 
     /// Returns whether the cluster has a level, and no upgrade waits to be resumed.
-    pub(crate) fn is_at_level(&self, level: FeatureLevel) -> bool {
+    pub(super) fn is_at_level(&self, level: FeatureLevel) -> bool {
         self.consensus.has_level(level.max(self.required.get()))
     }
 
@@ -106,7 +106,7 @@ impl Upgrade {
     }
 
     /// Proposes an entry for which [`Self::is_at_level`] does not hold.
-    pub(crate) async fn propose_during_upgrade(
+    pub(super) async fn propose_during_upgrade(
         &self,
         entry: Vec<u8>,
         interpreter: Option<Box<dyn state_machine::Interpreter>>,
@@ -156,9 +156,10 @@ impl Upgrade {
         })?;
         // Another leader may have added a node. From now on, every leader checks new nodes.
         self.consensus.confirm_leadership().await?;
-        match self.other_members() == others {
-            true => Ok(turn),
-            false => Err(Error::ChangeInProgress { what }),
+        if self.other_members() == others {
+            Ok(turn)
+        } else {
+            Err(Error::ChangeInProgress { what })
         }
     }
 
@@ -172,7 +173,8 @@ impl Upgrade {
     pub(crate) async fn watch_level(self: Arc<Self>) {
         let _attempted = self.attempted.drop_guard_ref();
         while self.consensus.is_running() {
-            let (leader, level) = (self.consensus.leadership().leader(), self.consensus.level());
+            let leader = self.consensus.leadership().leader();
+            let level = self.consensus.level();
             if self.is_at_level(0) || leader.is_some_and(|id| id != self.consensus.node_id()) {
                 self.attempted.cancel();
             }

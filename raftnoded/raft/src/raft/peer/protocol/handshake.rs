@@ -42,7 +42,8 @@ pub enum Channel {
     Watch,
     /// Another [`Hello`], at any later time. Only releases before 0.5 open it.
     Standby,
-    /// One snapshot for the caller, which [repairs](crate::raft::integrity::repair) its state. It must have the entry `index`.
+    /// One snapshot for the caller, which [repairs](crate::raft::integrity::repair) its state. It must have the entry
+    /// `index`.
     State { index: u64 },
 }
 

@@ -127,7 +127,8 @@ fn leads(node: u64, vote: Option<Vote>) -> Option<u64> {
 /// Returns whether a vote may replace another: it is the same, it has a later term, or it confirms
 /// the elected leader.
 fn follows(before: Vote, after: Vote) -> bool {
-    let (old, new) = (before.leader_id, after.leader_id);
+    let old = before.leader_id;
+    let new = after.leader_id;
     before == after
         || new.term > old.term
         || (new.term == old.term && after.committed && !before.committed)

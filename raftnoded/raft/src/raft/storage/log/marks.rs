@@ -72,8 +72,9 @@ impl LogStore {
         }))
     }
 
-    /// Returns the term of an entry that may be purged, and a hash of how that term began. See [`lineage`].
-    pub(crate) fn lineage_of(&self, index: u64) -> Option<(u64, Option<u64>)> {
+    /// Returns the term of an entry that may be purged, and a hash of how that term began.
+    /// See [`lineage`](super::lineage).
+    pub(super) fn lineage_of(&self, index: u64) -> Option<(u64, Option<u64>)> {
         self.state().index.lineage.find(index)
     }
 

@@ -22,9 +22,6 @@ mod read;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "failpoints")]
-use crate::process::failpoint::{self, Switch};
-
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io,
@@ -43,6 +40,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::invariants;
+#[cfg(feature = "failpoints")]
+use crate::process::failpoint::{self, Switch};
 use crate::{
     process::failure::{DATA, Failure},
     raft::{

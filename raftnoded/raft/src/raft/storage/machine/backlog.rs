@@ -59,9 +59,8 @@ mod tests {
     use tokio::sync::watch;
 
     use super::*;
-    use crate::raft::types::codec::size_of;
     use crate::{
-        raft::types::{Proposal, log_id},
+        raft::types::{Proposal, codec::size_of, log_id},
         wal::Options,
     };
 
