@@ -110,8 +110,10 @@ TEST_ONE := $(if $(IS_TIER_2),$(TEST_FULL),cargo test $(QUICK) $(call watched,90
 
 test-one: $(if $(IS_TIER_2),setup-all,setup) ## Run the tests whose names contain NAME (TIER=2 optimizes, and adds the ignored ones)
 	@name=$${NAME:?usage: make test-one NAME=part_of_a_name [TIER=2]}
-	tests=$$($(TEST_ONE) -- --list "$$name")
-	[[ $$tests == *': test'* ]] || { echo "no test has \"$$name\" in its name" >&2; exit 1; }
+	count() { $(TEST_ONE) --quiet -- --list "$$name" "$$@" | awk '/: test$$/ { n++ } END { print n + 0 }'; }
+	found=$$(count)
+	[ "$$found" -gt $(if $(IS_TIER_2),0,"$$(count --ignored)") ] ||
+	  { echo "no test of tier $(TIER) has \"$$name\" in its name$(if $(IS_TIER_2),,; try TIER=2)" >&2; exit 1; }
 	$(TEST_ONE) -- "$$name"
 	$(if $(IS_TIER_2),$(TEST_ONE) --test tests -- --ignored $(SKIP_ON_REQUEST) "$$name")
 
@@ -235,7 +237,7 @@ bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, 
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
 
 reference: setup ## Update the pages on commands, settings and problems from the programs
-	@WRITE_REFERENCE=1 $(MAKE) --no-print-directory test-one NAME=cli::docs::reference
+	@WRITE_REFERENCE=1 cargo test $(MINIMAL) -- cli::docs::reference
 
 screenshots: optimized ## Update the pictures of the README with the real program
 	@cargo test --locked --release -p tests -- --ignored --nocapture cli::pictures::

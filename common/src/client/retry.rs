@@ -69,7 +69,7 @@ impl Retries {
         self.last.is_some()
     }
 
-    /// Returns the error of a request that ends between two attempts, unless there was none.
+    /// Returns the error of a request that ends between two attempts, or `None` if no attempt has failed.
     pub(super) fn give_up(&mut self) -> Option<Error> {
         self.doubt.take().or(self.last.take())
     }
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_with_a_tag_is_repeated_after_a_lost_reply() {
+    fn a_write_that_could_apply_twice_is_not_repeated_after_a_lost_reply() {
         assert_eq!(
             Retries::new(Kind::Once).next(unknown(), EARLY),
             Ok(MIN_BACKOFF)

@@ -138,7 +138,7 @@ pub struct Replica {
     pub cluster_id: u128,
     /// The parts of Raft.
     pub raft: Arc<RaftMember>,
-    /// Their core, which nearly every request needs.
+    /// The consensus of `raft`, which nearly every request needs.
     pub consensus: Arc<Consensus>,
     /// The state.
     pub engine: Arc<dyn Engine>,

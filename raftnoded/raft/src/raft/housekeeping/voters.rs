@@ -80,7 +80,8 @@ impl VoterSpace {
         self.pressure.lock().reclaimed = Some(index);
     }
 
-    /// Notes that the disk cannot get that space back now. Its lack then counts once, and not again for later entries.
+    /// Notes that the disk cannot get the space of deleted data back now. Its lack then counts once, and not again for
+    /// later entries.
     pub(super) fn note_unreclaimed(&self, index: u64) {
         self.pressure.lock().reclaimed.get_or_insert(index);
     }

@@ -53,6 +53,10 @@ impl Channels {
 
     /// Returns whether openraft may see a request.
     fn accepts(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        if has_gap(request) {
+            tracing::warn!("refused entries whose indexes are not consecutive");
+            return false;
+        }
         // The leader pauses as for a full disk, while the comparison finds out who differs.
         if let Some(contradiction) = self.consensus.log().contradiction(request) {
             self.log_check.note_contradiction(contradiction);
@@ -216,9 +220,43 @@ fn new_entries(request: &AppendEntriesRequest<TypeConfig>, last: u64) -> &[Entry
     &entries[entries.partition_point(|entry| entry.log_id.index() <= last)..]
 }
 
+/// Returns whether a request skips or repeats an index. No leader does that, and the log could not store it.
+fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut next = request
+        .prev_log_id
+        .map_or(Some(0), |id| id.index().checked_add(1));
+    for entry in &request.entries {
+        let index = entry.log_id.index();
+        if next != Some(index) {
+            return true;
+        }
+        next = index.checked_add(1);
+    }
+    false
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::types::{Payload, log_id};
+
+    #[test]
+    fn the_entries_of_a_request_must_follow_each_other() {
+        let request = |previous: Option<u64>, indexes: &[u64]| AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: previous.map(|index| log_id(1, index)),
+            entries: Vec::from_iter(indexes.iter().map(|index| Entry {
+                log_id: log_id(1, *index),
+                payload: Payload::Blank,
+            })),
+            leader_commit: None,
+        };
+        assert!(!has_gap(&request(None, &[0, 1])));
+        assert!(!has_gap(&request(Some(5), &[6, 7])));
+        assert!(has_gap(&request(Some(5), &[6, 8])));
+        assert!(has_gap(&request(Some(5), &[7])));
+        assert!(has_gap(&request(Some(u64::MAX), &[0])));
+    }
 
     #[test]
     fn a_handover_counts_only_for_the_leader_of_the_term_before() {
