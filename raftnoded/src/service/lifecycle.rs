@@ -1,4 +1,4 @@
-//! Where a member stands between its start and its stop.
+//! The startup and shutdown state of a member.
 //!
 //! The ports open first, so clients get a reply at once. But there is no [`Replica`] until the member has found its
 //! cluster and opened its data. Until then, errors and the status name the [`Stage`]. At the end, the member *drains*:
