@@ -3,6 +3,7 @@
 //! ```text
 //! snapshot/damage    why the state needs a repair; it exists until the repair ends
 //! snapshot/repairs   the wall-clock times of the latest repairs
+//! db/incoming/       a new RocksDB store, until it is complete
 //! damaged-state/     the files of the state before the last repair
 //! ```
 
@@ -104,6 +105,30 @@ impl DamageFiles {
     /// Deletes the files that were set aside.
     pub(crate) fn discard(&self) -> io::Result<()> {
         remove(&self.aside())
+    }
+
+    /// Returns the data directory of a new RocksDB store. It is on the file system of the old one.
+    pub(crate) fn incoming(&self) -> PathBuf {
+        self.0.join("db/incoming")
+    }
+
+    /// Deletes the new store, if there is one.
+    pub(crate) fn discard_incoming(&self) -> Result<(), Failure> {
+        remove(&self.incoming()).map_err(Failure::io("remove", &self.incoming()))
+    }
+
+    /// Moves the new store into the place of the one that was set aside.
+    pub(crate) fn adopt_incoming(&self) -> Result<(), Failure> {
+        let directory = self.0.join("db");
+        let work = || {
+            for entry in fs::read_dir(self.incoming().join("db"))? {
+                let entry = entry?;
+                fs::rename(entry.path(), directory.join(entry.file_name()))?;
+            }
+            sync(&directory)
+        };
+        work().map_err(Failure::io("move the new files into", &directory))?;
+        self.discard_incoming()
     }
 }
 

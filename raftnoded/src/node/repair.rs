@@ -35,9 +35,9 @@ use crate::{
         thresholds::reserve,
     },
     raft::{
-        MemorySpace, Timeouts,
+        FreeSpace, MemorySpace, Timeouts,
         log::LogStore,
-        machine::files::SnapshotFiles,
+        machine::{SnapshotData, files::SnapshotFiles},
         repair::{Fetch, Fetched, Unfetched, search},
     },
     service::Stage,
@@ -65,13 +65,13 @@ pub(super) async fn damage_found(engine: Option<&dyn Engine>) {
     }
 }
 
-/// Deletes the files that were set aside, after a day or when the disk fills up.
-pub(super) async fn discard_later(files: DamageFiles, disk: Arc<Disk>) {
+/// Deletes the files that were set aside, after a day or when their space is needed.
+pub(super) async fn discard_later(files: DamageFiles, space: Arc<FreeSpace>) {
     let began = Instant::now();
     if !files.aside().exists() {
         return;
     }
-    while began.elapsed() < DAY && disk.level() == Level::Ok {
+    while began.elapsed() < DAY && space.has_ample_disk() {
         sleep(PAUSE).await;
     }
     if let Ok(Err(error)) = spawn_blocking(move || files.discard()).await {
@@ -127,7 +127,7 @@ impl Node {
             );
             return Err(Failure::new(DATA, message));
         }
-        let (store, memory) = (self.identity.store, self.config.max_memory.0);
+        let store = self.identity.store;
         let (aside, disk) = (marks.clone(), Arc::clone(&self.disk));
         if log.is_complete() {
             let bytes = log.disk_bytes();
@@ -137,15 +137,10 @@ impl Node {
             self.peers.set_damaged(true);
             let fetched = self.fetch(damage, membership, files, log).await?;
             self.peers.set_damaged(false);
-            self.report(damage, "loading the state of another member");
-            let (applied, files) = (fetched.applied, files.clone());
+            let applied = fetched.applied;
             let raised = log.raise_term(fetched.term, membership.node_id).await;
             raised.map_err(Failure::log)?;
-            let replace = move || {
-                aside.set_aside(store, has_ample_room(&disk, fetched.bytes))?;
-                load(fetched, &aside, store, memory, &files)
-            };
-            self.blocking(replace).await?;
+            self.replace_state(fetched, files).await?;
             log.continue_after(applied).await.map_err(Failure::log)?;
         }
         marks.count()?;
@@ -166,7 +161,13 @@ impl Node {
         let (keys, disk) = (self.keys.clone(), Arc::clone(&self.disk));
         let limit = self.config.max_memory.0;
         let space = || MemorySpace::new(Arc::new(Memory::new()), limit, memory::available());
+        let (marks, store) = (self.damage_files(), self.identity.store);
+        let open = move || {
+            marks.discard_incoming()?;
+            open::engine(&marks.incoming(), store, limit)
+        };
         let fetch = Fetch {
+            engine: self.blocking(open).await?,
             member: membership.member_id(self.identity.incarnation),
             keys: keys.as_deref(),
             log,
@@ -183,12 +184,36 @@ impl Node {
             Err(Unfetched::Alone) => None,
             Err(Unfetched::Refused(reasons)) => Some(reasons),
         };
+        drop(fetch);
+        self.damage_files().discard_incoming()?;
         self.damage_files().end()?;
         Err(unrepaired(
             damage,
             reasons.as_deref(),
             self.directory.path(),
         ))
+    }
+
+    /// Puts a fetched state in the place of the stored one.
+    async fn replace_state(&self, fetched: Fetched, files: &SnapshotFiles) -> Result<(), Failure> {
+        let (marks, store) = (self.damage_files(), self.identity.store);
+        let (disk, files) = (Arc::clone(&self.disk), files.clone());
+        self.blocking(move || match fetched.data {
+            SnapshotData::Draft(mut draft) => {
+                draft.commit()?;
+                // This closes the new store.
+                drop(draft);
+                marks.set_aside(store, has_ample_room(&disk, 0))?;
+                marks.adopt_incoming()
+            }
+            SnapshotData::File(file) => {
+                marks.set_aside(store, has_ample_room(&disk, files.bytes()))?;
+                let adopted = files.adopt(file, fetched.applied.index + 1);
+                adopted.map_err(Failure::io("write", &files.path()))
+            }
+            SnapshotData::View(_) => unreachable!("a view is never received"),
+        })
+        .await
     }
 
     fn report(&self, damage: &str, stage: &str) {
@@ -201,29 +226,6 @@ impl Node {
 /// Returns whether the damaged files can stay next to a new state of this size.
 fn has_ample_room(disk: &Disk, bytes: u64) -> bool {
     disk.has_room(bytes.saturating_add(disk.threshold(reserve::LOW)))
-}
-
-/// Makes a snapshot the state of a data directory that has none.
-fn load(
-    fetched: Fetched,
-    directory: &DamageFiles,
-    store: Store,
-    memory: u64,
-    files: &SnapshotFiles,
-) -> Result<(), Failure> {
-    if store == Store::Memory {
-        let adopted = files.adopt(fetched.file, fetched.applied.index + 1);
-        return adopted.map_err(Failure::io("write", &files.path()));
-    }
-    let engine = open::engine(&directory.0, store, memory)?;
-    let file = File::open(&fetched.file).map_err(Failure::io("read", &fetched.file))?;
-    let loaded = state_machine::restore(BufReader::new(file), &*engine, None);
-    loaded.map(drop).map_err(|error| {
-        let message =
-            format!("cannot load the state of another member: {error}. A restart tries again");
-        let lacks_space = matches!(error, SnapshotError::Engine(EngineError::Full { .. }));
-        Failure::new(DATA, message).for_lack_of_space(lacks_space)
-    })
 }
 
 /// Returns the failure of a member that has given up. It has `reasons`, unless there is no other member.

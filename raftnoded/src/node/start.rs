@@ -80,9 +80,12 @@ impl Node {
         self.tasks.extend(upkeep::start(&raft, &engine));
         self.tasks
             .extend(raft.spawn_background_tasks(damaged.aside()));
-        let discard = move |disk| repair::discard_later(damaged.clone(), disk);
-        self.tasks
-            .push(restarting("deleting damaged files", &self.disk, discard));
+        let discard = move |space| repair::discard_later(damaged.clone(), space);
+        self.tasks.push(restarting(
+            "deleting damaged files",
+            consensus.free_space(),
+            discard,
+        ));
         self.service.join(Replica {
             cluster_id: membership.cluster_id,
             raft: Arc::clone(&raft),

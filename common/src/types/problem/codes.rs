@@ -87,6 +87,8 @@ codes! {
         /// The disk has no room for a snapshot, so the log grows.
         SnapshotPostponed = "snapshot_postponed", Problem,
             "free disk space";
+        /// The disk has no room for the second copy of the store that a repair or a snapshot from the leader needs.
+        NoRoomForCopy = "no_room_for_copy", Problem, "use a larger disk, or delete keys";
         /// The member starts with a full disk.
         DiskFullAtStart = "disk_full_at_start", Problem,
             "free some disk space";

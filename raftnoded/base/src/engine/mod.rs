@@ -106,6 +106,16 @@ pub trait Engine: Reader {
         records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
     ) -> Result<(), ReplaceError>;
 
+    /// Begins a [`replace`](Self::replace) in two steps, if the engine has files. Writes continue between them.
+    fn draft(self: Arc<Self>) -> Option<Box<dyn Draft>> {
+        None
+    }
+
+    /// Returns the free disk space that a draft with the current content would take, approximately. Blocks.
+    fn draft_bytes(&self) -> u64 {
+        0
+    }
+
     /// Frees the memory of the records whose keys start with one of these bytes, ahead of a
     /// [`replace`](Self::replace). Until then, reading them may fail with [`EngineError::Released`].
     fn release(&self, _first_bytes: Range<u8>) {}
@@ -157,6 +167,18 @@ pub trait Engine: Reader {
 
     /// Returns the bytes of the engine's files, approximately.
     fn disk_bytes(&self) -> u64;
+}
+
+/// The next content of an engine. Its files are deleted unless it is committed. Both methods block.
+pub trait Draft: Send + Sync {
+    /// Stores all records durably.
+    fn load(
+        &mut self,
+        records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+    ) -> Result<(), ReplaceError>;
+
+    /// Replaces the content of the engine with the loaded records, atomically and durably.
+    fn commit(&mut self) -> Result<(), EngineError>;
 }
 
 /// See [`Engine::rewrite`]. It does not block reads or writes.

@@ -80,13 +80,13 @@ pub mod snapshot {
 
     /// The share of the free space that a snapshot from the leader may take.
     pub const ROOM: Share = share(3, 4);
-    /// The same for RocksDB, which builds its tables while the received file exists.
-    pub const ROOM_WITH_TABLES: Share = share(1, 2);
+    /// The free space that a copy of RocksDB needs, as a share of its tables. Those of another member may be larger.
+    pub const COPY: Share = share(9, 8);
     /// With this multiple of its size free, a snapshot may be written slowly, and the previous one freed slowly.
     pub const AMPLE_ROOM: Share = share(3, 1);
     /// A snapshot that did not fit is worth another try after the data has shrunk by this share.
     pub const SHRINKAGE: Share = share(1, 32);
-    /// The same for RocksDB. It needs the room twice, so the log is its better chance for longer.
+    /// The same for RocksDB. Its old tables stay until the new ones are complete, so the log is its better chance for longer.
     pub const SHRINKAGE_WITH_TABLES: Share = share(1, 2);
 }
 

@@ -157,7 +157,7 @@ pub use refusal::{Refusal, Reply, StoreError, StoredReply};
 pub use snapshot::digest::{Digest, digest, hash, hash_bytes};
 pub use snapshot::{
     CopyError, Excerpt, FormatError, Header, SnapshotError, SnapshotWriter, Successor, Summary,
-    copy_as, level_of_snapshot, records_of, restore, restore_as, verify,
+    copy_as, level_of_snapshot, load_draft, records_of, restore, restore_as, verify,
 };
 pub use store::net::NetEffect;
 

@@ -43,6 +43,7 @@
 mod directory;
 mod handle;
 mod recent;
+mod replacement;
 mod resume;
 mod rewrite;
 mod salvage;
@@ -50,18 +51,19 @@ mod salvage;
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use ::rocksdb as rdb;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Aborted, Engine, EngineError, Reader, Record, ReplaceError, Rewrite, Scan, Slice, View, Writes,
-    is_empty_range,
+    Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError, Rewrite, Scan, Slice, View,
+    Writes, is_empty_range,
 };
-use crate::process::{disk::Capacity, open_files::Files};
+use crate::process::{disk::Capacity, open_files::Files, thresholds::snapshot};
 use directory::Directory;
 use handle::{Handle, Pinned, Rows, Usage};
+use replacement::Replacement;
 use rewrite::{Compactor, Goal};
 
 /// The most memtables: one is written to, the others are being flushed.
@@ -89,8 +91,6 @@ const LEVEL_1_TABLES: u64 = 4;
 const COMPACTION_TABLES: u64 = 16;
 /// The maximum size of the header of a batch, and of the header of each record.
 const BATCH_OVERHEAD: usize = 12;
-/// The size of a batch when a snapshot is loaded.
-const LOAD_BATCH_BYTES: usize = 4 << 20;
 
 pub struct RocksDb {
     directory: Directory,
@@ -98,7 +98,9 @@ pub struct RocksDb {
     sizes: Sizes,
     current: RwLock<Arc<Handle>>,
     /// Locked during every change, so that a replacement loses no write.
-    writer: Mutex<Writer>,
+    writer: Arc<Mutex<()>>,
+    /// The `N` of the next directory.
+    next_generation: AtomicU64,
     stopped: AtomicBool,
 }
 
@@ -140,11 +142,6 @@ impl Sizes {
     }
 }
 
-struct Writer {
-    /// The `N` of the current directory.
-    generation: u64,
-}
-
 impl RocksDb {
     pub fn open(path: &Path) -> Result<Self, EngineError> {
         Self::open_within(path, u64::MAX)
@@ -168,7 +165,8 @@ impl RocksDb {
             cache,
             sizes,
             current: RwLock::new(Arc::new(handle)),
-            writer: Mutex::new(Writer { generation }),
+            writer: Arc::default(),
+            next_generation: AtomicU64::new(generation + 1),
             stopped: AtomicBool::new(false),
         })
     }
@@ -191,42 +189,6 @@ impl RocksDb {
         }
         result
     }
-
-    /// Loads records into a new database and syncs it.
-    fn load(
-        &self,
-        generation: u64,
-        records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
-    ) -> Result<Handle, ReplaceError> {
-        self.directory.remove(generation)?;
-        let handle = Handle::open(
-            &options(&self.cache, self.sizes)?,
-            self.directory.database(generation),
-            self.sizes.recent,
-        )?;
-        let loaded = fill(&handle, records);
-        if loaded.is_err() {
-            handle.make_obsolete();
-        }
-        loaded.map(|()| handle)
-    }
-}
-
-fn fill(
-    handle: &Handle,
-    records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
-) -> Result<(), ReplaceError> {
-    let mut batch = rdb::WriteBatch::default();
-    for record in records {
-        let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
-        batch.put(&key, &value);
-        if batch.size_in_bytes() >= LOAD_BATCH_BYTES {
-            handle.write(std::mem::take(&mut batch))?;
-        }
-    }
-    handle.write(batch)?;
-    handle.flush()?;
-    Ok(())
 }
 
 impl Reader for RocksDb {
@@ -296,23 +258,20 @@ impl Engine for RocksDb {
         &self,
         records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
     ) -> Result<(), ReplaceError> {
-        let mut writer = self.writer.lock();
-        self.check()?;
-        let generation = writer.generation + 1;
-        let fresh = self.load(generation, records)?;
-        if let Err(error) = self.directory.switch(generation) {
-            // The rename may be durable or not. So both directories stay, and nothing more is
-            // written.
-            return self.stop_on_error(Err(error)).map_err(ReplaceError::Engine);
-        }
-        writer.generation = generation;
-        let old = {
-            let mut current = self.current.write();
-            std::mem::replace(&mut *current, Arc::new(fresh))
-        };
-        // The last view deletes the files.
-        old.make_obsolete();
-        Ok(())
+        let mut replacement = Replacement::new(self);
+        replacement.load(records)?;
+        Ok(replacement.commit()?)
+    }
+
+    fn draft(self: Arc<Self>) -> Option<Box<dyn Draft>> {
+        Some(Box::new(Replacement::new(self)))
+    }
+
+    fn draft_bytes(&self) -> u64 {
+        let live = self.handle().number(rdb::properties::LIVE_SST_FILES_SIZE);
+        // All other files belong to a draft or a compaction, and have only borrowed their space.
+        let borrowed = self.disk_bytes().saturating_sub(live);
+        snapshot::COPY.of(live).saturating_sub(borrowed)
     }
 
     fn rewrite(&self) -> Option<Box<dyn Rewrite>> {

@@ -102,6 +102,13 @@ impl Reclaimer {
             let files = self.consensus.files().clone();
             let space = Arc::clone(self.consensus.free_space());
             let is_incremental = self.is_incremental();
+            let has_peers = self
+                .consensus
+                .server_state()
+                .membership_config
+                .nodes()
+                .count()
+                > 1;
             let counted = space.pending_bytes();
             let unapplied = self
                 .consensus
@@ -117,6 +124,7 @@ impl Reclaimer {
                 };
                 let bytes = engine.persist_bytes().saturating_sub(taken);
                 space.keep_store_room(bytes, engine.compaction_bytes());
+                space.set_copy_bytes(if has_peers { engine.draft_bytes() } else { 0 });
                 space.settle_pending(counted, unapplied);
                 began.elapsed()
             });

@@ -107,11 +107,7 @@ impl VoterSpace {
                 is_urgent: disk.level() == Level::Full,
                 has_lasted: has_lasted(pressure.disk_since),
                 headroom: disk.threshold(reserve::CACHE_HEADROOM),
-                snapshot_room: if has_tables {
-                    snapshot::ROOM_WITH_TABLES.of(free)
-                } else {
-                    snapshot::ROOM.of(free)
-                },
+                snapshot_room: snapshot::ROOM.of(free),
                 index,
             });
         let of_process = memory

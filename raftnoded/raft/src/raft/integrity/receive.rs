@@ -11,7 +11,6 @@ use common::{
 use futures::{SinkExt, StreamExt};
 use openraft::storage::Snapshot;
 use parking_lot::Mutex;
-use tempfile::TempPath;
 
 use super::comparison::entry::LogCheck;
 use crate::{
@@ -20,9 +19,8 @@ use crate::{
         core::consensus::Consensus,
         peer::{
             protocol::{SnapshotFrame, SnapshotReply},
-            snapshot::chunks::{self, Broken},
+            snapshot::intake::{self, Broken, Received},
         },
-        storage::machine::{SnapshotData, files::Incoming},
         types::{
             SnapshotMeta, Vote, blocking::run_blocking, codec::decode_applied_members, log_id,
         },
@@ -42,7 +40,7 @@ struct Refusal {
     shortfall: Option<Shortfall>,
 }
 
-/// The disk space that a snapshot has turned out to need. An offer may be far lower, because RocksDB compresses.
+/// The disk space that a snapshot has turned out to need. An offer may be far lower, if only the leader has RocksDB.
 #[derive(Clone, Copy)]
 struct Shortfall {
     offered: u64,
@@ -96,12 +94,16 @@ struct Arrival {
     vote: Vote,
     offered: u64,
     received: u64,
+    /// The free disk space at its beginning.
+    free: u64,
 }
 
 impl Arrival {
     /// Returns the failure for a disk that is full before the end. The next attempt needs notably more room.
     fn overflow(&self) -> Failure {
-        Failure::NoSpace(self.offered.max(self.received + self.received / 4))
+        // RocksDB compresses, so it may store far less than it receives.
+        let stored = self.received.min(self.free);
+        Failure::NoSpace(self.offered.max(stored + stored / 4))
     }
 }
 
@@ -143,6 +145,7 @@ impl SnapshotReceiver {
             vote: vote.into(),
             offered: bytes,
             received: 0,
+            free: self.consensus.free_space().disk().free(),
         };
         let failure = match self.receive_snapshot(&mut arrival, &mut connection).await {
             Ok(vote) => {
@@ -192,7 +195,7 @@ impl SnapshotReceiver {
         });
     }
 
-    /// Receives a snapshot into a file, verifies and installs it.
+    /// Receives, verifies and installs a snapshot.
     async fn receive_snapshot(
         &self,
         arrival: &mut Arrival,
@@ -210,19 +213,11 @@ impl SnapshotReceiver {
         if self.log_check.would_lose_writes(arrival.from).await {
             return Err(Failure::Differs);
         }
-        let files = self.consensus.files().clone();
-        let file = run_blocking(move || files.incoming()).await??;
         tracing::info!(bytes, "receiving a snapshot");
-        let path = self.receive_chunks(arrival, connection, file).await?;
-        let (path, meta) = self.verify(path).await?;
-        // A store on disk is built while the file exists. It may compress as well as that of the leader.
-        let store = arrival.received.min(bytes);
-        if self.consensus.engine().may_block() && !self.has_space(store).await? {
-            return Err(Failure::NoSpace(arrival.received + store));
-        }
+        let received = self.receive_chunks(arrival, connection).await?;
         let snapshot = Snapshot {
-            meta,
-            snapshot: SnapshotData::File(path),
+            meta: self.check(&received)?,
+            snapshot: received.data,
         };
         let installed = self
             .consensus
@@ -240,8 +235,7 @@ impl SnapshotReceiver {
         &self,
         arrival: &mut Arrival,
         connection: &mut SnapshotConnection,
-        file: Incoming,
-    ) -> Result<TempPath, Failure> {
+    ) -> Result<Received, Failure> {
         let from = arrival.from;
         let direction = TransferDirection::Receiving;
         let transfer = self
@@ -253,9 +247,12 @@ impl SnapshotReceiver {
             transfer.add(bytes);
         };
         let space = Arc::clone(self.consensus.free_space());
+        let has_room = move || space.has(0);
+        let draft = Arc::clone(self.consensus.engine()).draft();
+        let files = self.consensus.files().clone();
         // The leader decides when a transfer takes too long.
-        let has_room = move |_: u64| space.has(0);
-        let received = chunks::receive(connection, file, Duration::MAX, has_room, count).await;
+        let received =
+            intake::receive(connection, draft, files, Duration::MAX, has_room, count).await;
         received.map_err(|broken| match broken {
             Broken::Connection(error) => Failure::Connection(error),
             Broken::File(error) => Failure::Other(error),
@@ -263,26 +260,19 @@ impl SnapshotReceiver {
     }
 
     /// Checks a snapshot before openraft sees it, which trusts it.
-    async fn verify(&self, path: TempPath) -> Result<(TempPath, SnapshotMeta), Failure> {
-        let cluster_id = self.consensus.id().cluster;
-        let space = Arc::clone(self.consensus.free_space());
-        let verify = move || -> Result<_, Failure> {
-            let (header, size) = chunks::verify(&path)?;
-            let admitted = space.memory().admit_snapshot(size.records, size.bytes);
-            admitted.map_err(Failure::NoMemory)?;
-            let Some(membership) = header
-                .membership
-                .filter(|_| header.cluster_id == cluster_id)
-            else {
-                return Err(io::Error::other("it is of another cluster").into());
-            };
-            let meta = SnapshotMeta {
-                last_log_id: header.applied.map(|at| log_id(at.term, at.index)),
-                last_membership: decode_applied_members(&membership)?.membership,
-            };
-            Ok((path, meta))
+    fn check(&self, Received { header, size, .. }: &Received) -> Result<SnapshotMeta, Failure> {
+        let memory = self.consensus.free_space().memory();
+        memory
+            .admit_snapshot(size.records, size.bytes)
+            .map_err(Failure::NoMemory)?;
+        let is_ours = header.cluster_id == self.consensus.id().cluster;
+        let Some(membership) = header.membership.as_ref().filter(|_| is_ours) else {
+            return Err(io::Error::other("it is of another cluster").into());
         };
-        run_blocking(verify).await?
+        Ok(SnapshotMeta {
+            last_log_id: header.applied.map(|at| log_id(at.term, at.index)),
+            last_membership: decode_applied_members(membership)?.membership,
+        })
     }
 }
 

@@ -72,6 +72,8 @@ pub struct FreeSpace {
     store_waits: AtomicBool,
     /// The disk space that the next snapshot or flush takes.
     persist_bytes: AtomicU64,
+    /// The disk space that a second copy of the store takes.
+    copy_bytes: AtomicU64,
     /// The disk space that accepted entries are going to take, and that the last measurement lacks.
     pending_bytes: AtomicU64,
     /// The size of the last installed snapshot while the disk has no room for entries, and `u64::MAX` otherwise.
@@ -100,6 +102,7 @@ impl FreeSpace {
             snapshot_postponed: AtomicBool::new(false),
             store_waits: AtomicBool::new(false),
             persist_bytes: AtomicU64::new(0),
+            copy_bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
             futile_snapshot: AtomicU64::new(u64::MAX),
         })
@@ -333,6 +336,8 @@ impl FreeSpace {
             found.push(problem);
         } else if self.disk_level() == Level::Low {
             found.push(problems::disk_low(&self.disk));
+        } else if let Some(needed) = self.lacks_for_copy() {
+            found.push(problems::no_room_for_copy(&self.disk, needed));
         }
         found.extend(self.memory.low());
         let waiting = self.log.waiting();
@@ -343,6 +348,21 @@ impl FreeSpace {
             found.push(problems::snapshot_postponed(&self.disk));
         }
         found
+    }
+
+    /// Returns the required free space if the store could not be replaced by that of another member.
+    fn lacks_for_copy(&self) -> Option<u64> {
+        let needed = self.copy_bytes.load(Relaxed) + self.disk.threshold(reserve::EXHAUSTED);
+        (self.disk.free() < needed).then_some(needed)
+    }
+
+    /// Returns whether the disk has all the room that this member may need.
+    pub fn has_ample_disk(&self) -> bool {
+        self.disk.level() == Level::Ok && self.lacks_for_copy().is_none()
+    }
+
+    pub(crate) fn set_copy_bytes(&self, bytes: u64) {
+        self.copy_bytes.store(bytes, Relaxed);
     }
 
     pub(crate) fn set_snapshot_postponed(&self, postponed: bool) {

@@ -30,6 +30,15 @@ pub(super) fn snapshot_postponed(disk: &Disk) -> Problem {
     with_figures(ProblemCode::SnapshotPostponed, what, disk)
 }
 
+pub(super) fn no_room_for_copy(disk: &Disk, needed: u64) -> Problem {
+    let message = format!(
+        "a repair or a snapshot from the leader would not fit: it needs {} of disk space, and {} are free",
+        ByteSize(needed),
+        ByteSize(disk.free())
+    );
+    Problem::new(ProblemCode::NoRoomForCopy, message)
+}
+
 pub(super) fn disk_hangs(waiting: Duration) -> Problem {
     let seconds = waiting.as_secs();
     let message = format!("the disk hangs: a write to the log has taken {seconds} s so far");

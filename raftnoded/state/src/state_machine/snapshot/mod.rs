@@ -25,7 +25,7 @@ use common::{
     types::FeatureLevel,
 };
 
-use crate::engine::{Aborted, Engine, EngineError, Reader, Record, ReplaceError};
+use crate::engine::{Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError};
 use crate::state_machine::commands::schedule;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals::{SUPPORTED_LEVEL, applied, membership};
@@ -144,7 +144,21 @@ pub fn restore(
         return Err(SnapshotError::ForeignCluster { expected, found });
     }
     let header = reader.header().clone();
-    fill(reader, engine, &header, |record| record)
+    fill(reader, &header, Ok, |records| engine.replace(records))
+}
+
+/// Checks a snapshot as [`verify`] does, and loads it into a draft.
+///
+/// # Errors
+/// [`SnapshotError`]. The draft is then useless.
+pub fn load_draft(
+    stream: impl Read,
+    draft: &mut dyn Draft,
+) -> Result<(Header, Summary), SnapshotError> {
+    let reader = read(stream)?;
+    let header = reader.header().clone();
+    let check = |record: Record| check_record(&record.0, &record.1).map(|()| record);
+    fill(reader, &header, check, |records| draft.load(records))
 }
 
 /// A new cluster that starts with the state of another one. Its schedules are paused.
@@ -178,38 +192,40 @@ pub fn restore_as(
     engine: &dyn Engine,
     successor: &Successor,
 ) -> Result<Summary, SnapshotError> {
-    let change = |record| successor.adapt(record);
-    fill(read(stream)?, engine, &successor.header, change).map(|(_, summary)| summary)
+    let change = |record| Ok(successor.adapt(record));
+    fill(read(stream)?, &successor.header, change, |records| {
+        engine.replace(records)
+    })
+    .map(|(_, summary)| summary)
 }
 
 fn fill(
     mut reader: SnapshotReader<impl Read>,
-    engine: &dyn Engine,
     header: &Header,
-    change: impl Fn(Record) -> Record,
+    change: impl Fn(Record) -> Result<Record, FormatError>,
+    load: impl FnOnce(&mut dyn Iterator<Item = Result<Record, Aborted>>) -> Result<(), ReplaceError>,
 ) -> Result<(Header, Summary), SnapshotError> {
     let mut invalid = None;
     let mut records = records_of(header)
         .into_iter()
         .map(Ok)
         .chain((&mut reader).map(|record| {
-            let record = record.map(|(key, value)| change((key[..].into(), value)));
+            let record = record.and_then(|(key, value)| change((key[..].into(), value)));
             record.map_err(|error| {
                 invalid = Some(error);
                 Aborted
             })
         }));
-    let replaced = engine.replace(&mut records);
+    let replaced = load(&mut records);
     drop(records);
     match (replaced, invalid) {
         (_, Some(error)) => Err(error.into()),
         (Ok(()), None) => Ok(reader.finish()?),
         (Err(ReplaceError::Engine(error)), None) => Err(error.into()),
         // The source aborts only with an error, so this is a bug of the engine.
-        (Err(ReplaceError::Aborted), None) => Err(EngineError::Stopped {
-            engine: engine.name(),
+        (Err(ReplaceError::Aborted), None) => {
+            Err(EngineError::Stopped { engine: "storage" }.into())
         }
-        .into()),
     }
 }
 

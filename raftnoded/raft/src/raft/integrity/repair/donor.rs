@@ -77,7 +77,10 @@ impl Donor {
             .vote()
             .ok_or(io::ErrorKind::NotFound)?
             .into();
-        let bytes = self.consensus.state_bytes();
+        let bytes = self
+            .consensus
+            .progress()
+            .offered_bytes(&**self.consensus.engine());
         chunks::send_in_time(&mut connection, SnapshotFrame::Begin { vote, bytes }).await?;
         chunks::send(&mut connection, view, cluster_id, |_| Ok(())).await
     }

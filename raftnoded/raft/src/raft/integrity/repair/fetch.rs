@@ -2,12 +2,14 @@
 
 use std::{io, sync::Arc, time::Duration};
 
+use bytesize::ByteSize;
 use common::transport::{Connection, describe_io_error};
 use futures::StreamExt;
 use tempfile::TempPath;
 use tokio::time::timeout;
 
 use crate::{
+    engine::Engine,
     process::disk::Disk,
     raft::{
         peer::{
@@ -15,10 +17,13 @@ use crate::{
                 self, Answer, Channel, Expected, NodeInfo, Question, Reply, Request, SnapshotFrame,
                 SnapshotReply,
             },
-            snapshot::chunks::{self, Broken},
+            snapshot::intake::{self, Broken, Received},
         },
         space::memory::MemorySpace,
-        storage::{log::LogStore, machine::files::SnapshotFiles},
+        storage::{
+            log::LogStore,
+            machine::{SnapshotData, files::SnapshotFiles},
+        },
         types::{MemberId, Vote, blocking::run_blocking},
     },
     state_machine::Position,
@@ -40,13 +45,15 @@ pub struct Fetch<'a> {
     pub disk: &'a Arc<Disk>,
     /// Its memory, if that must hold the state.
     pub memory: Option<MemorySpace>,
+    /// An empty engine of the kind that gets the state.
+    pub engine: Arc<dyn Engine>,
 }
 
-/// A verified snapshot in a synced file.
+/// A verified snapshot on disk.
 pub struct Fetched {
-    pub file: TempPath,
+    pub data: SnapshotData,
     pub applied: Position,
-    pub bytes: u64,
+
     /// The term of the sender.
     pub term: u64,
 }
@@ -150,15 +157,27 @@ impl Fetch<'_> {
             return Err(Obstacle::passing("it has sent no header"));
         };
         let (files, disk, mut received) = (self.files.clone(), Arc::clone(self.disk), 0);
-        let file = run_blocking(move || files.incoming()).await??;
-        let has_room = move |written: u64| disk.has_room(bytes.saturating_sub(written));
+        if !disk.has_room(bytes) {
+            return Err(Obstacle::passing(format!(
+                "the disk of this member has no space for its {}",
+                ByteSize(bytes)
+            )));
+        }
+        let has_room = move || disk.has_room(0);
         let count = |chunk: usize| {
             received += chunk as u64;
             report(received);
         };
-        let file = chunks::receive(&mut connection, file, FRAME_TIMEOUT, has_room, count).await?;
-        let verify = move || chunks::verify(&file).map(|verified| (file, verified));
-        let (file, (header, size)) = run_blocking(verify).await??;
+        let draft = Arc::clone(&self.engine).draft();
+        let Received { data, header, size } = intake::receive(
+            &mut connection,
+            draft,
+            files,
+            FRAME_TIMEOUT,
+            has_room,
+            count,
+        )
+        .await?;
         let is_usable = |it: &Position| header.cluster_id == from.cluster && it.index >= index;
         let Some(applied) = header.applied.filter(is_usable) else {
             return Err(Obstacle::passing(
@@ -170,9 +189,8 @@ impl Fetch<'_> {
             admitted.map_err(Obstacle::lasting)?;
         }
         Ok(Fetched {
-            file,
+            data,
             applied,
-            bytes: size.bytes,
             term: Vote::from(vote).leader_id.term.max(applied.term),
         })
     }

@@ -6,4 +6,5 @@
 //! all other failures.
 
 pub(crate) mod chunks;
+pub(crate) mod intake;
 mod send;

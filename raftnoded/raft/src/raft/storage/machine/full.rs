@@ -3,7 +3,7 @@
 //! The member must not skip an entry, and openraft stops at an error. During the wait, the log keeps the entries. The
 //! member counts as exhausted, so that it gets no more of them.
 
-use std::{error::Error, io, iter, sync::atomic::Ordering, thread, time::Duration};
+use std::{error::Error, io, sync::atomic::Ordering, thread};
 
 use super::Progress;
 use crate::{
@@ -11,15 +11,6 @@ use crate::{
     process::disk::{RETRY_EVERY, is_disk_full, may_get_space},
     state_machine::SnapshotError,
 };
-
-/// How often the installation of a snapshot is repeated. The pauses add up to about a minute.
-const INSTALL_RETRIES: u32 = 7;
-
-/// Returns the pauses between the installations of a snapshot, each of which fills the disk. After the last one, the
-/// member restarts with its old state, so that it can take a smaller snapshot.
-pub(super) fn install_pauses() -> impl Iterator<Item = Duration> {
-    (0..INSTALL_RETRIES).map(|retry| RETRY_EVERY * (1 << retry))
-}
 
 /// Returns whether an error of a file or of the engine only means that there was no space.
 pub(super) fn lacks_space(error: &io::Error) -> bool {
@@ -63,25 +54,16 @@ impl Progress {
     }
 
     /// Repeats a change of the engine until the disk has space for it. Blocks.
-    pub(super) fn with_space<T>(&self, change: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-        self.with_space_after(iter::repeat(RETRY_EVERY), change)
-    }
-
-    /// Like [`with_space`](Self::with_space), but gives up after these pauses.
-    pub(super) fn with_space_after<T>(
-        &self,
-        mut pauses: impl Iterator<Item = Duration>,
-        mut change: impl FnMut() -> io::Result<T>,
-    ) -> io::Result<T> {
+    pub(super) fn with_space<T>(&self, mut change: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         loop {
-            match (change(), pauses.next()) {
-                (Err(error), Some(pause)) if lacks_space(&error) => {
+            match change() {
+                Err(error) if lacks_space(&error) => {
                     if !self.lacks_space.swap(true, Ordering::Relaxed) {
                         tracing::warn!(%error, "waiting for disk space");
                     }
-                    thread::sleep(pause);
+                    thread::sleep(RETRY_EVERY);
                 }
-                (result, _) => {
+                result => {
                     self.lacks_space.store(false, Ordering::Relaxed);
                     return result;
                 }
@@ -129,19 +111,5 @@ mod tests {
         });
         assert!(result.is_err() && !is_waiting());
         assert_eq!(seen, [false, true, true]);
-    }
-
-    #[test]
-    fn an_installation_is_repeated_ever_more_rarely_and_then_fails() {
-        let pauses = Vec::from_iter(install_pauses());
-        assert!(pauses.is_sorted_by(|a, b| *a * 2 == *b));
-        let mut attempts = 0;
-        let instantly = pauses.iter().map(|_| Duration::ZERO);
-        let result = Progress::default().with_space_after::<()>(instantly, || {
-            attempts += 1;
-            Err(io::ErrorKind::QuotaExceeded.into())
-        });
-        assert!(result.is_err_and(|it| lacks_space(&it)));
-        assert_eq!(attempts, pauses.len() + 1);
     }
 }

@@ -44,7 +44,7 @@ use super::{
     log::LogStore,
 };
 use crate::{
-    engine::{Engine, EngineError, Reader, View},
+    engine::{Draft, Engine, EngineError, Reader, View},
     hub::Hub,
     process::{metrics::Durations, page_cache::Uncached},
     raft::types::{
@@ -90,6 +90,8 @@ pub enum SnapshotData {
     View(View),
     /// A received file, complete and verified.
     File(TempPath),
+    /// Received records in the tables of the engine, complete and verified.
+    Draft(Box<dyn Draft>),
 }
 
 pub(crate) type RaftHandle = Raft<TypeConfig, Machine>;
@@ -137,7 +139,10 @@ impl Progress {
     /// Returns the approximate size of a snapshot. The data may have grown or shrunk since the last one.
     pub(crate) fn offered_bytes(&self, engine: &dyn Engine) -> u64 {
         match engine.may_block() {
-            true => self.snapshot_bytes.load(Ordering::Relaxed),
+            true => self
+                .snapshot_bytes
+                .load(Ordering::Relaxed)
+                .min(engine.table_bytes() + engine.persist_bytes()),
             false => engine.persist_bytes(),
         }
     }
@@ -621,6 +626,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
         self.hub.skip_to(*self.progress.applied.borrow());
         let bytes = run_blocking(move || -> io::Result<u64> {
             let file = match snapshot {
+                SnapshotData::Draft(mut draft) => {
+                    progress.with_space(|| draft.commit().map_err(io::Error::other))?;
+                    return Ok(engine.disk_bytes());
+                }
                 SnapshotData::File(file) => file,
                 SnapshotData::View(view) => {
                     files.write(view, cluster_id, &mut throttle::Throttle::new(|| None))?
@@ -628,10 +637,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
             };
             // The file is verified, and an error stops the member.
             engine.release(state_machine::layout::keys::BULK);
-            progress.with_space_after(full::install_pauses(), || {
-                let stream = Uncached::open(&file)?;
-                state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)
-            })?;
+            let stream = Uncached::open(&file)?;
+            state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)?;
             if volatile {
                 bug!(UnsavedInstall, return Ok(files.bytes()));
                 files.adopt(file, covered)?;

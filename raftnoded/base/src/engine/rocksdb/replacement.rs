@@ -1,0 +1,107 @@
+//! Builds a new database beside the current one, and switches to it.
+
+use std::{
+    ops::Deref,
+    sync::{Arc, atomic::Ordering},
+};
+
+use ::rocksdb as rdb;
+
+use super::{RocksDb, handle::Handle, options};
+use crate::engine::{Aborted, Draft, EngineError, Record, ReplaceError};
+
+/// The size of a batch when a snapshot is loaded.
+const LOAD_BATCH_BYTES: usize = 4 << 20;
+
+/// A [`Draft`] that borrows or shares its engine.
+pub(super) struct Replacement<E> {
+    engine: E,
+    /// The generation and the database, from the load until the switch.
+    loaded: Option<(u64, Handle)>,
+}
+
+impl<E: Deref<Target = RocksDb>> Replacement<E> {
+    pub(super) fn new(engine: E) -> Self {
+        Self {
+            engine,
+            loaded: None,
+        }
+    }
+
+    /// Makes the new database the current one. The caller must hold the lock of the writer.
+    pub(super) fn switch(&mut self) -> Result<(), EngineError> {
+        let engine = &*self.engine;
+        engine.check()?;
+        let (generation, fresh) = self
+            .loaded
+            .take()
+            .expect("a draft is loaded before its commit");
+        match engine.directory.switch(generation) {
+            Ok(()) => {}
+            Err(error @ EngineError::Full { .. }) => {
+                self.loaded = Some((generation, fresh));
+                return Err(error);
+            }
+            // The rename may be durable or not. So both directories stay, and nothing more is written.
+            failed => return engine.stop_on_error(failed),
+        }
+        let old = std::mem::replace(&mut *engine.current.write(), Arc::new(fresh));
+        // The last view deletes the files.
+        old.make_obsolete();
+        Ok(())
+    }
+}
+
+impl<E: Deref<Target = RocksDb> + Send + Sync> Draft for Replacement<E> {
+    fn load(
+        &mut self,
+        records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+    ) -> Result<(), ReplaceError> {
+        let engine = &*self.engine;
+        engine.check()?;
+        let generation = engine.next_generation.fetch_add(1, Ordering::Relaxed);
+        engine.directory.remove(generation)?;
+        let options = options(&engine.cache, engine.sizes)?;
+        let path = engine.directory.database(generation);
+        let filled = Handle::open(&options, path, engine.sizes.recent)
+            .map_err(ReplaceError::from)
+            .and_then(|handle| fill(&handle, records).map(|()| handle));
+        if filled.is_err() {
+            // The next open deletes what is left.
+            let _ = engine.directory.remove(generation);
+        }
+        self.loaded = Some((generation, filled?));
+        Ok(())
+    }
+
+    fn commit(&mut self) -> Result<(), EngineError> {
+        let writer = Arc::clone(&self.engine.writer);
+        let _writer = writer.lock();
+        self.switch()
+    }
+}
+
+impl<E> Drop for Replacement<E> {
+    fn drop(&mut self) {
+        if let Some((_, handle)) = &self.loaded {
+            handle.make_obsolete();
+        }
+    }
+}
+
+fn fill(
+    handle: &Handle,
+    records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
+) -> Result<(), ReplaceError> {
+    let mut batch = rdb::WriteBatch::default();
+    for record in records {
+        let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
+        batch.put(&key, &value);
+        if batch.size_in_bytes() >= LOAD_BATCH_BYTES {
+            handle.write(std::mem::take(&mut batch))?;
+        }
+    }
+    handle.write(batch)?;
+    handle.flush()?;
+    Ok(())
+}
