@@ -250,14 +250,18 @@ impl Survey {
         (groups.len() > 1).then(|| Problem::new(ProblemCode::VersionsDiffer, what).into())
     }
 
-    /// Returns the notices of the leader or, without one, of all members.
+    /// Returns the notices of all members. If there is a leader, it alone speaks for the shared data.
     pub(crate) fn reported(&self) -> Vec<Finding> {
         let leader = self.leader_status();
-        let reporters = self
-            .members
-            .iter()
-            .filter(|seen| leader.is_none() || seen.status() == leader);
-        let mut notices = Vec::from_iter(reporters.flat_map(MemberReport::problems));
+        let mut notices = Vec::new();
+        for seen in &self.members {
+            let speaks_for_all = leader.is_none() || seen.status() == leader;
+            notices.extend(
+                seen.problems()
+                    .into_iter()
+                    .filter(|it| speaks_for_all || !concerns_shared_data(it.code)),
+            );
+        }
         notices.retain(|problem| problem.severity == Severity::Notice);
         notices.sort_unstable_by(|a, b| a.message.cmp(&b.message));
         notices.dedup_by(|a, b| compat::sentence(a) == compat::sentence(b));
@@ -271,6 +275,17 @@ impl Survey {
         };
         notices.into_iter().map(notice).collect()
     }
+}
+
+/// Returns whether all members report a notice, each with its own figures. One without a code may be of that kind.
+fn concerns_shared_data(code: ProblemCode) -> bool {
+    matches!(
+        code,
+        ProblemCode::QuotaNearLimit
+            | ProblemCode::HistoryCut
+            | ProblemCode::HistoryNearLimit
+            | ProblemCode::Other
+    )
 }
 
 /// Returns why an even number of voters is not useful.

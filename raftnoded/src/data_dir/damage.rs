@@ -1,24 +1,23 @@
 //! The files of a repair.
 //!
 //! ```text
-//! snapshot/damage    why the state needs a repair; it exists until the repair ends
-//! snapshot/repairs   the wall-clock times of the latest repairs
-//! db/incoming/       a new RocksDB store, until it is complete
-//! damaged-state/     the files of the state before the last repair
+//! snapshot/damage         why the state needs a repair; it exists until the repair ends
+//! snapshot/log.draft/     a new log, until it is complete
+//! snapshot/log.repaired/  the complete new log, until it has replaced the old one
+//! db/incoming/            a new RocksDB store, until it is complete
+//! damaged-state/          the files of the state and of the log before their last repair
 //! ```
 
 use std::{
+    collections::BTreeSet,
+    ffi::OsString,
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use super::identity::Store;
 use crate::{process::failure::Failure, tls};
-
-/// How long a repair is remembered, and how long its damaged files are kept.
-pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The files of a repair in a data directory. All methods may block.
 #[derive(Clone)]
@@ -27,11 +26,6 @@ pub(crate) struct DamageFiles(pub(crate) PathBuf);
 impl DamageFiles {
     fn mark(&self) -> PathBuf {
         self.0.join("snapshot/damage")
-    }
-
-    /// Returns the file with the times of the latest repairs.
-    pub(crate) fn repairs(&self) -> PathBuf {
-        self.0.join("snapshot/repairs")
     }
 
     /// Returns the directory for damaged files.
@@ -60,22 +54,6 @@ impl DamageFiles {
         removed.map_err(Failure::io("remove", &mark))
     }
 
-    /// Returns the repairs of the last day, in seconds since 1970.
-    pub(crate) fn recent(&self) -> Vec<u64> {
-        let text = fs::read_to_string(self.repairs()).unwrap_or_default();
-        let times = text.lines().filter_map(|line| line.parse().ok());
-        times
-            .filter(|at| now().abs_diff(*at) < DAY.as_secs())
-            .collect()
-    }
-
-    /// Counts a repair.
-    pub(crate) fn count(&self) -> Result<(), Failure> {
-        let times = self.recent().into_iter().chain([now()]);
-        let lines = Vec::from_iter(times.map(|at| at.to_string()));
-        tls::write(&self.repairs(), &lines.join("\n"))
-    }
-
     /// Moves the files of the state aside, in place of those of the last repair. The caller has a replacement, so
     /// they are deleted if they must not stay, or cannot be moved.
     pub(crate) fn set_aside(&self, store: Store, keeps: bool) -> Result<(), Failure> {
@@ -85,12 +63,13 @@ impl DamageFiles {
             Store::Rocksdb => "db",
         });
         let work = || {
-            remove(&aside)?;
-            fs::create_dir(&aside)?;
+            fs::create_dir_all(&aside)?;
+            for name in names_in(&aside)?.into_iter().filter(|name| name != "wal") {
+                remove(&aside.join(name))?;
+            }
             fs::create_dir_all(&directory)?;
             // One by one, because the directory may be a link or a mount point.
-            for entry in fs::read_dir(&directory)? {
-                let name = entry?.file_name();
+            for name in names_in(&directory)? {
                 let is_state = name.to_str().is_some_and(is_state_file);
                 let path = directory.join(&name);
                 if is_state && (!keeps || fs::rename(&path, aside.join(&name)).is_err()) {
@@ -130,6 +109,66 @@ impl DamageFiles {
         work().map_err(Failure::io("move the new files into", &directory))?;
         self.discard_incoming()
     }
+
+    /// Returns the directory in which a new log is written.
+    pub(crate) fn log_draft(&self) -> PathBuf {
+        self.0.join("snapshot/log.draft")
+    }
+
+    fn repaired_log(&self) -> PathBuf {
+        self.0.join("snapshot/log.repaired")
+    }
+
+    /// Returns the directory that has the whole log, even if a repair was interrupted.
+    pub(crate) fn current_log(&self) -> PathBuf {
+        Some(self.repaired_log())
+            .filter(|it| it.exists())
+            .unwrap_or_else(|| self.0.join("wal"))
+    }
+
+    /// Makes the draft the log of this member. [`settle`](Self::settle) moves it into its place.
+    pub(crate) fn commit_log(&self) -> Result<(), Failure> {
+        let work = || {
+            remove(&self.aside().join("wal"))?;
+            fs::rename(self.log_draft(), self.repaired_log())?;
+            sync(&self.0.join("snapshot"))
+        };
+        work().map_err(Failure::io("rename", &self.log_draft()))
+    }
+
+    /// Moves a repaired log into its place, and deletes unfinished drafts. It can be repeated after a crash.
+    pub(crate) fn settle(&self) -> Result<(), Failure> {
+        let log = self.0.join("wal");
+        if self.repaired_log().exists() {
+            self.replace_log(&log)
+                .map_err(Failure::io("replace the files in", &log))?;
+        }
+        remove(&self.log_draft()).map_err(Failure::io("remove", &self.log_draft()))?;
+        self.discard_incoming()
+    }
+
+    /// Replaces the files one by one, because their directory may be a link or a mount point.
+    fn replace_log(&self, log: &Path) -> io::Result<()> {
+        let (repaired, aside) = (self.repaired_log(), self.aside().join("wal"));
+        fs::create_dir_all(&aside)?;
+        for name in names_in(log)? {
+            let (old, kept) = (log.join(&name), aside.join(&name));
+            if kept.exists() || fs::rename(&old, kept).is_err() {
+                remove(&old)?;
+            }
+        }
+        // Newest first, so that no part of the log looks complete.
+        for name in names_in(&repaired)?.into_iter().rev() {
+            let (from, to) = (repaired.join(&name), log.join(&name));
+            if fs::hard_link(&from, &to).is_err() {
+                fs::copy(&from, &to)?;
+            }
+            File::open(&to)?.sync_all()?;
+        }
+        sync(log)?;
+        fs::rename(&repaired, self.log_draft())?;
+        sync(&self.0.join("snapshot"))
+    }
 }
 
 /// Returns whether a store has given a file this name. An operator may keep copies next to it.
@@ -139,9 +178,11 @@ fn is_state_file(name: &str) -> bool {
         || number.is_some_and(|it| it.parse::<u64>().is_ok())
 }
 
-fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |it| it.as_secs())
+/// Returns the names in a directory, in order.
+fn names_in(directory: &Path) -> io::Result<BTreeSet<OsString>> {
+    fs::read_dir(directory)?
+        .map(|entry| Ok(entry?.file_name()))
+        .collect()
 }
 
 fn sync(directory: &Path) -> io::Result<()> {

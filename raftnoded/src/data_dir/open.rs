@@ -5,7 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use super::identity::Store;
+use super::{
+    damage::DamageFiles,
+    identity::{Identity, Store},
+};
 use crate::{
     engine::{Batch, Engine, EngineError, Memory, remains::Remains},
     process::{
@@ -14,6 +17,7 @@ use crate::{
     },
     raft::{log::LogStore, machine::files::SnapshotFiles},
     state_machine,
+    wal::REPLACE,
 };
 
 pub(crate) struct Opened {
@@ -60,6 +64,30 @@ pub(crate) fn salvage_advice(path: &Path) -> String {
     )
 }
 
+/// Replaces the advice to join the other members if there are none. The layers that give it do not know the cluster.
+pub(crate) fn advise_sole_member(failure: Failure, path: &Path) -> Failure {
+    let message = failure.to_string();
+    if !message.contains(REPLACE) {
+        return failure;
+    }
+    let alone = format!(
+        "keep this data directory, and restore a backup into a new one with `raftnoded restore`. {}",
+        salvage_advice(path)
+    );
+    let message = match Identity::read(path)
+        .ok()
+        .flatten()
+        .and_then(|it| it.membership)
+    {
+        Some(known) if known.peers.len() == 1 || known.is_solitary() => {
+            message.replace(REPLACE, &alone)
+        }
+        Some(_) => return failure,
+        None => format!("{message}. If there are no others, {alone}"),
+    };
+    Failure::new(failure.exit_code, message)
+}
+
 /// Checks that this program has a store.
 pub(crate) fn check_store(store: Store) -> Result<(), Failure> {
     match store {
@@ -84,23 +112,43 @@ pub(crate) fn open(
     cluster_id: u128,
     open_log: impl FnOnce(PathBuf) -> Result<LogStore, Failure>,
 ) -> Result<Opened, Failure> {
-    let (files, log) = (snapshot_files(path)?, open_log(path.join("wal"))?);
-    match state(path, store, memory, cluster_id, &files, &log) {
-        Ok(engine) => Ok(Opened { log, engine, files }),
-        Err(failure) if failure.is_damage => {
-            let advice = salvage_advice(path);
-            let message =
-                format!("{failure}; use the directory of another member, or a backup. {advice}");
-            Err(Failure::new(DATA, message))
+    let advise = |failure: Failure| {
+        if !failure.is_damage {
+            return failure;
         }
-        Err(failure) => Err(failure),
-    }
+        let advice = salvage_advice(path);
+        Failure::new(
+            DATA,
+            format!(
+                "{failure}; use the directory of another member if there is one, or a backup. {advice}"
+            ),
+        )
+    };
+    let files = snapshot_files(path)?;
+    let log = open_log(DamageFiles(path.to_owned()).current_log()).map_err(advise)?;
+    let engine = state(path, store, memory, cluster_id, &files, &log).map_err(advise)?;
+    Ok(Opened { log, engine, files })
 }
 
 /// Opens the directory of the snapshots.
 pub(crate) fn snapshot_files(path: &Path) -> Result<SnapshotFiles, Failure> {
     let snapshot = path.join("snapshot");
     SnapshotFiles::open(snapshot.clone()).map_err(Failure::io("use", &snapshot))
+}
+
+/// Opens the state as it is on disk.
+pub(crate) fn stored_state(
+    path: &Path,
+    store: Store,
+    memory: u64,
+    cluster_id: u128,
+    files: &SnapshotFiles,
+) -> Result<Arc<dyn Engine>, Failure> {
+    let opened = engine(path, store, memory)?;
+    if store == Store::Memory {
+        files.load(&*opened, cluster_id)?;
+    }
+    Ok(opened)
 }
 
 /// Opens the state, and checks that the log continues it.
@@ -112,10 +160,7 @@ pub(crate) fn state(
     files: &SnapshotFiles,
     log: &LogStore,
 ) -> Result<Arc<dyn Engine>, Failure> {
-    let engine = engine(path, store, memory)?;
-    if store == Store::Memory {
-        files.load(&*engine, cluster_id)?;
-    }
+    let engine = stored_state(path, store, memory, cluster_id, files)?;
     let mut batch = Batch::new(&*engine);
     state_machine::initialize(&mut batch)?;
     let writes = batch.into_writes();

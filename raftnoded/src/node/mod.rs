@@ -6,7 +6,7 @@
 //!
 //! Stop: send waiting clients away, reject new requests, hand leadership over, finish the current requests, stop
 //! consensus, and close the files. The member stays in the membership. One that has found damage stops in the same way,
-//! and [repairs](repair) its state at the next start.
+//! and [repairs](repair) its files at the next start.
 
 mod bind;
 mod cluster;
@@ -42,7 +42,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
     Stopped,
-    /// It has found damage, and must start again to repair its state.
+    /// It has found damage, and must start again to repair its files.
     Damaged,
     /// A sync or RocksDB has found no space, and can only continue after the files are opened again.
     OutOfSpace,
@@ -133,11 +133,12 @@ impl Node {
         // Until the end: a backup that is interrupted removes what it has uploaded.
         let _backups = restarting("backups", &self.service, Service::make_backups);
 
+        let is_log_damaged = || *consensus.log().damage_flag().borrow();
         let failure = tokio::select! {
             () = stop => None,
             reason = consensus.must_stop() => Some(self.stopped_by(reason)),
             never = self.note_members(&raft) => match never {},
-            failure = consensus.stopped() => damage().is_none().then_some(failure),
+            failure = consensus.stopped() => (damage().is_none() && !is_log_damaged()).then_some(failure),
             () = repair::damage_found(engine.as_deref()) => None,
             () = raft.reclaimer().resume_store() => {
                 raft.handover().hand_over().await;
@@ -154,7 +155,9 @@ impl Node {
             return Err(failure);
         }
         let damage = damage();
-        if let Some(damage) = &damage {
+        let must_restart = !*is_stopped.borrow();
+        if must_restart {
+            let damage = damage.as_deref().unwrap_or("the log cannot be read");
             tracing::error!(damage, "stopping for a repair");
         } else {
             tracing::info!("stopping");
@@ -164,7 +167,7 @@ impl Node {
         let handing_over = async {
             raft.handover().hand_over().await;
             // The damage may have stopped consensus. The others elect a leader as soon as this port is closed.
-            if damage.is_some() {
+            if must_restart {
                 self.peers.shutdown().await;
             }
         };
@@ -174,9 +177,14 @@ impl Node {
         self.note_end(consensus.log());
         if let Some(damage) = damage {
             self.damage_files().begin(&damage)?;
-            if !*is_stopped.borrow() {
-                return Ok(Ending::Damaged);
+        } else if is_log_damaged() {
+            // The state may be the last copy of a lost entry.
+            if let Err(error) = raft.file_check().save_state().await {
+                tracing::warn!(%error, "cannot save the state before a repair");
             }
+        }
+        if !*is_stopped.borrow() {
+            return Ok(Ending::Damaged);
         }
         tracing::info!("stopped");
         Ok(Ending::Stopped)

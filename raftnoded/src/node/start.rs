@@ -12,7 +12,7 @@ use crate::{
     hub::Hub,
     process::{
         disk::{self, Capacity},
-        failure::Failure,
+        failure::{DATA, Failure},
         memory, simulated,
         tasks::restarting,
     },
@@ -22,7 +22,8 @@ use crate::{
         machine::{Machine, files::SnapshotFiles},
     },
     service::{Replica, Stage, adds_data},
-    state_machine, wal,
+    state_machine,
+    wal::{self, REPLACE},
 };
 
 /// A failed attempt to open the files may leave small ones. So attempts need some free space, and get rarer.
@@ -130,13 +131,30 @@ impl Node {
     ) -> Result<open::Opened, Failure> {
         self.service.lifecycle().set_stage(Stage::Loading);
         let mut pause = disk::RETRY_EVERY;
+        let mut has_repaired = false;
         let (files, log) = loop {
-            match self.open_log(log_failure.clone()).await {
+            let failure = match self.open_log(log_failure.clone()).await {
                 Ok(opened) => break opened,
-                Err(failure) => self.await_space(failure, &mut pause).await?,
+                Err(failure) if failure.is_damage && has_repaired => {
+                    return Err(Failure::new(
+                        DATA,
+                        format!(
+                            "{failure}. This log was just written, so the disk fails; {REPLACE}"
+                        ),
+                    ));
+                }
+                Err(failure) if failure.is_damage => self
+                    .repair_log(&failure.to_string(), membership)
+                    .await
+                    .err(),
+                Err(failure) => Some(failure),
+            };
+            match failure {
+                Some(failure) => self.await_space(failure, &mut pause).await?,
+                None => has_repaired = true,
             }
         };
-        // Before a repair, which could hide that entries are missing.
+        // Before a repair of the state, which could hide that entries are missing.
         self.check_log(membership, &log).await?;
         let engine = loop {
             match self.open_state(membership, &files, &log).await {
@@ -150,20 +168,26 @@ impl Node {
         Ok(open::Opened { log, engine, files })
     }
 
+    pub(super) fn log_options(&self) -> wal::Options {
+        wal::Options {
+            segment_bytes: Capacity::of(self.directory.path()).file(self.config.log_segment.0)
+                as u32,
+            fsync: self.config.fsync == Fsync::Always,
+        }
+    }
+
     async fn open_log(
         &self,
         log_failure: watch::Sender<Option<Failure>>,
     ) -> Result<(SnapshotFiles, LogStore), Failure> {
         let path = self.directory.path().to_owned();
-        let options = wal::Options {
-            segment_bytes: Capacity::of(&path).file(self.config.log_segment.0) as u32,
-            fsync: self.config.fsync == Fsync::Always,
-        };
+        let (options, marks) = (self.log_options(), self.damage_files());
         let on_failure = Box::new(move |error: &io::Error| {
             log_failure.send_replace(Some(Failure::log(error)));
         });
         self.blocking(move || {
             let files = open::snapshot_files(&path)?;
+            marks.settle()?;
             let log = LogStore::open(path.join("wal"), options, on_failure)?;
             Ok((files, log))
         })

@@ -33,6 +33,7 @@ use tracing_appender::non_blocking::NonBlocking;
 
 use crate::{
     config::{Config, LogFormat, Options, Store, expand_home},
+    data_dir::open,
     node::{Ending, Node},
     process::{
         failure::{Failure, SETTINGS},
@@ -256,6 +257,7 @@ fn run(config: Config) -> Result<(), Failure> {
         .thread_name("raftnoded")
         .enable_all();
     let runtime = builder.build().map_err(|error| Failure::new(1, error))?;
+    let data_dir = config.data_dir.clone();
     let result = runtime.block_on(async {
         tokio::select! {
             biased;
@@ -270,6 +272,7 @@ fn run(config: Config) -> Result<(), Failure> {
     runtime.shutdown_timeout(EXIT_TIMEOUT);
     let code = result.as_ref().err().map_or(0, |failure| failure.exit_code);
     if let Err(failure) = result {
+        let failure = open::advise_sole_member(failure, &data_dir);
         match format {
             LogFormat::Text => {
                 print_nonblocking(&mut output.stderr, &format!("error: {failure}\n"))

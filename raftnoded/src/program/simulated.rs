@@ -56,7 +56,7 @@ pub fn run(arguments: Vec<OsString>, mut shutdown: watch::Receiver<bool>) -> u8 
             node = Node::bind(Config::new(&arguments.options)?) => node?,
             Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(()),
         };
-        // The memory store finds damage only when it starts, so it never needs a restart.
+        // A member that would restart itself exits instead.
         node.run(shutdown).await.map(drop)
     };
     let runtime = Builder::new_current_thread().enable_all().build();

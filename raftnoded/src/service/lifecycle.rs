@@ -32,7 +32,7 @@ pub enum Stage {
     FindingCluster,
     /// It opens its log and its state.
     Loading,
-    /// It repairs its state. The text has the cause and the progress.
+    /// It repairs its state or its log. The text has the cause and the progress.
     Repairing(String),
     /// Its disk has no room for the files that it must write.
     WaitingForSpace,

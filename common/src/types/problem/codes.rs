@@ -104,9 +104,11 @@ codes! {
         /// A damaged file could not be replaced.
         FileDamaged = "file_damaged", Problem,
             "check its disk and the free space";
-        /// The member repairs its damaged state.
+        /// The member repairs its damaged state or log.
         Repairing = "repairing", Problem,
             "keep the other members running";
+        /// The member has repaired damaged files within the last day.
+        Repaired = "repaired", Notice, "check its disk and its memory, and replace the machine if that repeats";
         /// Another member has lost acknowledged log entries.
         LogLost = "log_lost", Problem,
             "replace it";

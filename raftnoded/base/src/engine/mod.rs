@@ -111,8 +111,8 @@ pub trait Engine: Reader {
         None
     }
 
-    /// Returns the free disk space that a draft with the current content would take, approximately. Blocks.
-    fn draft_bytes(&self) -> u64 {
+    /// Returns the bytes of the tables that have the current content. A copy takes about as much.
+    fn table_bytes(&self) -> u64 {
         0
     }
 
@@ -155,6 +155,16 @@ pub trait Engine: Reader {
     /// Returns the memory that the engine would take for this many records and bytes.
     fn memory_for(&self, _records: u64, _bytes: u64) -> u64 {
         self.memory_bytes()
+    }
+
+    /// Reads all files from the disk, as a restart would find them. Blocks.
+    fn verify(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Writes all files anew, from the caches and the open files. Writes wait for it. Blocks.
+    fn renew(&self) -> Result<(), EngineError> {
+        Ok(())
     }
 
     /// Returns the first [`EngineError::Damaged`] that any reader, the writer or a compaction has met.

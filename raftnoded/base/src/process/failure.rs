@@ -21,7 +21,7 @@ pub struct Failure {
     message: String,
     pub exit_code: u8,
     lacks_space: bool,
-    /// Whether the files of the state are damaged. The message then has no remedy, because a repair may follow.
+    /// Whether the files of the state or the log are damaged. The message then has no remedy, because a repair may follow.
     pub is_damage: bool,
 }
 
@@ -35,7 +35,7 @@ impl Failure {
         }
     }
 
-    /// Returns damage to the files of the state.
+    /// Returns damage to the files of the state or the log.
     pub fn damage(message: impl Display) -> Self {
         Self {
             is_damage: true,

@@ -29,6 +29,7 @@ impl Uncached {
     /// Opens a file with a large buffer, because each read has the cost of an eviction.
     pub fn open(path: &Path) -> io::Result<BufReader<Self>> {
         let file = File::open(path)?;
+        evict(&file, file.metadata()?.len());
         Ok(BufReader::with_capacity(1 << 20, Self { file, offset: 0 }))
     }
 }

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use rustix::io::Errno;
+
 use crate::process::disk::may_get_space;
 
 /// The advice for a member that cannot continue with its data.
@@ -22,11 +24,11 @@ pub enum OpenError {
     },
     #[error("{} does not belong to the log: the log's directory must hold nothing else; move this file elsewhere and start again", path.display())]
     ForeignFile { path: PathBuf },
-    #[error("log segment {} is missing though older and newer ones exist; {REPLACE}", path.display())]
+    #[error("log segment {} is missing though older and newer ones exist", path.display())]
     MissingSegment { path: PathBuf },
-    #[error("log segment {} is damaged at offset 0: its header does not match its checksum; {REPLACE}", path.display())]
+    #[error("log segment {} is damaged at offset 0: its header does not match its checksum", path.display())]
     DamagedHeader { path: PathBuf },
-    #[error("log segment {} holds segment {found}: the file was renamed or copied; {REPLACE}", path.display())]
+    #[error("log segment {} holds segment {found}: the file was renamed or copied", path.display())]
     WrongSequence { path: PathBuf, found: u32 },
     #[error("log segment {} has format version {found}, this program knows versions up to {supported}; start the newer release again", path.display())]
     NewerVersion {
@@ -38,7 +40,7 @@ pub enum OpenError {
     #[error("log segment {} holds a record at offset {offset} that cannot be used", path.display())]
     Unwanted { path: PathBuf, offset: u32 },
     /// A record that was durable is invalid.
-    #[error("log segment {} is damaged at offset {offset}: the record there had been synced, as {evidence} proves, and no longer matches its checksum; {REPLACE}", path.display())]
+    #[error("log segment {} is damaged at offset {offset}: the record there had been synced, as {evidence} proves, and no longer matches its checksum", path.display())]
     Damaged {
         path: PathBuf,
         offset: u32,
@@ -47,6 +49,25 @@ pub enum OpenError {
 }
 
 impl OpenError {
+    /// Returns whether records are lost. The message then has no remedy, because a repair may follow.
+    pub fn is_damage(&self) -> bool {
+        if let Self::Io {
+            action: "read",
+            source,
+            ..
+        } = self
+        {
+            return Errno::from_io_error(source) == Some(Errno::IO);
+        }
+        matches!(
+            self,
+            Self::MissingSegment { .. }
+                | Self::DamagedHeader { .. }
+                | Self::WrongSequence { .. }
+                | Self::Damaged { .. }
+        )
+    }
+
     /// Returns whether the log can be opened once the disk has space.
     pub fn lacks_space(&self) -> bool {
         matches!(self, Self::Io { source, .. } if may_get_space(source))

@@ -46,14 +46,17 @@
 //!   records are written.
 //!
 //! A crash alone never looks like damage, and a torn write never holds an acknowledged record.
-//! [`Wal::close`] appends a mark that proves that all records were durable.
+//!
+//! Only a later record proves a sync. So a record that a callback appends is written within
+//! milliseconds. Without such a record, [`Wal::close`] appends a mark.
+//!
+//! [`Salvage`] reads a log that has damage.
 //!
 //! Recovery holds one record and 64 KiB in memory, whatever the size of the files.
 //!
 //! # Caveats
 //!
-//! - After a kill, damage to the last synced batch looks like a torn write: no later record proves
-//!   that it was durable. Other members have what was acknowledged.
+//! - If a crash prevents the proof of the last sync, damage to that batch looks like a torn write.
 //! - The log does not notice if somebody removes the oldest segments, or all of them.
 //! - With `fsync: false`, nothing proves anything. After a power cut, the log ends at its first bad
 //!   record.
@@ -66,6 +69,7 @@ mod queue;
 mod read;
 mod record;
 mod recovery;
+mod salvage;
 mod segment;
 mod space;
 mod stats;
@@ -96,6 +100,7 @@ pub use error::REPLACE;
 pub use error::{OpenError, RecordTooLarge};
 pub use record::{Record, RecordPosition, RecordRef, encoded_size};
 pub use recovery::inspect;
+pub use salvage::{Found, Salvage};
 
 /// Called on the writer thread when everything appended so far is durable, or when the log has
 /// failed. It must not block.
@@ -349,7 +354,10 @@ impl Journal for Wal {
         let threads = std::mem::take(&mut *self.threads.lock());
         for handle in threads.into_iter().rev() {
             // A callback may drop the log, and a thread cannot join itself.
-            if handle.thread().id() != std::thread::current().id() {
+            if handle.thread().id() == std::thread::current().id() {
+                // Otherwise only the end of this thread would wake the preallocator.
+                self.make_room();
+            } else {
                 let _ = handle.join();
             }
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 
 use super::record::{HEADER, Header, Record, RecordPosition, Role, encoded_size};
-use super::segment::{NoHook, PAGE, Segment};
+use super::segment::{PAGE, Segment};
 use super::{Journal, Wal};
 
 /// The smallest read.
@@ -71,11 +71,7 @@ impl Wal {
     }
 
     fn verify(&self, segment: &Segment) -> io::Result<()> {
-        let hook = std::sync::Arc::new(NoHook);
-        if Segment::open(&self.shared.space.dir, segment.sequence, hook).is_err() {
-            let message = format!("the header of {} cannot be read", segment.path.display());
-            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
-        }
+        segment.verify_file(&self.shared.space.dir)?;
         let (mut at, end) = (RecordPosition::new(segment.sequence, PAGE), segment.end());
         while at.segment() == segment.sequence
             && at.offset() < end

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Visit;
 use super::error::OpenError;
-use super::record::{HEADER, Header, RecordPosition, Role};
+use super::record::{HEADER, RecordPosition, Role};
 use super::segment::{IoHook, Name, NoHook, PAGE, Segment, segment_path, spare_path, sync_dir};
 use super::space::SPARES;
 use super::window::Window;
@@ -244,14 +244,11 @@ fn classify_damage(
 fn find_synced_above(segment: &Segment, from: u32, floor: u32) -> Result<Option<u32>, OpenError> {
     let mut window = Window::new(segment);
     let mut offset = from;
-    while let Some(bytes) = window.get(offset, HEADER)? {
-        for candidate in bytes.windows(HEADER).step_by(8) {
-            let header = Header::decode(candidate, segment.seed, offset);
-            if header.is_some_and(|header| header.synced_upto > floor) {
-                return Ok(Some(offset));
-            }
-            offset += 8;
+    while let Some((found, header)) = window.next_header(offset)? {
+        if header.synced_upto > floor {
+            return Ok(Some(found));
         }
+        offset = found + HEADER as u32;
     }
     Ok(None)
 }

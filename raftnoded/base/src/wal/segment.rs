@@ -10,7 +10,7 @@
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, Hasher};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -22,6 +22,7 @@ use super::error::{OpenError, copy_of};
 use super::record::{HEADER, Header, Role};
 #[cfg(feature = "failpoints")]
 use crate::process::failpoint::{self, Switch};
+use crate::process::page_cache;
 
 /// Bytes of the header, before the first record.
 pub(super) const PAGE: u32 = 4096;
@@ -30,6 +31,8 @@ pub(super) const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"raftwal\0";
 /// Bytes of the header that its checksum covers.
 const COVERED: usize = 24;
+/// Bytes of the header with its checksum. The rest of its page is unused.
+const HEADER_BYTES: usize = COVERED + 4;
 /// A file grows by this many zeros at a time.
 const CHUNK: u32 = 1 << 20;
 /// The zeros of one write. They stay in memory, so they are fewer than a chunk.
@@ -83,6 +86,26 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+fn encode_header(sequence: u32, nonce: u64) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[..8].copy_from_slice(&MAGIC);
+    header[8..12].copy_from_slice(&VERSION.to_le_bytes());
+    header[12..16].copy_from_slice(&sequence.to_le_bytes());
+    header[16..24].copy_from_slice(&nonce.to_le_bytes());
+    let crc = crc32c::crc32c(&header[..COVERED]);
+    header[COVERED..].copy_from_slice(&crc.to_le_bytes());
+    header
+}
+
+/// Returns the valid header that differs from a stored one in at most one byte. No record can be read without it.
+fn correct_header(stored: &[u8; HEADER_BYTES], sequence: u32) -> Option<[u8; HEADER_BYTES]> {
+    let nonce = u64::from_le_bytes(*stored[16..].first_chunk()?);
+    let errors = (0..8).flat_map(|byte| (0..=255).map(move |bits: u64| bits << (8 * byte)));
+    errors
+        .map(|error| encode_header(sequence, nonce ^ error))
+        .find(|header| header.iter().zip(stored).filter(|(a, b)| a != b).count() <= 1)
+}
+
 /// An open segment.
 pub(super) struct Segment {
     pub sequence: u32,
@@ -123,12 +146,7 @@ impl Segment {
         // With a new nonce, old records are invalid, and no payload can imitate a record.
         let nonce = std::hash::RandomState::new().build_hasher().finish();
         let mut page = [0; PAGE as usize];
-        page[..8].copy_from_slice(&MAGIC);
-        page[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        page[12..16].copy_from_slice(&sequence.to_le_bytes());
-        page[16..24].copy_from_slice(&nonce.to_le_bytes());
-        let crc = crc32c::crc32c(&page[..COVERED]);
-        page[24..28].copy_from_slice(&crc.to_le_bytes());
+        page[..HEADER_BYTES].copy_from_slice(&encode_header(sequence, nonce));
         hook.write(&draft)?;
         file.write_all_at(&page, 0)?;
         if file.metadata()?.len() > u64::from(segment_bytes) {
@@ -205,6 +223,35 @@ impl Segment {
             });
         }
         Ok(Self::new(sequence, path, &page, file, filled, hook))
+    }
+
+    /// Opens a segment for reading only. Returns `None` if the file or its header is lost.
+    pub fn open_damaged(dir: &Path, sequence: u32) -> io::Result<Option<Self>> {
+        let path = segment_path(dir, sequence);
+        let file = match File::open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            file => file?,
+        };
+        let filled = u32::try_from(file.metadata()?.len()).unwrap_or(0);
+        let mut stored = [0; HEADER_BYTES];
+        if filled < PAGE || file.read_exact_at(&mut stored, 0).is_err() {
+            return Ok(None);
+        }
+        let header = correct_header(&stored, sequence);
+        Ok(header.map(|header| Self::new(sequence, path, &header, file, filled, Arc::new(NoHook))))
+    }
+
+    /// Checks that the path still leads to this file, and that its header is valid. Later reads go to the disk.
+    pub fn verify_file(&self, dir: &Path) -> io::Result<()> {
+        page_cache::evict(&self.file, u64::from(self.end()));
+        let stored = Self::open(dir, self.sequence, Arc::new(NoHook)).map_err(io::Error::other)?;
+        if stored.file.metadata()?.ino() != self.file.metadata()?.ino() {
+            return Err(io::Error::other(format!(
+                "{} was replaced by another file",
+                self.path.display()
+            )));
+        }
+        Ok(())
     }
 
     pub fn end(&self) -> u32 {

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -124,11 +124,11 @@ impl Space {
         let sequence = self.list().last().map_or(0, |active| active.sequence) + 1;
         stock.retired_before = sequence;
         while let Some(spare) = stock.spares.last() {
-            std::fs::remove_file(spare)?;
+            remove(spare)?;
             stock.spares.pop();
         }
         if let Some(next) = &stock.next {
-            std::fs::remove_file(&next.path)?;
+            remove(&next.path)?;
             stock.next = None;
         }
         stock.next = Some(self.make(stock, sequence)?);
@@ -252,7 +252,7 @@ impl Space {
             stock.spares.push(spare);
         } else {
             let obsolete = Obsolete::open(&oldest.path);
-            std::fs::remove_file(&oldest.path)?;
+            remove(&oldest.path)?;
             // Sync first, so that a crash cannot bring back a truncated segment.
             sync_dir(&self.dir)?;
             drop((stock, oldest));
@@ -260,6 +260,14 @@ impl Space {
         }
         failpoint!(WalReleaseAfter);
         Ok(true)
+    }
+}
+
+/// Removes a file, unless another program has done so.
+fn remove(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::error::OpenError;
 use super::record::{HEADER, Header};
-use super::segment::Segment;
+use super::segment::{PAGE, Segment};
 
 /// Bytes that are read beyond the requested ones, so that small records share a system call.
 pub(super) const READ_AHEAD: usize = 64 << 10;
@@ -13,6 +13,10 @@ pub(super) struct Window<'a> {
     /// The offset of `bytes` in the segment.
     start: u32,
     bytes: Vec<u8>,
+    /// Whether an unreadable page counts as zeros, instead of failing.
+    is_lenient: bool,
+    /// The end of the last such page, or 0.
+    unreadable_upto: u32,
 }
 
 impl<'a> Window<'a> {
@@ -21,7 +25,21 @@ impl<'a> Window<'a> {
             segment,
             start: 0,
             bytes: Vec::new(),
+            is_lenient: false,
+            unreadable_upto: 0,
         }
+    }
+
+    /// Creates a window that reads past unreadable pages.
+    pub fn lenient(segment: &'a Segment) -> Self {
+        Self {
+            is_lenient: true,
+            ..Self::new(segment)
+        }
+    }
+
+    pub fn unreadable_upto(&self) -> u32 {
+        self.unreadable_upto
     }
 
     /// Returns at least `length` bytes from `offset` on, or `None` if the file ends before them.
@@ -44,6 +62,20 @@ impl<'a> Window<'a> {
         Ok(bytes.and_then(|bytes| Header::decode(bytes, seed, offset)))
     }
 
+    /// Returns the first valid header from `offset` on, with its own offset.
+    pub fn next_header(&mut self, mut offset: u32) -> Result<Option<(u32, Header)>, OpenError> {
+        let seed = self.segment.seed;
+        while let Some(bytes) = self.get(offset, HEADER)? {
+            for candidate in bytes.windows(HEADER).step_by(8) {
+                if let Some(header) = Header::decode(candidate, seed, offset) {
+                    return Ok(Some((offset, header)));
+                }
+                offset += 8;
+            }
+        }
+        Ok(None)
+    }
+
     fn read(&mut self, offset: u32, length: usize) -> Result<(), OpenError> {
         if length > self.bytes.capacity() {
             // Growing would double the buffer, and keep the old one during the copy.
@@ -52,8 +84,19 @@ impl<'a> Window<'a> {
         }
         self.bytes.resize(length, 0);
         self.start = offset;
-        self.segment
-            .read_at(&mut self.bytes, offset)
-            .map_err(OpenError::io("read", &self.segment.path))
+        let read = self.segment.read_at(&mut self.bytes, offset);
+        if read.is_ok() || !self.is_lenient {
+            return read.map_err(OpenError::io("read", &self.segment.path));
+        }
+        let mut end = offset;
+        for piece in self.bytes.chunks_mut(PAGE as usize) {
+            let start = end;
+            end += piece.len() as u32;
+            if self.segment.read_at(piece, start).is_err() {
+                piece.fill(0);
+                self.unreadable_upto = end;
+            }
+        }
+        Ok(())
     }
 }

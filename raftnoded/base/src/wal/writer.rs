@@ -29,6 +29,9 @@ use crate::process::disk::{is_disk_full, may_get_space};
 /// Records without a callback are written, unsynced, when there are this many bytes.
 const LAZY_BYTES: usize = 1 << 20;
 
+/// Records that prove the last sync are written, unsynced, if no other write follows within this time.
+const PROOF_DELAY: Duration = Duration::from_millis(5);
+
 /// The pause before the writer tries again on a full disk.
 const DISK_FULL_PAUSE: Duration = Duration::from_millis(50);
 
@@ -131,6 +134,8 @@ pub(super) struct Writer {
     /// Everything before this offset, and in earlier segments, is durable. With 0, nothing is.
     synced_upto: u32,
     dirty: bool,
+    /// Whether no record has been written since the last callbacks. Damage to their records would look like a torn write.
+    lacks_proof: bool,
     /// Makes room. Without it, the writer does.
     preallocator: Option<Thread>,
     spare_callbacks: Vec<Done>,
@@ -144,6 +149,7 @@ impl Writer {
             active,
             synced_upto,
             dirty: false,
+            lacks_proof: true,
             preallocator,
             spare_callbacks: Vec::new(),
         }
@@ -176,7 +182,16 @@ impl Writer {
     fn take(&mut self) -> Taken {
         let mut queue = self.shared.lock();
         while !queue.urgent && queue.batch.len() < LAZY_BYTES {
-            self.shared.wake.wait(&mut queue);
+            if !self.lacks_proof || queue.batch.len() == 0 {
+                self.shared.wake.wait(&mut queue);
+            } else if self
+                .shared
+                .wake
+                .wait_for(&mut queue, PROOF_DELAY)
+                .timed_out()
+            {
+                break;
+            }
         }
         let mut flight = self.shared.flight.write();
         std::mem::swap(&mut queue.batch, &mut flight);
@@ -242,7 +257,8 @@ impl Writer {
         if taken.sync {
             self.sync()?;
         }
-        if taken.closing {
+        self.lacks_proof |= !taken.callbacks.is_empty();
+        if taken.closing && self.lacks_proof {
             self.mark_close()?;
         }
         Ok(())
@@ -316,6 +332,7 @@ impl Writer {
             self.wait_for_space(may_get_space(&error), error)?;
         }
         failpoint!(WalWriteAfter);
+        self.lacks_proof = false;
         self.dirty = true;
         self.active.set_end(end);
         let position = RecordPosition::new(self.active.sequence, end);

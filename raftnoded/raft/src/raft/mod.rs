@@ -68,7 +68,10 @@ pub use core::{
     settings::{Compaction, Settings},
 };
 pub use integrity::{comparison::verdicts::announce_difference, repair, salvage};
-pub use member::{RaftMember, formation, server::PeerServer};
+pub use member::{
+    RaftMember, formation,
+    server::{PeerServer, Repairing},
+};
 pub use membership::upgrade::{UpgradeStep, nodes::RequiredLevel};
 pub use peer::{
     date::Date,

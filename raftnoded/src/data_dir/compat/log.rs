@@ -179,7 +179,10 @@ fn for_each(
         }
     });
     visited?;
-    Ok(read?)
+    match read {
+        Err(error) if error.is_damage() => Err(format!("{error}; {}", wal::REPLACE).into()),
+        read => Ok(read?),
+    }
 }
 
 /// Writes a log with a limited queue, and fails on a full disk.

@@ -25,7 +25,7 @@ impl Service {
             problems.push(Problem::new(ProblemCode::FsyncOff, message));
         }
         if let Some(replica) = self.lifecycle.joined() {
-            problems.extend(replica.raft.problems());
+            problems.extend(replica.raft.problems(&status.name));
             problems.extend(erasure(replica.raft.eraser().erase_status(), &status.name));
             problems.extend(lost_contact(status));
             problems.extend(unresolved_name(status));

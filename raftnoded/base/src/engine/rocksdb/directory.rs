@@ -64,6 +64,16 @@ impl Directory {
         Ok(generation)
     }
 
+    /// Checks the pointer of a directory that is in use.
+    pub fn verify(&self) -> Result<(), EngineError> {
+        let pointer = self.path.join(POINTER);
+        // `current` would take the directory for a new one.
+        if !pointer.exists() {
+            return Err(damaged(&pointer, "it is missing"));
+        }
+        self.current().map(drop)
+    }
+
     /// Returns the current database without changing anything. If the pointer is damaged, that is the oldest one,
     /// because a later one may be incomplete.
     pub fn guess_current(path: &Path) -> io::Result<PathBuf> {

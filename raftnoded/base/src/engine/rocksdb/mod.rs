@@ -40,6 +40,7 @@
 //! disk. A large value shares its block with the small records before it, so there are few shards. Indexes and
 //! filters grow with their table, so they are stored in partitions of `METADATA_BYTES`.
 
+mod check;
 mod directory;
 mod handle;
 mod recent;
@@ -60,7 +61,7 @@ use super::{
     Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError, Rewrite, Scan, Slice, View,
     Writes, is_empty_range,
 };
-use crate::process::{disk::Capacity, open_files::Files, thresholds::snapshot};
+use crate::process::{disk::Capacity, open_files::Files};
 use directory::Directory;
 use handle::{Handle, Pinned, Rows, Usage};
 use replacement::Replacement;
@@ -267,11 +268,8 @@ impl Engine for RocksDb {
         Some(Box::new(Replacement::new(self)))
     }
 
-    fn draft_bytes(&self) -> u64 {
-        let live = self.handle().number(rdb::properties::LIVE_SST_FILES_SIZE);
-        // All other files belong to a draft or a compaction, and have only borrowed their space.
-        let borrowed = self.disk_bytes().saturating_sub(live);
-        snapshot::COPY.of(live).saturating_sub(borrowed)
+    fn table_bytes(&self) -> u64 {
+        self.handle().number(rdb::properties::LIVE_SST_FILES_SIZE)
     }
 
     fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
@@ -314,6 +312,14 @@ impl Engine for RocksDb {
 
     fn memory_bytes(&self) -> u64 {
         self.sizes.total()
+    }
+
+    fn verify(&self) -> Result<(), EngineError> {
+        check::verify(self)
+    }
+
+    fn renew(&self) -> Result<(), EngineError> {
+        check::renew(self)
     }
 
     fn damage(&self) -> Option<String> {

@@ -88,6 +88,8 @@ named! {
         EarlyAck = "broken.early_ack",
         /// A bug: a restart forgets that entries were truncated.
         ForgottenTruncation = "broken.forgotten_truncation",
+        /// A bug: a member truncates its log at the first damage, and then votes.
+        TruncatedDamage = "broken.truncated_damage",
         /// A bug: the rename of a new segment is not synced.
         UnsyncedSegmentName = "broken.unsynced_segment_name",
         /// A bug: the content of a snapshot is not synced.

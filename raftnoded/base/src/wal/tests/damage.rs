@@ -92,7 +92,6 @@ pub(super) fn assert_refused(damaged: &Image, at: RecordPosition, what: &str) {
             assert_eq!(path, dir.path().join(name_of(at.segment())), "{what}");
             assert_eq!(offset, at.offset(), "{what}");
             assert!(text.contains(&name_of(at.segment())), "{text}");
-            assert!(text.contains("replace the member"), "{text}");
         }
         other => panic!("{what}: {other:?}"),
     }
@@ -416,4 +415,27 @@ fn records_are_synced_before_the_log_shows_them_on_open() {
         assert!(synced.contains(&dir.path().join(name_of(sequence))));
     }
     assert_eq!(opened.0.durable(), sample.end);
+}
+
+#[test]
+fn an_unreadable_end_is_a_gap_and_no_torn_write() {
+    let sample = sample();
+    let dir = materialize(&sample.killed);
+    let salvage = Salvage::open(dir.path()).expect("opens");
+    let ends_with_gap = || {
+        let mut is_gap = false;
+        salvage
+            .scan(&mut |found| is_gap = found == Found::Gap)
+            .expect("scanned");
+        is_gap
+    };
+    assert!(!ends_with_gap());
+    // The file is open with its old length, so reads of its end fail now.
+    let file = std::fs::File::options()
+        .write(true)
+        .open(dir.path().join(name_of(sample.end.segment())));
+    file.expect("opens")
+        .set_len(u64::from(sample.end.offset()) - 8)
+        .expect("cut");
+    assert!(ends_with_gap());
 }

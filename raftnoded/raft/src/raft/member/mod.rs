@@ -121,7 +121,7 @@ impl RaftMember {
         let reclaimer = Reclaimer::new(&consensus, &replication, &compactor, &voter_space);
 
         let eraser = Eraser::new(&consensus, &replication, &proposals, &compactor);
-        let file_check = FileCheck::new(&consensus, &eraser);
+        let file_check = FileCheck::new(&consensus, &eraser, &handover);
         let verdicts = Verdicts::new(&consensus);
         let log_check = LogCheck::new(&consensus, &verdicts);
         let scanner = Scanner::new(&consensus, &contact, &file_check, &verdicts);
@@ -210,10 +210,10 @@ impl RaftMember {
         ]
     }
 
-    /// Returns the problems of all parts.
-    pub fn problems(&self) -> Vec<Problem> {
+    /// Returns the problems of all parts. `name` is that of this member.
+    pub fn problems(&self, name: &str) -> Vec<Problem> {
         let mut problems = self.consensus.free_space().problems();
-        problems.extend(self.file_check.problem());
+        problems.extend(self.file_check.problems(name));
         problems.extend(self.replication.lost_logs());
         problems.extend(self.replication.catch_up_problems());
         problems.extend(self.receiver.problem());
@@ -286,6 +286,10 @@ impl RaftMember {
 
     pub fn eraser(&self) -> &Eraser {
         &self.eraser
+    }
+
+    pub fn file_check(&self) -> &FileCheck {
+        &self.file_check
     }
 
     pub fn verdicts(&self) -> &Verdicts {

@@ -8,7 +8,10 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use common::transport::{self, Connection, MAX_HANDSHAKE_BYTES, framed};
+use common::{
+    token::KeyHash,
+    transport::{self, Connection, MAX_HANDSHAKE_BYTES, Peer, framed},
+};
 use futures::{SinkExt, StreamExt};
 use parking_lot::RwLock;
 use tokio::{
@@ -24,6 +27,7 @@ use crate::{
         open_files::Files,
     },
     raft::{
+        integrity::repair::OwnLog,
         membership::upgrade::{self, nodes::RequiredLevel},
         peer::protocol::{self, Channel, Hello, JoinGrant, NodeInfo, NodeState, Reply, Request},
         types::{MemberId, errors::StopReason},
@@ -38,13 +42,27 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub(crate) enum Phase {
     Starting,
-    /// Has a damaged state, and waits for that of another member.
-    Damaged,
+    /// Waits for the data of another member.
+    Damaged(Arc<Repairing>),
     /// Waits for the other founders in the list.
     Founding(Vec<(String, String)>),
     /// Waits to be added to a cluster.
     Waiting(watch::Sender<Option<JoinGrant>>),
     Member(Arc<RaftMember>),
+}
+
+/// A member during a repair. It sends nothing but log entries, to the members in its identity file.
+pub struct Repairing {
+    pub id: MemberId,
+    pub member_keys: Vec<(u64, KeyHash)>,
+    pub log: OwnLog,
+}
+
+impl Repairing {
+    fn admits(&self, from: MemberId, peer: Option<Peer>, to: u64) -> bool {
+        (from.cluster, to) == (self.id.cluster, self.id.node)
+            && peer.is_none_or(|peer| self.member_keys.contains(&(from.node, peer.key())))
+    }
 }
 
 /// The peer port.
@@ -113,12 +131,9 @@ impl PeerServer {
         *self.phase.write() = phase;
     }
 
-    /// Says whether a member that is starting waits for the state of another one.
-    pub fn set_damaged(&self, is_damaged: bool) {
-        self.set_phase(match is_damaged {
-            true => Phase::Damaged,
-            false => Phase::Starting,
-        });
+    /// Says whether a member that is starting waits for the data of another one.
+    pub fn set_repairing(&self, repairing: Option<Repairing>) {
+        self.set_phase(repairing.map_or(Phase::Starting, |it| Phase::Damaged(Arc::new(it))));
     }
 
     fn phase(&self) -> Phase {
@@ -135,7 +150,7 @@ impl PeerServer {
     pub(super) fn node_info(&self) -> NodeInfo {
         let mut node = NodeInfo::clone(&self.node);
         match self.phase() {
-            Phase::Starting | Phase::Damaged => {}
+            Phase::Starting | Phase::Damaged(_) => {}
             Phase::Founding(list) => node.state = NodeState::Founding { list },
             Phase::Waiting(_) => {
                 node.state = NodeState::Waiting;
@@ -196,10 +211,28 @@ impl PeerServer {
                     channel: Channel::State { .. },
                     ..
                 },
-                Phase::Damaged,
+                Phase::Damaged(own),
             ) => Reply::Refused {
-                message: "its state is damaged, too".to_owned(),
+                message: match own.log {
+                    OwnLog::Sound(_) => "its state is damaged, too".to_owned(),
+                    OwnLog::Damaged(_) => "its log is damaged, too".to_owned(),
+                },
             },
+            (
+                Request::Open {
+                    from,
+                    to,
+                    channel: Channel::Entries(hole),
+                },
+                Phase::Damaged(own),
+            ) if own.admits(from, connection.get_ref().peer(), to) => {
+                connection.send(self.welcome()).await?;
+                return own
+                    .log
+                    .clone()
+                    .serve(hole, protocol::open(connection))
+                    .await;
+            }
             (Request::Open { from, to, channel }, Phase::Member(own)) => {
                 let peer = connection.get_ref().peer();
                 let rejection = own
@@ -213,11 +246,7 @@ impl PeerServer {
                         Reply::NotReady
                     }
                     None => {
-                        let welcome = Reply::Welcome {
-                            incarnation: self.node.incarnation,
-                            boot: self.node.boot,
-                        };
-                        connection.send(welcome).await?;
+                        connection.send(self.welcome()).await?;
                         let serving = self.serve_channel(&own, from.node, channel, connection);
                         let Some(peer) = peer else {
                             return serving.await;
@@ -275,6 +304,13 @@ impl PeerServer {
         connection.send(reply).await
     }
 
+    fn welcome(&self) -> Reply {
+        Reply::Welcome {
+            incarnation: self.node.incarnation,
+            boot: self.node.boot,
+        }
+    }
+
     async fn serve_channel(
         &self,
         own: &RaftMember,
@@ -296,6 +332,10 @@ impl PeerServer {
                 own.donor
                     .serve_state(from, protocol::open(connection))
                     .await
+            }
+            Channel::Entries(hole) => {
+                let log = OwnLog::Sound(own.consensus.log().clone());
+                log.serve(hole, protocol::open(connection)).await
             }
             Channel::Standby => {
                 let Ok(slot) = self.standby_slots.try_acquire() else {
@@ -377,7 +417,7 @@ impl PeerServer {
                 Reply::Done
             }
             Phase::Member(own) if own.consensus.id() == grant.member => Reply::Done,
-            Phase::Starting | Phase::Damaged => Reply::NotReady,
+            Phase::Starting | Phase::Damaged(_) => Reply::NotReady,
             _ => Reply::Refused {
                 message: format!("{} is not waiting for this admission", self.node.name),
             },

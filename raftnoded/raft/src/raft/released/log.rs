@@ -8,7 +8,7 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use super::entries;
 use crate::{
     raft::{
-        storage::log::LogStore,
+        storage::log::{LogStore, index::record},
         types::{Entry, MemberId, Payload, Vote, log_id},
     },
     wal::{Options, encoded_size},
@@ -20,6 +20,9 @@ const SEGMENT: &str = "segment-0000000001.wal";
 /// The length of a segment's header, and the offset of its first record.
 const HEADER: usize = 28;
 const PAGE: usize = 4096;
+
+/// The role of a close mark.
+const CLOSE_MARK: u8 = 2;
 
 const OWNER: MemberId = MemberId {
     cluster: 7 << 100,
@@ -77,7 +80,10 @@ async fn write() -> Vec<Vec<u8>> {
 }
 
 /// Clears the bytes that differ between runs: the nonce, the checksums over it, and the progress of syncs.
+/// Omits the seals and the close mark, whose places depend on that progress.
 fn masked(mut parts: Vec<Vec<u8>>) -> Vec<String> {
+    let is_seal = |part: &[u8]| part[7] == record::VOTE && part[24..32] != [0; 8];
+    parts.retain(|part| !is_seal(part) && part[6] != CLOSE_MARK);
     parts[0][16..].fill(0);
     for record in &mut parts[1..] {
         record[..4].fill(0);

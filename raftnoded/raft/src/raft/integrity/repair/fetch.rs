@@ -1,13 +1,13 @@
-//! Gets the state of another member, over [`Channel::State`].
+//! Gets log entries or the state of another member.
 
 use std::{io, sync::Arc, time::Duration};
 
 use bytesize::ByteSize;
-use common::transport::{Connection, describe_io_error};
+use common::transport::{Connection, Wire, describe_io_error};
 use futures::StreamExt;
-use tempfile::TempPath;
 use tokio::time::timeout;
 
+use super::entries::{Copies, OwnLog};
 use crate::{
     engine::Engine,
     process::disk::Disk,
@@ -21,10 +21,10 @@ use crate::{
         },
         space::memory::MemorySpace,
         storage::{
-            log::LogStore,
+            log::damaged::DamagedLog,
             machine::{SnapshotData, files::SnapshotFiles},
         },
-        types::{MemberId, Vote, blocking::run_blocking},
+        types::{MemberId, Vote},
     },
     state_machine::Position,
     tls::Keys,
@@ -36,17 +36,26 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a frame may take. It may have a large value, and the link may be slow.
 const FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A member that needs the state of another one.
+/// A member that needs data of another one.
 pub struct Fetch<'a> {
     pub member: MemberId,
     pub keys: Option<&'a Keys>,
-    pub log: &'a LogStore,
+    pub log: &'a OwnLog,
     pub files: &'a SnapshotFiles,
     pub disk: &'a Arc<Disk>,
     /// Its memory, if that must hold the state.
     pub memory: Option<MemorySpace>,
     /// An empty engine of the kind that gets the state.
     pub engine: Arc<dyn Engine>,
+}
+
+/// Another member that answers.
+pub(super) struct Peer<'a> {
+    pub id: u64,
+    pub address: &'a str,
+    pub node: &'a NodeInfo,
+    /// Its last committed entry, if it has told that.
+    pub committed: Option<Position>,
 }
 
 /// A verified snapshot on disk.
@@ -119,9 +128,11 @@ impl Fetch<'_> {
         if let Ok(Reply::Compared(Answer::Disputes(true))) = ask(Question::Disputes).await {
             return Some(Obstacle::passing("the members differ in their data"));
         }
-        let committed = self.log.committed().map(|it| it.index);
-        let index = committed.max(self.log.purged().map(|it| it.index))?;
-        let mark = self.log.mark(index).await.ok()??;
+        let committed @ Position { index, .. } = self.log.committed().filter(|it| it.index > 0)?;
+        let mark = match self.log {
+            OwnLog::Sound(log) => log.mark(index).await.ok()??,
+            OwnLog::Damaged(log) => log.mark(committed),
+        };
         let Ok(Reply::Compared(Answer::Lacks { leads, applied })) =
             ask(Question::Entry(mark)).await
         else {
@@ -129,28 +140,77 @@ impl Fetch<'_> {
         };
         let reason =
             "its log contradicts that of this member, which may have the only copy of some writes";
-        (leads || self.log.contradicts(applied).await).then(|| Obstacle::lasting(reason.to_owned()))
+        let is_contradicted = match self.log {
+            OwnLog::Sound(log) => log.contradicts(applied).await,
+            // The other member has applied that index, and lacks the entry.
+            OwnLog::Damaged(_) => applied.is_some_and(|it| it.index == index),
+        };
+        (leads || is_contradicted).then(|| Obstacle::lasting(reason.to_owned()))
     }
 
-    /// Fetches the state of the member `to`. `report` gets the bytes received so far.
+    async fn open<In: Wire, Out: Wire>(
+        &self,
+        donor: &Peer<'_>,
+        channel: Channel,
+    ) -> Result<Connection<In, Out>, Obstacle> {
+        let request = Request::Open {
+            from: self.member,
+            to: donor.id,
+            channel,
+        };
+        let expected = donor.node.key.map_or(Expected::Certified, Expected::Key);
+        match protocol::call(self.keys, donor.address, expected, request, ANSWER_TIMEOUT).await? {
+            (connection, Reply::Welcome { .. }) => Ok(protocol::open(connection)),
+            (_, Reply::Refused { message }) => Err(Obstacle::lasting(message)),
+            (_, Reply::Later { message }) => Err(Obstacle::passing(message)),
+            _ => Err(Obstacle::passing("it is not ready")),
+        }
+    }
+
+    /// Fills the holes of a log as far as a member can, and notes how far that member has committed.
+    pub(super) async fn fill_holes(
+        &self,
+        log: &DamagedLog,
+        donor: &mut Peer<'_>,
+    ) -> Result<(), Obstacle> {
+        let mut has_gained = true;
+        while std::mem::take(&mut has_gained) {
+            for hole in log.holes() {
+                let mut connection: Connection<Copies, Copies> =
+                    self.open(donor, Channel::Entries(hole)).await?;
+                let frame = timeout(FRAME_TIMEOUT, connection.next())
+                    .await
+                    .map_err(io::Error::from)?;
+                let copies = frame.ok_or_else(|| Obstacle::passing("it has sent no entries"))??;
+                donor.committed = copies.committed;
+                has_gained |= log.fill(hole, copies.into_entries()?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the index that the state of a member must have reached.
+    fn needed_index(&self, donor: &Peer<'_>) -> u64 {
+        match self.log {
+            OwnLog::Sound(log) => log.purged().map_or(0, |it| it.index),
+            OwnLog::Damaged(log) => {
+                let after_holes = log.holes().last().map_or(0, |hole| hole.anchor.index);
+                // An idle cluster never reaches the index of a lost entry that was not committed.
+                let enough = donor.committed.filter(|it| log.is_whole_after(*it));
+                enough.map_or(after_holes, |it| it.index.min(after_holes))
+            }
+        }
+    }
+
+    /// Fetches the state of a member. `report` gets the bytes received so far.
     pub(super) async fn ask(
         &self,
-        to: u64,
-        address: &str,
-        node: &NodeInfo,
+        donor: &Peer<'_>,
         report: impl Fn(u64),
     ) -> Result<Fetched, Obstacle> {
-        let (from, index) = (self.member, self.log.purged().map_or(0, |it| it.index));
-        let channel = Channel::State { index };
-        let request = Request::Open { from, to, channel };
-        let expected = node.key.map_or(Expected::Certified, Expected::Key);
-        let called = protocol::call(self.keys, address, expected, request, ANSWER_TIMEOUT);
-        let mut connection: Connection<SnapshotFrame, SnapshotReply> = match called.await? {
-            (connection, Reply::Welcome { .. }) => protocol::open(connection),
-            (_, Reply::Refused { message }) => return Err(Obstacle::lasting(message)),
-            (_, Reply::Later { message }) => return Err(Obstacle::passing(message)),
-            _ => return Err(Obstacle::passing("it is not ready")),
-        };
+        let index = self.needed_index(donor);
+        let mut connection: Connection<SnapshotFrame, SnapshotReply> =
+            self.open(donor, Channel::State { index }).await?;
         let first = timeout(FRAME_TIMEOUT, connection.next()).await;
         let first = first.map_err(io::Error::from)?.transpose()?;
         let Some(SnapshotFrame::Begin { vote, bytes }) = first else {
@@ -178,7 +238,13 @@ impl Fetch<'_> {
             count,
         )
         .await?;
-        let is_usable = |it: &Position| header.cluster_id == from.cluster && it.index >= index;
+        let is_usable = |it: &Position| {
+            header.cluster_id == self.member.cluster
+                && match self.log {
+                    OwnLog::Sound(_) => it.index >= index,
+                    OwnLog::Damaged(log) => log.is_whole_after(*it),
+                }
+        };
         let Some(applied) = header.applied.filter(is_usable) else {
             return Err(Obstacle::passing(
                 "it has sent another state than requested",

@@ -1,4 +1,4 @@
-//! Checks the files that only a restart would read: the snapshot of the memory store, and the log.
+//! Checks the files as a restart would find them, and replaces damaged ones while the member still has their content.
 
 use std::{
     io,
@@ -16,9 +16,14 @@ use tokio::{
     time::{sleep, timeout},
 };
 
+use super::record::{Repaired, Repairs};
 use crate::{
-    process::page_cache::Uncached,
-    raft::{core::consensus::Consensus, integrity::erase::Eraser, types::blocking::run_blocking},
+    engine::EngineError,
+    process::{page_cache::Uncached, thresholds::snapshot},
+    raft::{
+        core::consensus::Consensus, integrity::erase::Eraser, membership::handover::Handover,
+        types::blocking::run_blocking,
+    },
     state_machine,
 };
 
@@ -33,70 +38,174 @@ const PAUSE: u32 = 50;
 const INTERVAL: Duration = Duration::from_secs(900);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The regular check of this member.
-pub(crate) struct FileCheck {
-    consensus: Arc<Consensus>,
-    eraser: Arc<Eraser>,
+/// The state of a check that repeats.
+#[derive(Default)]
+struct Routine {
     wanted: Notify,
     /// Why the last check could not replace a damaged file.
     failure: Mutex<Option<String>>,
 }
 
+impl Routine {
+    fn has_failed(&self) -> bool {
+        self.failure.lock().is_some()
+    }
+
+    /// Waits until the next check is due.
+    async fn due(&self) {
+        let pause = if self.has_failed() {
+            RETRY_AFTER
+        } else {
+            INTERVAL
+        };
+        let _ = timeout(pause, self.wanted.notified()).await;
+    }
+
+    fn finish(&self, result: io::Result<()>) {
+        *self.failure.lock() = result.err().map(|it| it.to_string());
+    }
+}
+
+/// The regular checks of this member.
+pub struct FileCheck {
+    consensus: Arc<Consensus>,
+    eraser: Arc<Eraser>,
+    handover: Arc<Handover>,
+    /// The files of RocksDB. It reads them all at once, and the long pause after that must not delay the other check.
+    store: Routine,
+    /// The snapshot of the memory store, and the log.
+    rest: Routine,
+    repairs: Mutex<Repairs>,
+}
+
 impl FileCheck {
-    pub(crate) fn new(consensus: &Arc<Consensus>, eraser: &Arc<Eraser>) -> Arc<Self> {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        eraser: &Arc<Eraser>,
+        handover: &Arc<Handover>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             eraser: Arc::clone(eraser),
-            wanted: Notify::new(),
-            failure: Mutex::default(),
+            handover: Arc::clone(handover),
+            store: Routine::default(),
+            rest: Routine::default(),
+            repairs: Mutex::new(Repairs::read(consensus.files())),
         })
     }
 
     /// Starts the next check at once.
     pub(crate) fn check_soon(&self) {
-        self.wanted.notify_one();
+        self.store.wanted.notify_one();
+        self.rest.wanted.notify_one();
     }
 
     /// Checks the files regularly.
     pub async fn check_files_regularly(self: Arc<Self>) {
-        let mut pause = INTERVAL;
-        loop {
-            let _ = timeout(pause, self.wanted.notified()).await;
-            let failure = self.check_files().await.err().map(|it| it.to_string());
-            pause = failure.as_ref().map_or(INTERVAL, |_| RETRY_AFTER);
-            *self.failure.lock() = failure;
+        tokio::join!(self.check_store_regularly(), self.check_rest_regularly());
+    }
+
+    async fn check_store_regularly(&self) {
+        while self.consensus.engine().may_block() {
+            self.store.due().await;
+            let (result, took) = self.check_store().await;
+            self.store.finish(result);
+            sleep(took * PAUSE).await;
         }
     }
 
-    /// Reports a damaged file that could not be replaced.
-    pub(crate) fn problem(&self) -> Option<Problem> {
-        let failure = self.failure.lock().clone()?;
-        Some(Problem::new(ProblemCode::FileDamaged, failure))
+    async fn check_rest_regularly(&self) {
+        let mut damage = self.consensus.log().damage_flag().subscribe();
+        loop {
+            tokio::select! {
+                            () = self.rest.due() => {}
+                            _ = damage.wait_for(|is_damaged| *is_damaged), if !self.rest.has_failed() => {}
+            }
+            self.rest.finish(self.check_snapshot_and_log().await);
+            self.read_repairs().await;
+        }
     }
 
-    /// Reads the snapshot and the log, and replaces them if they are damaged.
-    async fn check_files(&self) -> io::Result<()> {
-        let failed = |damage: &io::Error, error: io::Error| {
+    /// Reports the latest repairs, and a damaged file that could not be replaced.
+    pub(crate) fn problems(&self, name: &str) -> impl Iterator<Item = Problem> {
+        let failure = [&self.store, &self.rest]
+            .iter()
+            .find_map(|it| it.failure.lock().clone());
+        let failure = failure.map(|it| Problem::new(ProblemCode::FileDamaged, it));
+        failure.into_iter().chain(self.repairs.lock().problem(name))
+    }
+
+    async fn read_repairs(&self) {
+        let files = self.consensus.files().clone();
+        if let Ok(repairs) = run_blocking(move || Repairs::read(&files)).await {
+            *self.repairs.lock() = repairs;
+        }
+    }
+
+    /// Awaits the `renewal` of a damaged part, and records it.
+    async fn replace(
+        &self,
+        part: &str,
+        damage: io::Error,
+        renewal: impl Future<Output = io::Result<()>>,
+    ) -> io::Result<()> {
+        tracing::error!(%damage, "a file is damaged: check the disk");
+        renewal.await.map_err(|error| {
             io::Error::other(format!(
                 "cannot replace a damaged file ({damage}): {error}; check the disk before a restart"
             ))
+        })?;
+        let files = self.consensus.files().clone();
+        run_blocking(move || Repairs::add(&files, Repaired::File)).await??;
+        self.read_repairs().await;
+        tracing::warn!("damaged {part} replaced");
+        Ok(())
+    }
+
+    /// Checks the files of the engine. Also returns how long it took to read them.
+    async fn check_store(&self) -> (io::Result<()>, Duration) {
+        let engine = Arc::clone(self.consensus.engine());
+        let began = Instant::now();
+        let verified = run_blocking(move || engine.verify()).await;
+        let took = began.elapsed();
+        let checked = match verified {
+            Ok(Err(damage @ EngineError::Damaged { .. })) => {
+                self.replace("store", io::Error::other(damage), self.renew_store())
+                    .await
+            }
+            verified => verified.and_then(|it| it.map_err(io::Error::other)),
         };
+        (checked, took)
+    }
+
+    /// Copies the store. If a record is lost, the engine notes that, and the member restarts for a repair.
+    async fn renew_store(&self) -> io::Result<()> {
+        let engine = Arc::clone(self.consensus.engine());
+        if !self
+            .consensus
+            .free_space()
+            .has(snapshot::COPY.of(engine.table_bytes()))
+        {
+            return Err(io::Error::other(
+                "the disk has no room for a copy of the store",
+            ));
+        }
+        // No entry is applied during the copy.
+        self.handover.hand_over().await;
+        run_blocking(move || engine.renew())
+            .await?
+            .map_err(io::Error::other)
+    }
+
+    async fn check_snapshot_and_log(&self) -> io::Result<()> {
         // First, because the log is renewed at the expense of its entries.
         if let Err(damage) = self.verify_snapshot().await {
-            tracing::error!(%damage, "a file is damaged: check the disk");
-            self.renew_snapshot()
-                .await
-                .map_err(|it| failed(&damage, it))?;
-            tracing::warn!("damaged snapshot replaced");
+            self.replace("snapshot", damage, self.save_state()).await?;
         }
         if let Err(damage) = self.verify_log().await {
-            tracing::error!(%damage, "a file is damaged: check the disk");
-            self.eraser
-                .renew_log()
-                .await
-                .map_err(|it| failed(&damage, it))?;
-            tracing::warn!("damaged log replaced");
+            self.replace("log", damage, self.eraser.renew_log()).await?;
         }
+        self.consensus.log().damage_flag().send_replace(false);
         Ok(())
     }
 
@@ -123,7 +232,14 @@ impl FileCheck {
         run_blocking(move || drop(next)).await
     }
 
-    async fn renew_snapshot(&self) -> io::Result<()> {
+    /// Makes the state survive a restart without the log. It also works after consensus has stopped.
+    pub async fn save_state(&self) -> io::Result<()> {
+        let engine = Arc::clone(self.consensus.engine());
+        if engine.may_block() {
+            return run_blocking(move || engine.persist())
+                .await?
+                .map_err(io::Error::other);
+        }
         if !self
             .consensus
             .free_space()

@@ -1,4 +1,4 @@
-//! Looks for a member that can send its state.
+//! Looks for members that can send what this one has lost.
 //!
 //! Most obstacles pass: a member is down, or behind. So the search repeats for minutes. It ends early only if all others
 //! have refused for good, or if one of them shows that this member may have the only copy of some writes.
@@ -11,7 +11,10 @@ use std::{
 use bytesize::ByteSize;
 use tokio::time::sleep;
 
-use super::fetch::{Fetch, Fetched, Obstacle};
+use super::{
+    entries::OwnLog,
+    fetch::{Fetch, Fetched, Obstacle, Peer},
+};
 use crate::raft::{
     peer::protocol::{NodeInfo, NodeState},
     types::errors::StopReason,
@@ -35,7 +38,8 @@ pub enum Unfetched {
     MustStop(StopReason),
 }
 
-/// Asks all `others` members for their state, until one sends it or none can.
+/// Asks all `others` members until one sends its state, or none can. Returns `None` if their entries have made a damaged
+/// log whole, which costs far less.
 ///
 /// `survey` returns the nodes that answer, with their addresses. `report` gets the progress in words.
 pub async fn search(
@@ -43,7 +47,7 @@ pub async fn search(
     others: usize,
     survey: impl AsyncFn() -> Result<Vec<(String, NodeInfo)>, StopReason>,
     report: impl Fn(&str),
-) -> Result<Fetched, Unfetched> {
+) -> Result<Option<Fetched>, Unfetched> {
     // The last answer of each member, and its last refusal.
     let mut obstacles = BTreeMap::<String, Obstacle>::new();
     let mut refusals = BTreeMap::new();
@@ -60,7 +64,12 @@ pub async fn search(
                 && cluster_id == fetch.member.cluster
                 && id != fetch.member.node
             {
-                donors.push((id, address, node));
+                donors.push(Peer {
+                    id,
+                    address,
+                    node,
+                    committed: None,
+                });
                 let objection = fetch.objection(id, address, node).await;
                 objections.extend(objection.map(|it| (node.name.clone(), it)));
             }
@@ -70,13 +79,25 @@ pub async fn search(
             donors.clear();
             obstacles.extend(objections);
         }
-        for (id, address, node) in donors {
+        if let OwnLog::Damaged(log) = fetch.log {
+            for donor in &mut donors {
+                // A member of an earlier release refuses this, but may still send its state.
+                if let Err(Obstacle { reason, .. }) = fetch.fill_holes(log, donor).await {
+                    tracing::debug!(peer = donor.id, reason, "no entries fetched");
+                }
+            }
+            if log.holes().is_empty() {
+                return Ok(None);
+            }
+        }
+        for donor in &donors {
+            let node = donor.node;
             let report = |bytes| {
                 let stage = format!("has received {} from {}", ByteSize(bytes), node.name);
                 report(&stage);
             };
-            match fetch.ask(id, address, node, report).await {
-                Ok(fetched) => return Ok(fetched),
+            match fetch.ask(donor, report).await {
+                Ok(fetched) => return Ok(Some(fetched)),
                 Err(obstacle) => obstacles.insert(node.name.clone(), obstacle),
             };
         }

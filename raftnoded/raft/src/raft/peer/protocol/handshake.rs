@@ -14,6 +14,7 @@ use super::{Answer, Question};
 use crate::{
     raft::{
         space::capacity::Capacity,
+        storage::log::damaged::Hole,
         types::{MemberId, MemberInfo, codec::WireLogId},
     },
     tls::ca::AuthorityFile,
@@ -21,7 +22,7 @@ use crate::{
 
 /// The highest version of this protocol. A hello has the lowest version that knows its request, so members
 /// of different releases work together.
-pub const PEER_PROTOCOL: u32 = 8;
+pub const PEER_PROTOCOL: u32 = 9;
 
 /// The versions that this program accepts.
 const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
@@ -45,6 +46,8 @@ pub enum Channel {
     /// One snapshot for the caller, which [repairs](crate::raft::integrity::repair) its state. It must have the entry
     /// `index`.
     State { index: u64 },
+    /// One batch of the entries that the damaged log of the caller has lost.
+    Entries(Hole),
 }
 
 /// The first frame of a connection.
@@ -129,6 +132,10 @@ impl Request {
     /// Returns the first protocol version that has this request.
     fn version(&self) -> u32 {
         match self {
+            Self::Open {
+                channel: Channel::Entries(_),
+                ..
+            } => 9,
             Self::Open {
                 channel: Channel::State { .. },
                 ..

@@ -19,6 +19,7 @@ use crate::{
 
 /// The kinds of records that are no entries; see [`kind`] for those.
 pub(crate) mod record {
+    /// The payload is the vote. With an `index` above 0, it is a seal, and names the last entry.
     pub(crate) const VOTE: u8 = 16;
     pub(crate) const COMMITTED: u8 = 17;
     /// Voids the entries after `index`, or all entries if there is a payload.

@@ -9,10 +9,13 @@
 //! - `save_committed` does not sync. A restarted member may start with an older commit index.
 //! - `purge` writes owner, vote, commit index and its own mark again before it releases segments,
 //!   because they may hold the only copies.
+//! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last
+//!   entry. So a [`damaged`] log still tells what its member has promised.
 //!
 //! The newest entries stay in memory for the state machine and the followers. Older ones are read
 //! from the files on a thread that may block.
 
+pub mod damaged;
 #[cfg(test)]
 mod fuzz;
 pub(crate) mod index;
@@ -83,6 +86,8 @@ struct Shared {
     segment_bytes: u64,
     state: Mutex<State>,
     timing: OnceLock<Arc<Timing>>,
+    /// Whether a read has met damage since the files were last found sound.
+    is_damaged: watch::Sender<bool>,
 }
 
 impl LogStore {
@@ -103,6 +108,8 @@ impl LogStore {
             let wal = Wal::open(directory, options, on_failure, visit)?;
             Ok(Box::new(wal))
         })
+        // Opening is a sync, too.
+        .inspect(Self::seal)
     }
 
     /// Builds the log from the records that a journal visits when it is opened.
@@ -130,18 +137,19 @@ impl LogStore {
                     format!("log segment {path} is damaged at offset {offset}: {fault}; {REPLACE}");
                 Failure::new(DATA, message)
             }
+            error if error.is_damage() => Failure::damage(error),
             error => Failure::new(DATA, &error).for_lack_of_space(error.lacks_space()),
         })?;
         index.check().map_err(|reason| {
             let directory = directory.display();
-            let message = format!("the log in {directory} is incomplete: {reason}; {REPLACE}");
-            Failure::new(DATA, message)
+            Failure::damage(format!("the log in {directory} is incomplete: {reason}"))
         })?;
         Ok(Self {
             shared: Arc::new(Shared {
                 journal,
                 segment_bytes,
                 timing: OnceLock::new(),
+                is_damaged: watch::Sender::default(),
                 state: Mutex::new(State {
                     index,
                     ..State::default()
@@ -156,16 +164,45 @@ impl LogStore {
         let _ = self.shared.timing.set(timing);
     }
 
-    /// Returns a callback for the next sync that also reports its time.
-    fn timed(&self, done: impl FnOnce(io::Result<()>) + Send + 'static) -> Done {
+    /// Returns a callback for the next sync that also seals it, and reports its time.
+    fn after_sync(&self, done: impl FnOnce(io::Result<()>) + Send + 'static) -> Done {
         let timing = self.shared.timing.get().cloned();
         let queued = Instant::now();
+        let shared = Arc::downgrade(&self.shared);
         Box::new(move |result| {
             if let Some(timing) = timing {
                 timing.synced(queued);
             }
+            if result.is_ok()
+                && let Some(shared) = shared.upgrade()
+            {
+                Self { shared }.seal();
+            }
             done(result);
         })
+    }
+
+    /// Queues a seal. Earlier releases read it as a vote.
+    fn seal(&self) {
+        if self.shared.journal.wal().is_none() {
+            return;
+        }
+        let state = self.state();
+        if let Some(vote) = state.index.vote
+            && let Some(last) = state.index.last().filter(|id| id.index() > 0)
+        {
+            let payload = &codec::encode_vote(vote);
+            // Only a record that is too large fails.
+            let _ = self.append_unsynced(&[RecordRef {
+                payload,
+                ..mark(record::VOTE, last)
+            }]);
+        }
+    }
+
+    /// Returns the flag that a read sets when it meets damage. The check of the files clears it.
+    pub fn damage_flag(&self) -> &watch::Sender<bool> {
+        &self.shared.is_damaged
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -174,6 +211,7 @@ impl LogStore {
 
     /// Writes what is queued, and closes the files.
     pub fn close(&self) -> io::Result<()> {
+        self.seal();
         self.shared.journal.close()
     }
 
@@ -271,6 +309,11 @@ impl LogStore {
             self.append_synced(&[data(record::OWNER, 0, &codec::encode(&owner))])?
         };
         synced.await
+    }
+
+    /// Returns whether an entry is in the log.
+    pub(crate) fn has(&self, entry: state_machine::Position) -> bool {
+        self.state().index.id(entry.index) == Some(log_id(entry.term, entry.index))
     }
 
     /// Returns whether an entry is in the log or was purged.
@@ -405,8 +448,12 @@ impl LogStore {
         );
         let committed = state.index.committed;
         records.extend(committed.map(|committed| mark(record::COMMITTED, committed)));
+        let appended = self
+            .shared
+            .journal
+            .append(&records, Some(self.after_sync(drop)));
         // They may be in two segments. Both must stay.
-        if let Some(first) = self.append_unsynced(&records)?.first() {
+        if let Some(first) = appended.map_err(io::Error::other)?.first() {
             let needed = state.index.oldest_needed(first.segment());
             self.shared.journal.release(needed);
         }
@@ -425,7 +472,7 @@ impl LogStore {
         records: &[RecordRef<'_>],
     ) -> io::Result<impl Future<Output = io::Result<()>> + Send + use<>> {
         let (synced, wait) = tokio::sync::oneshot::channel();
-        let done = self.timed(move |result| {
+        let done = self.after_sync(move |result| {
             let _ = synced.send(result);
         });
         let appended = self.shared.journal.append(records, Some(done));
@@ -524,7 +571,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 ..mark(*kind, entry.log_id)
             })
             .collect();
-        let done = self.timed(move |result| callback.io_completed(result));
+        let done = self.after_sync(move |result| callback.io_completed(result));
         #[cfg(feature = "failpoints")]
         let done: Done = if failpoint::is_on(Switch::EarlyAck) {
             done(Ok(()));

@@ -142,7 +142,12 @@ impl LogStore {
                 .unwrap_or(usize::MAX)
                 .min(BATCH_BYTES);
             let before = wanted;
-            for (position, found) in self.shared.journal.read_range(from, bytes)? {
+            let records = self.shared.journal.read_range(from, bytes);
+            // A purge may have released the segment during the read.
+            if records.is_err() && self.state().index.position(wanted) == Some(from) {
+                self.damage_flag().send_replace(true);
+            }
+            for (position, found) in records? {
                 let expected = self.state().index.position(wanted);
                 if wanted >= end || expected != Some(position) {
                     // A mark, or an entry that was truncated later.

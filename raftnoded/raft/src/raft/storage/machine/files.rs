@@ -137,20 +137,20 @@ impl SnapshotFiles {
     }
 
     /// Returns the revision of the last erasure. Without a valid file it is 0, which only repeats the work.
-    pub(crate) fn erased(&self, cluster_id: u128) -> u64 {
-        let text = fs::read_to_string(self.directory.join(ERASED)).unwrap_or_default();
+    pub fn erased(&self, cluster_id: u128) -> u64 {
+        let text = self.read(ERASED);
         let revision = text.strip_prefix(&format!("{cluster_id:032x} "));
         revision.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
     }
 
     /// Stores the revision of a complete erasure.
-    pub(crate) fn set_erased(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
+    pub fn set_erased(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
         self.replace(ERASED, &format!("{cluster_id:032x} {revision}\n"))
     }
 
     /// Returns the members that are known to differ.
     pub(crate) fn differing(&self, cluster_id: u128) -> BTreeSet<u64> {
-        let text = fs::read_to_string(self.directory.join(DIFFERING)).unwrap_or_default();
+        let text = self.read(DIFFERING);
         let parse = |line: &str| {
             let id = line.split_once(' ')?.0.parse().ok()?;
             (verdict(cluster_id, id) == line).then_some(id)
@@ -164,8 +164,13 @@ impl SnapshotFiles {
         self.replace(DIFFERING, &String::from_iter(lines))
     }
 
+    /// Returns the text of a small file. It is empty if the file cannot be read.
+    pub(crate) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.directory.join(name)).unwrap_or_default()
+    }
+
     /// Replaces a small file, atomically and durably.
-    fn replace(&self, name: &str, text: &str) -> io::Result<()> {
+    pub(crate) fn replace(&self, name: &str, text: &str) -> io::Result<()> {
         let mut file = self.incoming()?;
         file.write_all(text.as_bytes())?;
         file.finish()?.persist(self.directory.join(name))?;

@@ -1,7 +1,7 @@
 //! Repairs a damaged state while the member starts. A member that finds damage later stops in order, and starts again.
 //!
 //! The log and the vote stay. If the log has all entries, they rebuild the state. Otherwise the state of another
-//! member [replaces it](crate::raft::repair).
+//! member [replaces it](crate::raft::repair). A damaged [`log`] is repaired before the state.
 //!
 //! # Invariants
 //!
@@ -9,9 +9,9 @@
 //!   was, and its next start tries the same files again.
 //! - The member takes no part in consensus until the repair has ended.
 
+mod log;
+
 use std::{
-    fs::File,
-    io::BufReader,
     path::Path,
     sync::Arc,
     time::{Duration, Instant},
@@ -22,26 +22,21 @@ use tokio::{task::spawn_blocking, time::sleep};
 use super::{Node, systemd};
 use crate::{
     config::Store,
-    data_dir::{
-        damage::{DAY, DamageFiles},
-        identity::Membership,
-        open,
-    },
-    engine::{Engine, EngineError, Memory},
+    data_dir::{damage::DamageFiles, identity::Membership, open},
+    engine::{Engine, Memory},
     process::{
-        disk::{Disk, Level},
+        disk::Disk,
         failure::{DATA, Failure},
         memory,
         thresholds::reserve,
     },
     raft::{
-        FreeSpace, MemorySpace, Timeouts,
+        FreeSpace, MemorySpace, Repairing, Timeouts,
         log::LogStore,
         machine::{SnapshotData, files::SnapshotFiles},
-        repair::{Fetch, Fetched, Unfetched, search},
+        repair::{DAY, Fetch, Fetched, OwnLog, Repaired, Repairs, Unfetched, search},
     },
     service::Stage,
-    state_machine::{self, SnapshotError},
     wal::REPLACE,
 };
 
@@ -118,12 +113,12 @@ impl Node {
     ) -> Result<(), Failure> {
         let (marks, began) = (self.damage_files(), Instant::now());
         tracing::error!(damage, "repairing the state: check the disk");
-        if marks.recent().len() >= MAX_REPAIRS {
+        if Repairs::read(files).count(Repaired::State) >= MAX_REPAIRS {
             marks.end()?;
             let message = format!(
                 "{damage}. The member has repaired its state {MAX_REPAIRS} times within a day, so its disk or \
                  memory is probably failing. Repair the machine, then delete {} and start again. Or {REPLACE}",
-                marks.repairs().display()
+                Repairs::path(files).display()
             );
             return Err(Failure::new(DATA, message));
         }
@@ -134,30 +129,34 @@ impl Node {
             self.blocking(move || aside.set_aside(store, has_ample_room(&disk, bytes)))
                 .await?;
         } else {
-            self.peers.set_damaged(true);
-            let fetched = self.fetch(damage, membership, files, log).await?;
-            self.peers.set_damaged(false);
+            let fetched = self
+                .fetch(damage, membership, files, OwnLog::Sound(log.clone()))
+                .await;
+            if fetched.as_ref().is_err_and(|it| !it.lacks_space()) {
+                marks.end()?;
+            }
+            let fetched = fetched?.expect("only a damaged log can do without a state");
             let applied = fetched.applied;
             let raised = log.raise_term(fetched.term, membership.node_id).await;
             raised.map_err(Failure::log)?;
             self.replace_state(fetched, files).await?;
             log.continue_after(applied).await.map_err(Failure::log)?;
         }
-        marks.count()?;
+        record(files, Repaired::State)?;
         marks.end()?;
         let (aside, elapsed_ms) = (marks.aside(), began.elapsed().as_millis() as u64);
         tracing::warn!(set_aside = %aside.display(), elapsed_ms, "state repaired");
         Ok(())
     }
 
-    /// Gets the state of another member, or says what the operator can do.
+    /// Gets the state or the lost entries from other members, or says what the operator can do.
     async fn fetch(
         &mut self,
         damage: &str,
         membership: &Membership,
         files: &SnapshotFiles,
-        log: &LogStore,
-    ) -> Result<Fetched, Failure> {
+        log: OwnLog,
+    ) -> Result<Option<Fetched>, Failure> {
         let (keys, disk) = (self.keys.clone(), Arc::clone(&self.disk));
         let limit = self.config.max_memory.0;
         let space = || MemorySpace::new(Arc::new(Memory::new()), limit, memory::available());
@@ -170,24 +169,36 @@ impl Node {
             engine: self.blocking(open).await?,
             member: membership.member_id(self.identity.incarnation),
             keys: keys.as_deref(),
-            log,
+            log: &log,
             files,
             disk: &disk,
             memory: (self.identity.store == Store::Memory).then(space),
         };
         let others = membership.peers.len().saturating_sub(1);
         let survey = || self.find_nodes(membership, Timeouts::CALL);
-        let report = |stage: &str| self.report(damage, stage);
+        let part = match log {
+            OwnLog::Sound(_) => "state",
+            OwnLog::Damaged(_) => "log",
+        };
+        let report = |stage: &str| self.report(part, damage, stage);
+        self.peers.set_repairing(Some(Repairing {
+            id: fetch.member,
+            member_keys: membership.keys.clone(),
+            log: log.clone(),
+        }));
         let reasons = match search(&fetch, others, survey, report).await {
-            Ok(fetched) => return Ok(fetched),
+            Ok(fetched) => {
+                self.peers.set_repairing(None);
+                return Ok(fetched);
+            }
             Err(Unfetched::MustStop(reason)) => return Err(self.stopped_by(reason)),
             Err(Unfetched::Alone) => None,
             Err(Unfetched::Refused(reasons)) => Some(reasons),
         };
         drop(fetch);
         self.damage_files().discard_incoming()?;
-        self.damage_files().end()?;
         Err(unrepaired(
+            part,
             damage,
             reasons.as_deref(),
             self.directory.path(),
@@ -216,11 +227,15 @@ impl Node {
         .await
     }
 
-    fn report(&self, damage: &str, stage: &str) {
-        let words = format!("repairs its state, because {damage}; {stage}");
+    fn report(&self, part: &str, damage: &str, stage: &str) {
+        let words = format!("repairs its {part}, because {damage}; {stage}");
         systemd::status(&words);
         self.service.lifecycle().set_stage(Stage::Repairing(words));
     }
+}
+
+fn record(files: &SnapshotFiles, subject: Repaired) -> Result<(), Failure> {
+    Repairs::add(files, subject).map_err(Failure::io("write", &Repairs::path(files)))
 }
 
 /// Returns whether the damaged files can stay next to a new state of this size.
@@ -229,11 +244,11 @@ fn has_ample_room(disk: &Disk, bytes: u64) -> bool {
 }
 
 /// Returns the failure of a member that has given up. It has `reasons`, unless there is no other member.
-fn unrepaired(damage: &str, reasons: Option<&str>, data_dir: &Path) -> Failure {
+fn unrepaired(part: &str, damage: &str, reasons: Option<&str>, data_dir: &Path) -> Failure {
     let restore = "put back a copy of the file, or restore a backup into a new --data-dir with `raftnoded restore`";
     let message = match reasons {
         None => format!(
-            "{damage}. There is no other member to repair the state from. The files are unchanged: keep them, \
+            "{damage}. There is no other member to repair the {part} from. The files are unchanged: keep them, \
              and {restore}"
         ),
         Some(reasons) => format!(

@@ -1,0 +1,95 @@
+//! Checks the files of a running database, and writes them anew.
+//!
+//! The database itself reads from its caches, and from open files that may be deleted. So a second instance does the
+//! check. For the same reason, the first one may still have all records, and a restart would lose them.
+
+use std::{ffi::CStr, ops::Bound::Unbounded, ptr};
+
+use ::rocksdb::{self as rdb, AsRawPtr};
+
+use super::{
+    RocksDb, block_cache,
+    handle::{self, Handle},
+    options,
+    replacement::Replacement,
+};
+use crate::engine::{Aborted, Draft, Engine, EngineError, Reader, ReplaceError};
+
+/// The resources of the second instance.
+const CACHE_BYTES: usize = 1 << 20;
+const OPEN_FILES: i32 = 20;
+
+/// See [`Engine::verify`].
+pub(super) fn verify(engine: &RocksDb) -> Result<(), EngineError> {
+    let check = || match read_files(engine, true) {
+        // Not each file system can bypass the page cache.
+        Err(EngineError::RocksDb { .. }) => read_files(engine, false),
+        result => result,
+    };
+    let Err(first) = check() else { return Ok(()) };
+    // A compaction may delete a table during a check, but not the same one twice.
+    match check() {
+        Err(second) if second.to_string() == first.to_string() => Err(second),
+        _ => Ok(()),
+    }
+}
+
+fn read_files(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
+    let current = engine.handle();
+    engine.directory.verify()?;
+    let mut options = options(&block_cache(CACHE_BYTES), engine.sizes)?;
+    options.create_if_missing(false);
+    options.set_max_open_files(OPEN_FILES);
+    options.set_use_direct_reads(is_direct);
+    // A scan keeps its tables from being deleted.
+    let _tables = engine.scan(Unbounded, Unbounded, false);
+    let second = Handle::open_read_only(&options, current.path().to_owned())?;
+    verify_checksums(&second.db).map_err(|message| {
+        if message.starts_with("Corruption") || handle::is_unreadable(&message) {
+            EngineError::Damaged {
+                what: "a file of RocksDB".into(),
+                reason: message,
+            }
+        } else {
+            EngineError::RocksDb {
+                action: "check its files",
+                message,
+            }
+        }
+    })
+}
+
+/// Reads the blocks of all tables.
+#[expect(unsafe_code, reason = "the crate has no wrapper for this function")]
+fn verify_checksums(db: &rdb::DB) -> Result<(), String> {
+    let mut error = ptr::null_mut();
+    // SAFETY: the database is open during the call. An error is a C string that the caller must free.
+    unsafe {
+        librocksdb_sys::rocksdb_verify_checksum(db.as_raw_ptr(), &raw mut error);
+        if error.is_null() {
+            return Ok(());
+        }
+        let message = CStr::from_ptr(error).to_string_lossy().into_owned();
+        librocksdb_sys::rocksdb_free(error.cast());
+        Err(message)
+    }
+}
+
+/// See [`Engine::renew`].
+pub(super) fn renew(engine: &RocksDb) -> Result<(), EngineError> {
+    let _writer = engine.writer.lock();
+    let view = engine.bulk_snapshot();
+    let mut unreadable = EngineError::Interrupted;
+    let mut replacement = Replacement::new(engine);
+    let loaded = replacement.load(&mut view.scan(Unbounded, Unbounded, false).map(|record| {
+        record.map_err(|error| {
+            unreadable = error;
+            Aborted
+        })
+    }));
+    match loaded {
+        Ok(()) => replacement.switch(),
+        Err(ReplaceError::Aborted) => Err(unreadable),
+        Err(ReplaceError::Engine(error)) => Err(error),
+    }
+}

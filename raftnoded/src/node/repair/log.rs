@@ -1,0 +1,145 @@
+//! Repairs a [damaged log](crate::raft::log::damaged) while the member starts.
+
+use std::{sync::Arc, time::Instant};
+
+use super::record;
+use crate::{
+    data_dir::{identity::Membership, open},
+    node::Node,
+    process::failure::{DATA, Failure},
+    raft::{
+        log::{LogStore, damaged::DamagedLog},
+        machine::files::SnapshotFiles,
+        repair::{OwnLog, Repaired},
+        types::MemberId,
+    },
+    state_machine,
+    wal::{self, REPLACE},
+};
+
+impl Node {
+    /// Writes a sound log, which takes the place of the damaged one when the log is next opened.
+    pub(in crate::node) async fn repair_log(
+        &mut self,
+        damage: &str,
+        membership: &Membership,
+    ) -> Result<(), Failure> {
+        let (marks, began) = (self.damage_files(), Instant::now());
+        tracing::error!(damage, "repairing the log: check the disk");
+        self.report("log", damage, "reading its files");
+        let own = membership.member_id(self.identity.incarnation);
+        let (files, log) = self.read_damaged_log(own.cluster).await?;
+        check(&log, own, membership, damage)?;
+        self.make_room_for(&log)?;
+        let fetched = if log.holes().is_empty() {
+            None
+        } else {
+            self.fetch(
+                damage,
+                membership,
+                &files,
+                OwnLog::Damaged(Arc::clone(&log)),
+            )
+            .await?
+        };
+        if let Some(fetched) = &fetched {
+            log.begin_after(fetched.applied);
+        }
+        self.write_log(log, own, fetched.as_ref().map_or(0, |it| it.term))
+            .await?;
+        record(&files, Repaired::File)?;
+        // The log goes first, because it has the term of the new state. After a crash, the state is fetched again.
+        marks.commit_log()?;
+        if let Some(fetched) = fetched {
+            marks.begin(damage)?;
+            self.replace_state(fetched, &files).await?;
+            marks.end()?;
+        }
+        let elapsed_ms = began.elapsed().as_millis() as u64;
+        tracing::warn!(set_aside = %marks.aside().display(), elapsed_ms, "log repaired");
+        Ok(())
+    }
+
+    async fn read_damaged_log(
+        &self,
+        cluster_id: u128,
+    ) -> Result<(SnapshotFiles, Arc<DamagedLog>), Failure> {
+        let (store, memory) = (self.identity.store, self.config.max_memory.0);
+        let marks = self.damage_files();
+        self.blocking(move || {
+            let files = open::snapshot_files(&marks.0)?;
+            let read_position = || -> Result<_, Failure> {
+                let engine = open::stored_state(&marks.0, store, memory, cluster_id, &files)?;
+                engine.verify()?;
+                Ok(state_machine::applied(&*engine)?)
+            };
+            // A damaged state covers nothing.
+            let applied = match marks.pending().map_or_else(read_position, |_| Ok(None)) {
+                Err(failure) if failure.is_damage => None,
+                applied => applied?,
+            };
+            let log = DamagedLog::read(&marks.current_log(), applied)
+                .map_err(|error| Failure::new(DATA, error))?;
+            Ok((files, Arc::new(log)))
+        })
+        .await
+    }
+
+    /// Fails unless a copy of the log fits. Its writer would wait for space in silence.
+    fn make_room_for(&self, log: &DamagedLog) -> Result<(), Failure> {
+        let bytes = log.kept_bytes() + u64::from(self.log_options().segment_bytes);
+        if self.disk.has_room(bytes) {
+            return Ok(());
+        }
+        // The next attempt may fit without the files of the last repair.
+        let marks = self.damage_files();
+        marks
+            .discard()
+            .map_err(Failure::io("remove", &marks.aside()))?;
+        Err(Failure::new(DATA, "the disk has no room for a repaired log").for_lack_of_space(true))
+    }
+
+    /// Writes the draft of the new log. Its vote has at least this `term`.
+    async fn write_log(
+        &self,
+        damaged: Arc<DamagedLog>,
+        own: MemberId,
+        term: u64,
+    ) -> Result<(), Failure> {
+        let options = wal::Options {
+            fsync: true,
+            ..self.log_options()
+        };
+        self.make_room_for(&damaged)?;
+        let draft = self.damage_files().log_draft();
+        let mut log = self
+            .blocking(move || LogStore::open(draft, options, Box::new(|_| {})))
+            .await?;
+        log.set_owner(own).await.map_err(Failure::log)?;
+        damaged.copy_to(&mut log).await.map_err(Failure::log)?;
+        log.raise_term(term, own.node).await.map_err(Failure::log)?;
+        self.blocking(move || log.close().map_err(Failure::log))
+            .await
+    }
+}
+
+/// Fails if no other member can tell what the log has lost.
+fn check(
+    log: &DamagedLog,
+    own: MemberId,
+    membership: &Membership,
+    damage: &str,
+) -> Result<(), Failure> {
+    let has_lost_end = membership.must_hold.is_some_and(|it| !log.has_reached(it));
+    let reason = if log.owner().is_some_and(|owner| owner != own) {
+        "The log also belongs to another member"
+    } else if !log.knows_vote() || !log.knows_end() || has_lost_end {
+        "The member may have lost its vote or its last entries, so it must not come back under its old id"
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(
+        DATA,
+        format!("{damage}. {reason}. The files are unchanged: {REPLACE}"),
+    ))
+}
