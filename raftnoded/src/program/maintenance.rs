@@ -19,7 +19,7 @@ use tokio::runtime::Builder;
 use super::{
     offline::{
         Bump, Choice, Folder, Recovery, Source, extract, init, init_beyond, remember, restore,
-        resume_recovery, salvage,
+        resume_recovery, salvage, salvage_backup,
     },
     print,
 };
@@ -62,8 +62,9 @@ Use it to bring back one namespace into a running cluster. A large namespace nee
 Expired keys are omitted, and other keys have their remaining TTL. Keys of a lease get its TTL, because leases \
 belong to the old cluster.
 
-FILE may also be the data directory of a stopped member, even a damaged one. It is not changed, and $TMPDIR needs \
-room for its log. If anything is unreadable, the command prints the rest, names what is lost, and exits with 3.";
+FILE may also be the data directory of a stopped member, even a damaged one. It is not changed. If anything in it \
+is unreadable, the command prints the rest, names what is lost, and exits with 3. --salvage does the same for a \
+backup, and may need room for all of it in $TMPDIR.";
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
@@ -119,6 +120,9 @@ pub(super) struct ExtractArguments {
     /// Namespace to print
     #[arg(long, value_name = "NS")]
     namespace: String,
+    /// Skip the damaged parts of a backup, instead of refusing it
+    #[arg(long)]
+    salvage: bool,
 }
 
 #[derive(Args)]
@@ -329,8 +333,14 @@ pub(super) fn run_extract(arguments: &ExtractArguments) -> Result<(), Failure> {
     let mut output = BufWriter::new(io::stdout().lock());
     let path = Path::new(&source.place);
     // A data directory may also hold backups.
-    if !source.latest && source.before.is_none() && path.join("identity.toml").exists() {
+    let is_data_dir = ["identity.toml", "wal"]
+        .iter()
+        .any(|name| path.join(name).exists());
+    if !source.latest && source.before.is_none() && is_data_dir {
         return salvage(path, namespace, &mut output);
+    }
+    if arguments.salvage {
+        return salvage_backup(&source.find()?, namespace, &mut output);
     }
     extract(&source.find()?, namespace, &mut output)
 }

@@ -49,7 +49,7 @@ impl Remains {
     }
 
     /// Returns the remains of a store whose gaps are known.
-    pub fn with_gaps(records: Memory, gaps: Vec<Gap>) -> Self {
+    pub fn with_gaps(records: View, gaps: Vec<Gap>) -> Self {
         Self::new(Arc::new(Gapped { records, gaps }), Box::new(|| None))
     }
 
@@ -187,7 +187,7 @@ impl Reader for Remains {
 
 /// Records whose reads fail in some gaps, like those of a damaged store.
 struct Gapped {
-    records: Memory,
+    records: View,
     gaps: Vec<Gap>,
 }
 

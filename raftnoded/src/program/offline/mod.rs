@@ -42,6 +42,13 @@ mod swap;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use extract::extract;
+pub(crate) use recovery::Recovery;
+pub(crate) use revision::Bump;
+pub(crate) use salvage::{salvage, salvage_backup};
+pub(crate) use source::{Choice, Folder, Source};
+pub(crate) use swap::resume_recovery;
+
 use std::{
     ffi::OsStr,
     fmt::Display,
@@ -53,13 +60,6 @@ use std::{
 
 use bytesize::ByteSize;
 use common::{protocol::Lineage, types::FeatureLevel};
-
-pub(crate) use extract::extract;
-pub(crate) use recovery::Recovery;
-pub(crate) use revision::Bump;
-pub(crate) use salvage::salvage;
-pub(crate) use source::{Choice, Folder, Source};
-pub(crate) use swap::resume_recovery;
 
 use crate::{
     config::{Options, Store, remembered},
@@ -73,8 +73,8 @@ use crate::{
     process::failure::{DATA, Failure, SETTINGS},
     raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles},
     state_machine::{
-        self, CopyError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, SnapshotWriter,
-        Successor, Summary,
+        self, CopyError, FormatError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL,
+        SnapshotError, SnapshotWriter, Successor, Summary,
     },
     tls::{Keys, ca::AuthorityFile},
 };
@@ -251,6 +251,18 @@ impl<'a> Plan<'a> {
     }
 }
 
+/// Like [`rejected`], and names the last resort if the backup is damaged.
+fn unreadable(error: SnapshotError, source: &Source) -> Failure {
+    let failure = rejected(&error, source);
+    if let SnapshotError::Format(FormatError::Corrupt { .. } | FormatError::Truncated { .. }) =
+        error
+    {
+        let advice = "Without a sound copy, `raftnoded extract --salvage` prints the keys that are still readable";
+        return Failure::new(DATA, format!("{failure}. {advice}"));
+    }
+    failure
+}
+
 fn rejected(error: impl Display, from: &dyn Display) -> Failure {
     let message = format!("{from} cannot be restored: {error}; nothing was written");
     Failure::new(DATA, message)
@@ -301,7 +313,7 @@ pub(crate) fn restore(
     let buffered = source.buffered(data_dir)?;
     let source = buffered.as_ref().unwrap_or(source);
     let verified = state_machine::verify(source.open()?);
-    let (saved, size) = verified.map_err(|error| rejected(error, source))?;
+    let (saved, size) = verified.map_err(|error| unreadable(error, source))?;
     if store == Store::Memory {
         check_memory(size, max_memory, source)?;
     }

@@ -1,4 +1,4 @@
-//! A temporary engine with one namespace of a backup: in memory if that is small, and otherwise on disk.
+//! A temporary engine with records of a backup: in memory if they are few, and otherwise on disk.
 
 use std::{fs, path::PathBuf, sync::Arc, thread};
 
@@ -8,11 +8,11 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{Source, rejected};
+use super::{Source, unreadable};
 use crate::{
     config::Store,
     data_dir::open,
-    engine::{Aborted, Engine, Memory},
+    engine::{Aborted, Engine, Memory, Record},
     process::{
         failure::{DATA, Failure, SETTINGS},
         memory,
@@ -33,7 +33,14 @@ impl Scratch {
     /// Reads a backup once, to its end.
     pub(super) fn load(source: &Source, namespace: &str) -> Result<Self, Failure> {
         let excerpt = Excerpt::new(source.open()?, namespace);
-        let mut rest = excerpt.map_err(|error| rejected(error, source))?;
+        let records = excerpt.map_err(|error| unreadable(error, source))?;
+        Self::of(records.map(|record| record.map_err(|error| unreadable(error, source))))
+    }
+
+    /// Stores records that are in key order.
+    pub(super) fn of(
+        mut rest: impl Iterator<Item = Result<Record, Failure>>,
+    ) -> Result<Self, Failure> {
         let limit = memory::default_limit(memory::available());
         let room = match open::check_store(Store::Rocksdb) {
             Ok(()) => MAX_IN_MEMORY.min(limit / 4),
@@ -43,7 +50,7 @@ impl Scratch {
         while bytes <= room
             && let Some(record) = rest.next()
         {
-            let (key, value) = record.map_err(|error| rejected(error, source))?;
+            let (key, value) = record?;
             bytes += small.memory_for(1, (key.len() + value.len()) as u64);
             first.push(Ok((key, value)));
         }
@@ -63,7 +70,7 @@ impl Scratch {
         });
         let loaded = scratch.engine.replace(&mut first.into_iter().chain(rest));
         match invalid {
-            Some(error) => Err(rejected(error, source)),
+            Some(failure) => Err(failure),
             None => loaded.map(|()| scratch).map_err(no_room),
         }
     }
@@ -90,7 +97,7 @@ fn no_room(error: impl std::fmt::Display) -> Failure {
 }
 
 /// Removes a directory and ends the process at Ctrl-C, SIGTERM or a hangup. Its files are large, and not encrypted.
-pub(super) fn remove_on_signal(directory: PathBuf) -> std::io::Result<()> {
+fn remove_on_signal(directory: PathBuf) -> std::io::Result<()> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let kinds = [
         SignalKind::interrupt(),

@@ -16,7 +16,7 @@ use common::{json::time::date_in_seconds, types::BackupFile};
 use tokio::runtime::Runtime;
 use tokio_util::io::SyncIoBridge;
 
-use super::{BUFFER, rejected};
+use super::{BUFFER, rejected, unreadable};
 use crate::{
     backup::{Folders, Storage, StorageError, is_cluster},
     data_dir::compat,
@@ -129,7 +129,7 @@ impl Source {
         let copy = copy.map_err(Failure::io("create", &data_dir))?;
         // Anything but a backup fails at once, instead of filling the disk.
         let verified = common::snapshot::verify(Copying(self.open_file()?, &copy));
-        verified.map_err(|error| rejected(error, self))?;
+        verified.map_err(|error| unreadable(error.into(), self))?;
         Ok(Some(Self::Piped(self.to_string(), copy)))
     }
 
@@ -147,10 +147,11 @@ impl Source {
 
     /// Opens the backup at its beginning, in the current layout.
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Failure> {
-        compat::read_backup(self.open_file()?).map_err(|error| rejected(error, self))
+        compat::read_backup(self.open_file()?).map_err(|error| unreadable(error.into(), self))
     }
 
-    fn open_file(&self) -> Result<Box<dyn Read + '_>, Failure> {
+    /// Opens the bytes of the backup.
+    pub(super) fn open_file(&self) -> Result<Box<dyn Read + '_>, Failure> {
         match self {
             Self::File(path) => {
                 let file = File::open(path).map_err(Failure::io("read", path))?;

@@ -9,7 +9,7 @@ use crate::{
     engine::Engine,
     raft::{
         storage::{
-            log::LogStore,
+            log::{LogStore, damaged::DamagedLog},
             machine::{self, DecodedEntry},
         },
         types::{LogId, position},
@@ -74,14 +74,16 @@ pub async fn salvage(log: &mut LogStore, engine: &dyn Engine) -> io::Result<Salv
     })
 }
 
-/// Visits the commands that the log has from an index on, committed or not. Blocks.
+/// Visits the readable commands after the base of a log, committed or not. Blocks.
 pub fn for_each_command(
-    log: &LogStore,
-    mut from: u64,
+    log: &DamagedLog,
     mut visit: impl FnMut(Position, &[u8]),
 ) -> io::Result<()> {
+    let Some(mut from) = log.first_kept() else {
+        return Ok(());
+    };
     loop {
-        let run = log.read_files(from, u64::MAX, RUN_BYTES)?;
+        let run = log.entries(from, u64::MAX)?;
         let Some(last) = run.last() else {
             return Ok(());
         };

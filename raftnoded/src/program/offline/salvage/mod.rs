@@ -1,4 +1,4 @@
-//! Prints what is left of a namespace in a data directory, which may be damaged.
+//! Prints what is left of a namespace in a data directory or a backup, which may be damaged.
 //!
 //! A state with gaps would break the invariants of a member. So its keys are only [printed](mod@super::extract), for
 //! an import into another cluster.
@@ -8,20 +8,20 @@
 //! - No file of the directory changes. The log is applied in memory.
 //! - If anything may be missing or wrong, the command says what, and fails. Its output is still a valid export.
 
+mod log;
 mod snapshot;
 
 use std::{
     cell::RefCell,
     collections::BTreeMap,
-    error::Error,
-    io::{self, Write},
+    fmt::Display,
+    fs::File,
+    io::{self, Read, Write},
     ops::Bound::{Excluded, Included},
     path::Path,
 };
 
-use tempfile::TempDir;
-
-use super::{extract::print, recovery::copy_all, scratch::remove_on_signal, segment_bytes};
+use super::{Source, extract::print, rejected, scratch::Scratch};
 use crate::{
     config::Store,
     data_dir::{
@@ -30,47 +30,101 @@ use crate::{
         open,
     },
     engine::{
-        Batch, EngineError, RawKey, Reader, Writes,
+        Batch, Engine, EngineError, Memory, RawKey, Reader,
         remains::{Loss, Remains},
     },
     process::failure::{DATA, Failure},
-    raft::{log::LogStore, salvage::for_each_command},
     state_machine::{
-        self, Applier, KeyRange, Position, Proposal, SUPPORTED_LEVEL,
+        self, KeyRange,
         layout::{
             keys::{self, BULK, Key},
             record::{self, NamespaceRecord},
         },
     },
-    wal,
 };
+use log::replay;
+use snapshot::{FailingFile, SoundRecords};
 
-/// Writes the readable keys of a namespace. Blocks.
+/// Writes the readable keys of a namespace in a data directory. Blocks.
 pub(crate) fn salvage(
     data_dir: &Path,
     namespace: &str,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
-    let place = data_dir.display();
-    let (identity, _lock) = lock(data_dir)?;
+    let report = Report::default();
+    let (identity, _lock) = lock(data_dir, &report)?;
     if identity
-        .membership
         .as_ref()
+        .and_then(|it| it.membership.as_ref())
         .is_some_and(|it| it.peers.len() > 1)
     {
         let warning = "this is one member of several, so it may lack the latest writes, or have some that were \
                        never acknowledged";
         let _ = writeln!(io::stderr(), "warning: {warning}");
     }
-    let report = Report::default();
-    let remains = open_remains(data_dir, identity.store, &report)?;
+    let has_tables = identity.as_ref().map_or_else(
+        || data_dir.join("db").exists(),
+        |it| it.store == Store::Rocksdb,
+    );
+    let remains = if has_tables {
+        open_tables(data_dir, &report)?
+    } else {
+        open_snapshot(data_dir, &report)?
+    };
     let mut state = Batch::new(&remains);
-    if let Err(error) = replay(data_dir, &identity, &remains, &mut state, &report) {
+    if let Err(error) = replay(data_dir, identity.as_ref(), &remains, &mut state, &report) {
         report.add(format!(
             "the latest writes may be missing, because the log cannot be applied: {error}"
         ));
     }
-    let namespaces = name_namespaces(&remains, &mut state, &report)?;
+    print_remains(
+        &remains,
+        state,
+        &data_dir.display(),
+        namespace,
+        &report,
+        output,
+    )
+}
+
+/// Writes the readable keys of a namespace in a backup. Blocks.
+pub(crate) fn salvage_backup(
+    source: &Source,
+    namespace: &str,
+    output: &mut impl Write,
+) -> Result<(), Failure> {
+    let stream = match source {
+        Source::File(path) if path.is_file() => Box::new(
+            File::open(path)
+                .and_then(FailingFile::new)
+                .map_err(Failure::io("read", path))?,
+        ),
+        _ => source.open_file()?,
+    };
+    let mut records = SoundRecords::new(stream).map_err(|error| rejected(error, source))?;
+    let scratch = Scratch::of(records.by_ref().map(Ok))?;
+    let report = Report::default();
+    let remains = with_gaps(&*scratch.engine, records, &report);
+    print_remains(
+        &remains,
+        Batch::new(&remains),
+        source,
+        namespace,
+        &report,
+        output,
+    )
+}
+
+/// Prints a namespace of the `state` that lies over the `remains`, and fails if anything may be lost.
+fn print_remains(
+    remains: &Remains,
+    mut state: Batch<'_>,
+    place: &dyn Display,
+    namespace: &str,
+    report: &Report,
+    output: &mut impl Write,
+) -> Result<(), Failure> {
+    let namespaces = name_namespaces(remains, &mut state, report)?;
     let Some(had) = namespaces.get(namespace) else {
         let names = Vec::from_iter(namespaces.into_keys()).join(", ");
         let message = format!(
@@ -95,7 +149,7 @@ pub(crate) fn salvage(
         }
         !losses.is_empty()
     };
-    let printed = print(&state, &place, namespace, Some(&note), output)?;
+    let printed = print(&state, place, namespace, Some(&note), output)?;
     let lines = report.lines();
     if lines.is_empty() {
         return Ok(());
@@ -130,14 +184,24 @@ impl Report {
 }
 
 /// Reads the identity, and keeps members away. A failing disk may be read-only, so the lock is optional.
-fn lock(data_dir: &Path) -> Result<(Identity, Option<DataDirectory>), Failure> {
-    let obstacle = match compat::read_identity(data_dir)? {
-        None => "is not a data directory",
-        Some(_) if compat::is_old(data_dir) => "has an old format; use `raftnoded recover`",
-        Some(identity) => match DataDirectory::try_open(data_dir) {
+fn lock(
+    data_dir: &Path,
+    report: &Report,
+) -> Result<(Option<Identity>, Option<DataDirectory>), Failure> {
+    let identity = compat::read_identity(data_dir).unwrap_or_else(|_| {
+        report.add(
+            "identity.toml is unusable, so the files may be incomplete, or of a newer release"
+                .to_owned(),
+        );
+        None
+    });
+    let obstacle = if compat::is_old(data_dir) {
+        "has an old format; use `raftnoded recover`"
+    } else {
+        match DataDirectory::try_open(data_dir) {
             Ok(None) => "is in use; stop its member, or use `raftctl export`",
             lock => return Ok((identity, lock.ok().flatten())),
-        },
+        }
     };
     Err(Failure::new(
         DATA,
@@ -145,11 +209,31 @@ fn lock(data_dir: &Path) -> Result<(Identity, Option<DataDirectory>), Failure> {
     ))
 }
 
-fn open_remains(data_dir: &Path, store: Store, report: &Report) -> Result<Remains, Failure> {
-    if store == Store::Memory {
-        let path = data_dir.join("snapshot/current.snap");
-        return snapshot::remains(&path).map_err(Failure::io("read", &path));
+fn open_snapshot(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {
+    let (path, memory) = (data_dir.join("snapshot/current.snap"), Memory::new());
+    let file = match File::open(&path).and_then(FailingFile::new) {
+        // The member has taken no snapshot yet.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(Remains::with_gaps(memory.snapshot(), Vec::new()));
+        }
+        file => file.map_err(Failure::io("read", &path))?,
+    };
+    let mut records = SoundRecords::new(file).map_err(|error| rejected(error, &path.display()))?;
+    let loaded = memory.replace(&mut records.by_ref().map(Ok));
+    loaded.map_err(|error| Failure::new(DATA, error))?;
+    Ok(with_gaps(&memory, records, report))
+}
+
+/// Returns the remains of a snapshot whose `records` are in an engine now.
+fn with_gaps(engine: &dyn Engine, records: SoundRecords<impl Read>, report: &Report) -> Remains {
+    let (gaps, error) = records.finish();
+    if let Some(error) = error {
+        report.add(format!("its end cannot be read: {error}"));
     }
+    Remains::with_gaps(engine.snapshot(), gaps)
+}
+
+fn open_tables(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {
     let (remains, damage) = open::rocksdb_remains(data_dir)?;
     if let Some(damage) = damage {
         report.add(format!(
@@ -157,102 +241,6 @@ fn open_remains(data_dir: &Path, store: Store, report: &Report) -> Result<Remain
         ));
     }
     Ok(remains)
-}
-
-/// Applies the entries that the state lacks, committed or not.
-fn replay(
-    data_dir: &Path,
-    identity: &Identity,
-    remains: &Remains,
-    state: &mut Batch<'_>,
-    report: &Report,
-) -> Result<(), Box<dyn Error>> {
-    let applied = state_machine::applied(&*state)?.map(|it| it.index);
-    if let Some(loss) = remains.take_losses().first() {
-        // A write could happen twice.
-        return Err(describe(loss).into());
-    }
-    // Without these records, a write could reuse an id, or be refused.
-    for (key, substitute) in [
-        (Key::NextNamespaceId, record::encode(&(u32::MAX / 2))),
-        (Key::NextPartsId, record::encode(&(u64::MAX / 2))),
-        (Key::Level, record::encode(&SUPPORTED_LEVEL)),
-    ] {
-        state.get(&key.encode())?;
-        if let Some(loss) = remains.take_losses().first() {
-            report.add(describe(loss));
-            state.put(key.encode(), substitute);
-        }
-    }
-    if applied.is_none() {
-        state_machine::initialize(state)?;
-    }
-    // Opening a log changes it.
-    let copy = TempDir::with_prefix("raftnoded-extract-")?;
-    remove_on_signal(copy.path().to_owned())?;
-    let (original, path) = (data_dir.join("wal"), copy.path().join("wal"));
-    copy_all(&original, &path)?;
-    let options = wal::Options {
-        segment_bytes: segment_bytes(&path),
-        fsync: false,
-    };
-    let log = LogStore::open(path.clone(), options, Box::new(|_| {})).map_err(|failure| {
-        // Its advice is for a member that starts.
-        let text = failure.to_string().replace(wal::REPLACE, "keep it");
-        text.replace(&*path.to_string_lossy(), &original.to_string_lossy())
-    })?;
-    if let Some(member) = identity.membership.as_ref().filter(|it| it.log_begun) {
-        if log.owner() != Some(member.member_id(identity.incarnation)) {
-            return Err("it is gone, or belongs to another member".into());
-        }
-        if member.must_hold.is_some_and(|it| !log.holds(it)) {
-            report
-                .add("the latest writes are missing, because the log has lost its end".to_owned());
-        }
-    }
-    let from = applied.map_or(0, |it| it + 1);
-    if let Some(purged) = log.purged().filter(|it| it.index >= from) {
-        report.add(format!(
-            "the writes of the revisions {from} to {} are missing",
-            purged.index
-        ));
-    }
-    let (mut doubtful, mut first_cause) = (0, None);
-    let visited = for_each_command(&log, from, |at, command| {
-        let mut cause = None;
-        match apply(&*state, at, command) {
-            Ok(writes) => {
-                for (key, value) in writes {
-                    match value {
-                        Some(value) => state.put(key, value),
-                        None => state.delete(key),
-                    }
-                }
-            }
-            Err(error) => cause = Some(error.to_string()),
-        }
-        if let Some(cause) = remains.take_losses().first().map(describe).or(cause) {
-            doubtful += 1;
-            first_cause.get_or_insert(cause);
-        }
-    });
-    if let Some(cause) = first_cause {
-        report.add(format!(
-            "{doubtful} of the latest writes depend on lost records, so their results may be missing or wrong \
-             (first: {cause})"
-        ));
-    }
-    Ok(visited.and(log.close())?)
-}
-
-fn apply(state: &dyn Reader, at: Position, command: &[u8]) -> io::Result<Writes> {
-    let proposal = Proposal::decode(command).map_err(|it| io::Error::other(it.to_string()))?;
-    let mut applier = Applier::new(state).map_err(io::Error::other)?;
-    applier.limit_events(0);
-    let _reply = applier
-        .apply(at.index, proposal)
-        .map_err(io::Error::other)?;
-    Ok(applier.finish(Some(at)).writes)
 }
 
 /// Returns all namespaces, each with its number of keys if that is known. Those whose records are lost get new names.

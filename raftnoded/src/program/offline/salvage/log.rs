@@ -1,0 +1,175 @@
+//! Applies the readable entries of a log to what is left of a state.
+
+use std::{error::Error, path::Path};
+
+use common::types::Rejection;
+
+use super::{Report, describe};
+use crate::{
+    data_dir::{damage::DamageFiles, identity::Identity},
+    engine::{Batch, Reader, Writes, remains::Remains},
+    raft::{log::damaged::DamagedLog, salvage::for_each_command},
+    state_machine::{
+        self, Action, Applier, Position, Proposal, Refusal, SUPPORTED_LEVEL,
+        layout::{keys::Key, record},
+    },
+};
+
+/// Applies the entries that the state lacks, committed or not.
+pub(super) fn replay(
+    data_dir: &Path,
+    identity: Option<&Identity>,
+    remains: &Remains,
+    state: &mut Batch<'_>,
+    report: &Report,
+) -> Result<(), Box<dyn Error>> {
+    let applied = state_machine::applied(&*state)?;
+    if let Some(loss) = remains.take_losses().first() {
+        // A write could happen twice.
+        return Err(describe(loss).into());
+    }
+    // Without these records, a write could reuse an id, or be refused.
+    for (key, substitute) in [
+        (Key::NextNamespaceId, record::encode(&(u32::MAX / 2))),
+        (Key::NextPartsId, record::encode(&(u64::MAX / 2))),
+        (Key::Level, record::encode(&SUPPORTED_LEVEL)),
+    ] {
+        state.get(&key.encode())?;
+        if let Some(loss) = remains.take_losses().first() {
+            report.add(describe(loss));
+            state.put(key.encode(), substitute);
+        }
+    }
+    if applied.is_none() {
+        state_machine::initialize(state)?;
+    }
+    let log = DamagedLog::read(&DamageFiles(data_dir.to_owned()).current_log(), applied)?;
+    if let Some(identity) = identity {
+        check_log(&log, identity, report)?;
+    }
+    let first_lost = report_lost_entries(&log, applied, report);
+    // The entry that has raised the level of a new cluster may be among them.
+    if first_lost.is_some() && applied.is_none() {
+        state.put(Key::Level.encode(), record::encode(&SUPPORTED_LEVEL));
+    }
+    let (mut doubtful, mut first_cause) = (0, None);
+    let visited = for_each_command(&log, |at, command| {
+        let mut cause = None;
+        match apply(
+            &*state,
+            at,
+            command,
+            first_lost.is_some_and(|it| it < at.index),
+        ) {
+            Ok(writes) => {
+                for (key, value) in writes {
+                    match value {
+                        Some(value) => state.put(key, value),
+                        None => state.delete(key),
+                    }
+                }
+            }
+            Err(error) => cause = Some(error.to_string()),
+        }
+        if let Some(cause) = remains.take_losses().first().map(describe).or(cause) {
+            doubtful += 1;
+            first_cause.get_or_insert(cause);
+        }
+    });
+    if let Some(cause) = first_cause {
+        report.add(format!(
+            "{doubtful} of the latest writes depend on lost records, so their results may be missing or wrong \
+             (first: {cause})"
+        ));
+    }
+    Ok(visited?)
+}
+
+/// Compares the log with what the identity file says about it.
+fn check_log(log: &DamagedLog, identity: &Identity, report: &Report) -> Result<(), &'static str> {
+    let Some(member) = identity.membership.as_ref().filter(|it| it.log_begun) else {
+        return Ok(());
+    };
+    let is_empty = !log.knows_vote() && log.knows_end() && log.committed().is_none();
+    if log
+        .owner()
+        .map_or(is_empty, |it| it != member.member_id(identity.incarnation))
+    {
+        return Err("it is gone, or belongs to another member");
+    }
+    if member
+        .must_hold
+        .is_some_and(|it| log.base() < Some(it) && !log.has_reached(it))
+    {
+        report.add("the latest writes are missing, because the log has lost its end".to_owned());
+    }
+    Ok(())
+}
+
+/// Names the entries that neither the state nor the log has. Returns the index of the first one.
+fn report_lost_entries(
+    log: &DamagedLog,
+    applied: Option<Position>,
+    report: &Report,
+) -> Option<u64> {
+    let next = applied.map_or(0, |it| it.index + 1);
+    let purged = log.base().map(|base| (next, base.index));
+    let holes = log
+        .holes()
+        .into_iter()
+        .map(|hole| (hole.first.max(next), hole.last));
+    let lost = Vec::from_iter(
+        purged
+            .into_iter()
+            .chain(holes)
+            .filter(|(first, last)| first <= last),
+    );
+    for (first, last) in &lost {
+        let missing = if first == last {
+            format!("the write of revision {first} is")
+        } else {
+            format!("the writes of the revisions {first} to {last} are")
+        };
+        report.add(format!(
+            "{missing} missing, so later writes may have other results"
+        ));
+    }
+    if !log.knows_end() {
+        report.add(
+            "the latest writes may be missing, because the end of the log is damaged".to_owned(),
+        );
+    }
+    lost.first().map(|(first, _)| *first)
+}
+
+/// Applies a command. If it `follows_loss`, a lost entry may have created its user, its namespace or its session.
+fn apply(
+    state: &dyn Reader,
+    at: Position,
+    command: &[u8],
+    follows_loss: bool,
+) -> Result<Writes, Box<dyn Error>> {
+    let mut proposal = Proposal::decode(command).map_err(|it| it.to_string())?;
+    if follows_loss && let Action::Write { policy, .. } = &mut proposal.action {
+        policy.create_namespaces = true;
+        proposal.author.access = proposal
+            .author
+            .access
+            .min(state_machine::access_revision(state)?);
+    }
+    loop {
+        let mut applier = Applier::new(state)?;
+        applier.limit_events(0);
+        let reply = applier.apply(at.index, &proposal)?;
+        let lacks_session = matches!(
+            reply,
+            Err(Refusal::Rejected(Rejection::SessionExpired { .. }))
+        );
+        match &mut proposal.action {
+            Action::Write {
+                tag: tag @ Some(_), ..
+            } if follows_loss && lacks_session => *tag = None,
+            _ => return Ok(applier.finish(Some(at)).writes),
+        }
+    }
+}
