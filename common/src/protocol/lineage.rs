@@ -52,6 +52,11 @@ impl Lineage {
         }
     }
 
+    /// Returns the revision at which the cluster with this id was restored, or 0.
+    pub fn restored_at(id: u128) -> Revision {
+        Self::of(&format!("{id:x}")).restored_at
+    }
+
     /// Whether this cluster is a relative of `other`, and was restored later.
     pub fn succeeds(self, other: Self) -> bool {
         self.family == other.family && self.restored_at > other.restored_at

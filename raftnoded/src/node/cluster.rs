@@ -345,7 +345,16 @@ impl Node {
                 format!(
                     "this member belongs to cluster {cluster_id:032x}, which was replaced: {name} at \
                      {address} continues it as cluster {successor:032x}. To add this node to that \
-                     cluster, start it with a new --data-dir and --join {address}{token}"
+                     cluster, start it with a new --data-dir and --join {address}{token}. Keep {path}, which may \
+                     have later writes. If the recovery was a mistake, stop {name}, and start this member again"
+                ),
+            ),
+            StopReason::NeedlessRecovery { majority } => Failure::new(
+                DATA,
+                format!(
+                    "`raftnoded recover` has made this member a new cluster, but {majority} are still a majority of the old one. \
+                     The new cluster has no writes. Put back the directory that the recovery has kept, and start again. Or start \
+                     this node with a new --data-dir, --join and --rejoin{token}"
                 ),
             ),
         }

@@ -27,7 +27,7 @@ use crate::{
     config::{Config, Options, host_name, invalid, remembered},
     data_dir::identity::OwnAddresses,
     process::{
-        failure::{Failure, SETTINGS},
+        failure::{Failure, REJECTED, SETTINGS},
         shell,
     },
     state_machine::Position,
@@ -68,6 +68,7 @@ backup, and may need room for all of it in $TMPDIR.";
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
+The command asks the other members, and refuses while a majority answers. \
 Without --confirm, the command shows what it would do and what may be lost, and changes nothing. On a terminal \
 it then asks for confirmation. The old files are kept beside the directory, or in it if it is a mount point.
 
@@ -412,6 +413,7 @@ pub(super) fn run_restore(
         );
     }
     print(PAUSED);
+    print("values that were erased and rights that were revoked since the backup are back\n");
     let local = shell::local(&config.data_dir);
     if restored.closed {
         let unless = match given.ca {
@@ -454,6 +456,17 @@ pub(super) fn run_recover(
     print(&describe(&recovery, bump.beyond(recovery.salvaged.last)?));
     print(&bump.warning(recovery.salvaged.last));
     let name = recovery.identity.name.clone();
+    if let Some(majority) = runtime.block_on(recovery.running_majority())? {
+        let message = format!(
+            "nothing was changed, because the cluster needs no recovery: {majority} answer, and are a majority. \
+             Start {name} as usual, and it catches up. To give up their data anyway, stop them first"
+        );
+        if arguments.confirm.is_some() {
+            return Err(Failure::new(REJECTED, message));
+        }
+        print(&format!("{message}\n"));
+        return Ok(());
+    }
     match &arguments.confirm {
         Some(given) if *given == name => {}
         Some(given) => {
@@ -548,7 +561,8 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
          - {kept}\n\
          - Acknowledged writes that never reached {name} are lost. If another member survives whose last \
          log entry has a higher term or index, recover that one.\n\
-         - The other members are rejected from then on. They can join again with empty directories.\n\
+         - That includes revocations and erasures, so repeat the latest ones.\n\
+         - The other members are rejected from its first write on. They can join again with empty directories.\n\
          - Histories are kept, and large deletes and undos continue.\n\
          - Watchers of the old cluster must read again: revisions continue beyond {beyond}.\n\n\
          The command creates a new cluster of one, {name} with id 1, in this directory. It keeps the \

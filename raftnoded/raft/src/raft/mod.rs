@@ -72,7 +72,10 @@ pub use member::{
     RaftMember, formation,
     server::{PeerServer, Repairing},
 };
-pub use membership::upgrade::{UpgradeStep, nodes::RequiredLevel};
+pub use membership::{
+    predecessor::{find_old_majority, remember_predecessors},
+    upgrade::{UpgradeStep, nodes::RequiredLevel},
+};
 pub use peer::{
     date::Date,
     protocol::{

@@ -17,10 +17,13 @@ use crate::{
     engine::Engine,
     process::failure::{DATA, Failure},
     raft::{
+        Timeouts, find_old_majority,
         log::LogStore,
+        remember_predecessors,
         salvage::{Salvaged, salvage},
     },
     state_machine::SnapshotWriter,
+    tls::{Keys, Origin},
     wal,
 };
 
@@ -128,6 +131,40 @@ impl Recovery {
         })
     }
 
+    fn other_addresses(&self) -> Vec<String> {
+        let others = self
+            .salvaged
+            .members
+            .iter()
+            .filter(|it| it.id != self.membership.node_id);
+        others.map(|it| it.peer_address.clone()).collect()
+    }
+
+    /// Asks the other members. Returns the names of those that run, if they are a majority.
+    pub(crate) async fn running_majority(&self) -> Result<Option<String>, Failure> {
+        let mut keys = None;
+        if self.membership.closed && Keys::has_authority(&self.original) {
+            // Opening the keys changes their directory.
+            let (from, copy) = (self.original.join("tls"), self.workspace.0.join(swap::COPY));
+            remove(&copy.join("tls"))?;
+            copy_all(&from, &copy.join("tls")).map_err(Failure::io("copy", &from))?;
+            keys = Some(Keys::open(
+                &copy,
+                Origin::Stored,
+                None,
+                "",
+                vec!["localhost".to_owned()],
+            )?);
+        }
+        Ok(find_old_majority(
+            keys.as_ref(),
+            self.membership.cluster_id,
+            self.other_addresses(),
+            Timeouts::CALL,
+        )
+        .await)
+    }
+
     /// Puts a new cluster in the place of the old one. Returns its id, the highest revision
     /// that it never uses, and where the old files are.
     pub(crate) fn create_cluster(self, bump: Bump) -> Result<(u128, u64, PathBuf), Failure> {
@@ -147,6 +184,11 @@ impl Recovery {
         let new = self.workspace.0.join(swap::NEW);
         let filled = plan.fill(&new, state, &original.display());
         filled.map_err(|it| advise(it, &*self.opened.engine, original))?;
+        let files = open::snapshot_files(&new)?;
+        remember_predecessors(&files, &self.other_addresses())
+            .and_then(|()| files.set_erased(plan.cluster_id(), self.opened.files.erased(parent)))
+            .and_then(|()| sync_all(&new))
+            .map_err(Failure::io("write", &new))?;
         // Clients keep their tokens, and the other members believe that the cluster was replaced.
         let keys = original.join("tls");
         if keys.exists() {
@@ -189,7 +231,7 @@ impl Drop for Workspace {
     }
 }
 
-fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
+pub(super) fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;

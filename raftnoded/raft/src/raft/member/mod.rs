@@ -32,6 +32,7 @@ use super::{
         handover::Handover,
         lookout::Lookout,
         notifier::Notifier,
+        predecessor::Predecessor,
         proposals::Proposals,
         requests::Requests,
         upgrade::{Upgrade, nodes::RequiredLevel},
@@ -63,6 +64,7 @@ pub struct RaftMember {
     changes: Arc<Changes>,
     requests: Arc<Requests>,
     lookout: Arc<Lookout>,
+    predecessor: Arc<Predecessor>,
     upgrade: Arc<Upgrade>,
     proposals: Arc<Proposals>,
     compactor: Arc<Compactor>,
@@ -92,15 +94,17 @@ impl RaftMember {
         server: &PeerServer,
     ) -> Result<Arc<Self>, Failure> {
         let consensus = Consensus::start(settings, log, machine, files, space).await?;
-        let member = Arc::new(Self::assemble(consensus, &server.required));
+        let member = Arc::new(Self::assemble(consensus, server));
         member.spawn_essential_tasks();
+        member.predecessor.check_before_start().await;
         if member.log_check.check_before_start().await {
             server.set_phase(Phase::Member(Arc::clone(&member)));
         }
         Ok(member)
     }
 
-    fn assemble(consensus: Arc<Consensus>, required: &Arc<dyn RequiredLevel>) -> Self {
+    fn assemble(consensus: Arc<Consensus>, server: &PeerServer) -> Self {
+        let required = &server.required;
         let keyring = Keyring::new(&consensus);
         let contact = Contact::new(&consensus);
         let links = Links::new(&consensus);
@@ -112,6 +116,7 @@ impl RaftMember {
         let changes = Changes::new(&consensus, &replication, &handover, &notifier);
         let requests = Requests::new(&consensus, &keyring, &notifier, &changes);
         let lookout = Lookout::new(&consensus, &keyring, &contact, &requests);
+        let predecessor = Predecessor::new(&consensus, server.node().replaces);
         let upgrade = Upgrade::new(&consensus, &changes, required);
         let proposals = Proposals::new(&consensus, &upgrade);
 
@@ -141,6 +146,7 @@ impl RaftMember {
             changes,
             requests,
             lookout,
+            predecessor,
             upgrade,
             proposals,
             compactor,
@@ -174,6 +180,10 @@ impl RaftMember {
         essential(
             "membership changes",
             self.changes.clone().reconcile_membership(),
+        );
+        essential(
+            "the cluster before a recovery",
+            self.predecessor.clone().watch(),
         );
         essential("the feature level", self.upgrade.clone().watch_level());
     }
@@ -219,7 +229,11 @@ impl RaftMember {
         problems.extend(self.receiver.problem());
         problems.extend(self.consensus.date().problem());
         problems.extend(self.upgrade.problem());
-        problems.extend(self.lookout.problem());
+        problems.extend(
+            self.predecessor
+                .problem()
+                .or_else(|| self.lookout.problem()),
+        );
         problems.extend(self.verdicts.problem());
         problems.extend(self.scanner.problem());
         problems.extend(self.links.problem());

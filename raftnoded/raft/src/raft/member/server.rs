@@ -148,7 +148,10 @@ impl PeerServer {
 
     /// Describes this node as it is now.
     pub(super) fn node_info(&self) -> NodeInfo {
-        let mut node = NodeInfo::clone(&self.node);
+        let mut node = NodeInfo {
+            replaces: None,
+            ..NodeInfo::clone(&self.node)
+        };
         match self.phase() {
             Phase::Starting | Phase::Damaged(_) => {}
             Phase::Founding(list) => node.state = NodeState::Founding { list },
@@ -156,7 +159,10 @@ impl PeerServer {
                 node.state = NodeState::Waiting;
                 node.token = self.keys().and_then(Keys::join_token).cloned();
             }
-            Phase::Member(own) => node.state = own.callers.node_state(),
+            Phase::Member(own) => {
+                node.state = own.callers.node_state();
+                node.replaces = own.predecessor.claim();
+            }
         }
         node
     }

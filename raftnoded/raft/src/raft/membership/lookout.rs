@@ -20,6 +20,7 @@ use crate::{
             protocol::{self, AddressUpdate, Expected, NodeState, Reply, Request},
         },
         timing::Timeouts,
+        types::errors::StopReason,
     },
     tls::Keys,
 };
@@ -31,6 +32,9 @@ const SILENCE: Duration = Duration::from_secs(3);
 
 /// How long nodes are asked that have never answered, as long as there is a leader.
 const ASK_FOR: Duration = Duration::from_secs(60);
+
+/// After this long without a majority, a member gives way to a recovered cluster. Until then, others may only restart.
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
 
 /// How often a cluster of one looks for other clusters.
 const SEARCH_EVERY: Duration = Duration::from_secs(2);
@@ -99,6 +103,7 @@ impl Lookout {
             self.consensus.settings().hints.iter().cloned().collect();
         let mut foreign = BTreeSet::new();
         let mut update_at = started;
+        let mut worked_at = None;
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             if !self.consensus.is_running() || self.consensus.is_stop_requested() {
@@ -117,6 +122,10 @@ impl Lookout {
                 let since = self.consensus.peers().since_leader();
                 since.is_none_or(|since| since >= SILENCE)
             };
+            if self.consensus.leader().is_some() {
+                worked_at = Some(Instant::now());
+            }
+            let may_give_way = worked_at.is_none_or(|at| at.elapsed() > GIVE_WAY_AFTER);
             if started.elapsed() > ASK_FOR {
                 unanswered.clear();
             }
@@ -132,6 +141,7 @@ impl Lookout {
                 let nodes = survey(keys, is_member, cluster, addresses, Timeouts::CALL).await;
                 if let Some(reason) =
                     stop_reason(self.consensus.id(), self.consensus.settings().boot, &nodes)
+                    && (may_give_way || !matches!(reason, StopReason::Replaced { .. }))
                 {
                     self.consensus.request_stop(reason);
                     return;

@@ -13,6 +13,7 @@ pub(super) mod joint;
 pub(crate) mod lookout;
 pub(crate) mod notifier;
 mod plan;
+pub(crate) mod predecessor;
 pub(crate) mod proposals;
 pub(crate) mod requests;
 mod situation;

@@ -17,7 +17,11 @@
 //! If all members move at once, at least one new address must be in the settings of the others
 //! (`--peers` or `--join`).
 
-use std::{collections::BTreeSet, fmt, io, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, io,
+    time::Duration,
+};
 
 use common::token::KeyHash;
 use futures::future::join_all;
@@ -26,7 +30,7 @@ use super::protocol::{self, Expected, Found, NodeInfo, NodeState, Reply, Request
 use crate::{
     raft::{
         timing::Timeouts,
-        types::{MemberId, errors::StopReason},
+        types::{MemberId, TargetRole, errors::StopReason},
     },
     tls::Keys,
 };
@@ -137,6 +141,41 @@ pub async fn find_stranger(
     join_all(asking).await.into_iter().flatten().next()
 }
 
+/// Returns the names of the running members of a cluster among the nodes of a survey, if they are a majority of the
+/// voters that one of them knows. The `asker` counts for that majority, even while it starts.
+pub fn running_majority(
+    cluster: u128,
+    asker: Option<u64>,
+    nodes: &[(String, NodeInfo)],
+) -> Option<String> {
+    let running = BTreeMap::from_iter(nodes.iter().filter_map(|(_, node)| match &node.state {
+        NodeState::Member {
+            cluster_id,
+            id,
+            members,
+            ..
+        } if *cluster_id == cluster && !members.is_empty() => {
+            Some((*id, (node.name.as_str(), members)))
+        }
+        _ => None,
+    }));
+    let is_majority = running.values().any(|(_, members)| {
+        let voters = members
+            .iter()
+            .filter(|(_, info)| info.target == TargetRole::Voter);
+        let present = voters
+            .clone()
+            .filter(|(id, _)| running.contains_key(id) || asker == Some(*id));
+        let (present, voters) = (present.count(), voters.count());
+        // The list does not tell a voter from a member that is still joining, so half of it may be a majority.
+        present > voters / 2 || (present > 1 && present * 2 == voters)
+    });
+    let names = running
+        .values()
+        .map(|(name, _)| name.escape_debug().to_string());
+    is_majority.then(|| Vec::from_iter(names).join(", "))
+}
+
 /// Returns why a member must stop, if the nodes of a survey say so. `boot` is that of its own
 /// process.
 pub fn stop_reason(own: MemberId, boot: u64, nodes: &[(String, NodeInfo)]) -> Option<StopReason> {
@@ -151,7 +190,9 @@ pub fn stop_reason(own: MemberId, boot: u64, nodes: &[(String, NodeInfo)]) -> Op
             return None;
         };
         if *cluster_id != own.cluster {
-            return (node.replaces == Some(own.cluster)).then(|| StopReason::Replaced {
+            let is_replaced = node.replaces == Some(own.cluster)
+                && running_majority(own.cluster, Some(own.node), nodes).is_none();
+            return is_replaced.then(|| StopReason::Replaced {
                 name: node.name.clone(),
                 address: address.clone(),
                 cluster_id: *cluster_id,

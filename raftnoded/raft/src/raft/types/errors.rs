@@ -56,6 +56,8 @@ pub enum StopReason {
         address: String,
         cluster_id: u128,
     },
+    /// `raftnoded recover` created its cluster, but these members of the old one are a majority.
+    NeedlessRecovery { majority: String },
 }
 
 pub(crate) type StopSender = watch::Sender<Option<StopReason>>;
