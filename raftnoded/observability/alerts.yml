@@ -128,6 +128,37 @@ groups:
           summary: "The backup {{ $labels.schedule }} is overdue"
           description: "`raftctl backup schedule ls` shows the errors."
 
+      - alert: RaftnodeBackupPaused
+        expr: max by (job, schedule) (raftnode_backup_paused) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup {{ $labels.schedule }} is paused"
+          description: A restore or a recovery pauses all schedules. `raftctl backup schedule resume` continues one.
+
+      - alert: RaftnodeBackupMissing
+        expr: max by (job) (raftnode_problems{code="backup_missing"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: The last backup of a schedule is gone from its storage
+          description: "`raftctl health` names it, and `raftctl backup run` makes a new one."
+
+      - alert: RaftnodeMemberRepaired
+        expr: max by (job, instance) (raftnode_problems{code="repaired"}) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has repaired damaged files"
+          description: Check its disk and its memory. Replace the machine if that repeats.
+
+      - alert: RaftnodeSettingIgnored
+        expr: max by (job, instance) (raftnode_problems{code="setting_ignored"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} ignores a setting for security"
+          description: "`raftctl health` names it."
+
       - alert: RaftnodeCertificateExpiresSoon
         expr: raftnode_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{Node, ports::Ports, systemd};
+use super::{Node, ignored::ignored_settings, ports::Ports, systemd};
 use crate::{
     config::{self, Config, Fsync, remembered},
     data_dir::{
@@ -54,6 +54,7 @@ impl Node {
         let disk =
             Disk::new(directory.path(), reserve).map_err(Failure::io("use", directory.path()))?;
         let service = Service::new(LocalNode {
+            ignored_settings: ignored_settings(&config, &identity.name, keys.as_deref()),
             certificate: certificate.clone(),
             name: identity.name.clone(),
             client_address: ports.client_address.clone(),
@@ -200,15 +201,7 @@ fn open_keys(
     )?;
     let members = identity.membership.iter().flat_map(|it| &it.keys);
     keys.credentials().set_members(members.map(|it| it.1));
-    // An operator who replaces a leaked CA must not believe that this setting has done it.
-    if let Some(path) = config.ca.as_ref().filter(|it| is_stored && it.is_file())
-        && tls::read_authority(path, &[]).is_ok_and(|(ca, _)| ca != keys.ca())
-    {
-        tracing::warn!(
-            file = %path.display(),
-            "--ca is ignored, because this member has another CA in tls/ca.key; to change the CA, replace that file"
-        );
-    }
+
     if let Some(membership) = identity.membership.as_mut().filter(|it| !it.closed) {
         membership.closed = true;
         directory.write(identity)?;

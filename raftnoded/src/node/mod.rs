@@ -10,6 +10,7 @@
 
 mod bind;
 mod cluster;
+mod ignored;
 mod ports;
 mod repair;
 mod start;

@@ -17,7 +17,7 @@ use crate::{
         tasks::restarting,
     },
     raft::{
-        Compaction, FreeSpace, MemorySpace, RaftMember, Settings, clock,
+        Compaction, FreeSpace, MemorySpace, RaftMember, SetAside, Settings, clock,
         log::LogStore,
         machine::{Machine, files::SnapshotFiles},
     },
@@ -79,8 +79,10 @@ impl Node {
         compat::sweep(self.directory.path(), Arc::clone(&raft));
         let damaged = self.damage_files();
         self.tasks.extend(upkeep::start(&raft, &engine));
-        self.tasks
-            .extend(raft.spawn_background_tasks(damaged.aside()));
+        self.tasks.extend(raft.spawn_background_tasks(SetAside {
+            by_repair: damaged.aside(),
+            by_recoveries: self.directory.kept_by_recoveries(),
+        }));
         let discard = move |space| repair::discard_later(damaged.clone(), space);
         self.tasks.push(restarting(
             "deleting damaged files",
@@ -91,7 +93,12 @@ impl Node {
             cluster_id: membership.cluster_id,
             raft: Arc::clone(&raft),
             consensus: Arc::clone(consensus),
-            dead_tokens: tokens::dead(self.directory.path(), &*engine, self.has_new_ca)?,
+            dead_tokens: tokens::dead(
+                self.directory.path(),
+                &*engine,
+                self.keys.as_deref(),
+                self.has_new_ca,
+            )?,
             engine,
             hub,
         });

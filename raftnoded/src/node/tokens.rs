@@ -7,10 +7,11 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use crate::{
     engine::{EngineError, Reader},
-    state_machine, tls,
+    state_machine,
+    tls::{self, Keys},
 };
 
-/// The file in the data directory. It has one id on each line.
+/// The file in the data directory. It has the hash of the new CA, and then one id on each line.
 const FILE: &str = "tls/dead-tokens";
 
 /// The maximum number of ids that a member reports. Each status has them.
@@ -20,11 +21,16 @@ const REPORTED: usize = 1000;
 pub(super) fn dead(
     directory: &Path,
     state: &dyn Reader,
+    keys: Option<&Keys>,
     has_new_ca: bool,
 ) -> Result<Vec<String>, EngineError> {
+    let Some(ca) = keys.map(|it| it.ca().to_string()) else {
+        return Ok(Vec::new());
+    };
     let path = directory.join(FILE);
     let recorded = fs::read_to_string(&path).unwrap_or_default();
-    if recorded.is_empty() && !has_new_ca {
+    // Any other CA may be the old one, with which the tokens work.
+    if recorded.lines().next() != Some(&ca) && !has_new_ca {
         return Ok(Vec::new());
     }
     let recorded = BTreeSet::from_iter(recorded.lines());
@@ -33,7 +39,7 @@ pub(super) fn dead(
     if !has_new_ca {
         ids.retain(|id| recorded.contains(&**id));
     } else if !ids.is_empty()
-        && let Err(error) = tls::write(&path, &ids.join("\n"))
+        && let Err(error) = tls::write(&path, &format!("{ca}\n{}", ids.join("\n")))
     {
         tracing::warn!(
             "remove the dead tokens in `raftctl token ls` before a restart forgets them: {error}"

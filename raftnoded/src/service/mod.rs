@@ -52,7 +52,7 @@ use common::{
     Error,
     protocol::Feature,
     transport::{AwaitLeader, Welcome},
-    types::{Leader, Tag},
+    types::{Leader, Problem, Tag},
 };
 use parking_lot::Mutex;
 use tokio_util::{
@@ -75,7 +75,7 @@ use crate::{
     tls::{GivenCertificate, Keys},
 };
 use access::{Accounts, audit::AuditLog};
-use backup::{Stream, backups};
+use backup::{Stream, backups, missing::MissingBackups};
 use budget::{Account, Budget, pool::Pool};
 use cache_reads::CacheReads;
 use census::Census;
@@ -110,6 +110,8 @@ const RESIZE_EVERY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct LocalNode {
     pub config: Config,
+    /// A notice for each setting for security that has no effect.
+    pub ignored_settings: Vec<Problem>,
     /// The name in the data directory.
     pub name: String,
     /// The address of its client API.
@@ -223,6 +225,7 @@ pub struct Service {
     embedded: Account,
     views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
+    missing_backups: MissingBackups,
     usage: Arc<LatestUsage>,
     counts: Counts,
     cache_reads: CacheReads,
@@ -256,6 +259,7 @@ impl Service {
             budget,
             views: views(),
             backups: backups(),
+            missing_backups: MissingBackups::default(),
             usage: Arc::new(LatestUsage::new(&lifecycle)),
             counts: Counts::default(),
             cache_reads: CacheReads::default(),
@@ -287,6 +291,7 @@ impl Service {
             restarting("reads of caches", self, Self::report_cache_reads),
             restarting("resuming watches", self, Self::sift_histories),
             restarting("judging fitness", &self.fitness, Fitness::judge_regularly),
+            restarting("checking backups", self, Self::check_backups),
             restarting("quotas", &self.usage, LatestUsage::measure_regularly),
         ]
     }

@@ -162,6 +162,8 @@ codes! {
         /// The members have different certificate authorities.
         CaDiffers = "ca_differs", Problem,
             "give all the new tls/ca.key, and restart them one by one";
+        /// A setting for security has no effect.
+        SettingIgnored = "setting_ignored", Notice, "remove the setting";
         /// A certificate has expired.
         CertificateExpired = "certificate_expired", Problem,
             "renew it";
@@ -198,6 +200,8 @@ codes! {
         /// A scheduled backup is late.
         BackupOverdue = "backup_overdue", Problem,
             "`raftctl backup schedule ls` shows errors";
+        /// The last backup of a schedule is no longer in its storage.
+        BackupMissing = "backup_missing", Problem, "`raftctl backup run` makes a new one; find out what has removed it";
         /// Old backups were not deleted.
         BackupRetentionFailed = "backup_retention_failed", Problem,
             "check that the members may delete files at the destination";

@@ -67,7 +67,7 @@ pub use core::{
     consensus::Consensus,
     settings::{Compaction, Settings},
 };
-pub use integrity::{comparison::verdicts::announce_difference, repair, salvage};
+pub use integrity::{comparison::verdicts::announce_difference, erase::SetAside, repair, salvage};
 pub use member::{
     RaftMember, formation,
     server::{PeerServer, Repairing},

@@ -63,6 +63,9 @@ pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 /// While this directory exists, a data directory has files of two clusters.
 pub(crate) const RECOVERY_MARK: &str = "recovery/old";
 
+/// A part of the name of the directory in which a recovery keeps the old files.
+pub(crate) const BEFORE_RECOVERY: &str = "before-recovery";
+
 /// The kind of store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -320,6 +323,27 @@ impl DataDirectory {
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the directories in which recoveries have kept old files, beside this one and in it.
+    pub(crate) fn kept_by_recoveries(&self) -> Vec<PathBuf> {
+        let Ok(path) = fs::canonicalize(&self.path) else {
+            return Vec::new();
+        };
+        let prefixes =
+            ['.', '/'].map(|separator| format!("{}{separator}{BEFORE_RECOVERY}-", path.display()));
+        let entries = path
+            .ancestors()
+            .take(2)
+            .flat_map(fs::read_dir)
+            .flatten()
+            .flatten();
+        let is_kept = |found: &PathBuf| {
+            prefixes
+                .iter()
+                .any(|it| found.to_string_lossy().starts_with(it))
+        };
+        entries.map(|entry| entry.path()).filter(is_kept).collect()
     }
 
     /// Returns the identity, which must agree with the given name and store. A new directory gets a

@@ -16,7 +16,7 @@ use std::{
 use super::{give_to_owner, remove};
 use crate::{
     config::remembered::FILE as SETTINGS,
-    data_dir::identity::{DataDirectory, RECOVERY_MARK},
+    data_dir::identity::{BEFORE_RECOVERY, DataDirectory, RECOVERY_MARK},
     process::{
         failure::{DATA, Failure},
         shell,
@@ -119,10 +119,10 @@ impl<'a> Swap<'a> {
         // The old files must not become readable by more users.
         let _ = fs::set_permissions(&old, permissions);
         let mut beside = self.data_dir.as_os_str().to_owned();
-        beside.push(".before-recovery");
+        beside.push(format!(".{BEFORE_RECOVERY}"));
         let mut kept = numbered(beside.as_ref());
         if fs::rename(&old, &kept).is_err() {
-            kept = numbered(&self.data_dir.join("before-recovery"));
+            kept = numbered(&self.data_dir.join(BEFORE_RECOVERY));
             fs::rename(&old, &kept).map_err(failed)?;
         }
         self.sync([&kept, &old]).map_err(failed)?;

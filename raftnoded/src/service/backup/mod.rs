@@ -3,6 +3,7 @@
 //! The view is encoded only as far as the client has read, so a slow client costs the memory of one
 //! piece.
 
+pub(super) mod missing;
 pub(super) mod schedules;
 
 use std::{sync::Arc, time::Instant};

@@ -319,6 +319,7 @@ impl Service {
         let schedule = state_machine::schedule(&*replica.engine, schedule)?;
         let storage = self.storage(replica, &schedule, SHORT_RETRY_TIMEOUT)?;
         let files = storage.list().await?;
+        self.missing_backups.note(replica, &schedule, &files);
         Ok((storage, files))
     }
 }

@@ -41,6 +41,7 @@ impl Service {
         if let Some(keys) = self.keys() {
             problems.extend(keys.problems());
         }
+        problems.extend_from_slice(&self.node.ignored_settings);
         problems.extend(tasks::problem());
         if self.ports.lock().iter().any(Places::is_full) {
             let limit = self.node.bounds.max_connections;
@@ -50,6 +51,7 @@ impl Service {
         // These concern the whole cluster, so one member is enough to report them.
         if let Some(replica) = self.lifecycle.leading() {
             problems.extend(schedules::problems(replica));
+            problems.extend(self.missing_backups.problems(replica));
             problems.extend(usage.alarms);
         }
         problems

@@ -411,6 +411,11 @@ impl Service {
             |info| Some(info.overdue.into()),
         );
         add(
+            "raftnode_backup_paused",
+            "1 if the schedule is paused.",
+            |info| Some(info.schedule.paused.into()),
+        );
+        add(
             "raftnode_backup_failed",
             "1 if the last attempt of a schedule that is not paused failed.",
             |ScheduleInfo { schedule, .. }| {

@@ -53,6 +53,13 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The free space that a rewrite of a large store needs, because it works on a few tables at a time.
 const REWRITE_BYTES: u64 = 2 << 30;
 
+/// The directories with former files of this member.
+#[derive(Clone)]
+pub struct SetAside {
+    pub by_repair: PathBuf,
+    pub by_recoveries: Vec<PathBuf>,
+}
+
 /// The progress of this member.
 #[derive(Default)]
 struct Progress {
@@ -140,8 +147,8 @@ impl Eraser {
         }
     }
 
-    /// Erases whenever the state asks for it. `set_aside` is the directory for damaged files.
-    pub async fn erase_regularly(self: Arc<Self>, set_aside: PathBuf) {
+    /// Erases whenever the state asks for it.
+    pub async fn erase_regularly(self: Arc<Self>, set_aside: SetAside) {
         let mut erased = self.consensus.files().erased(self.consensus.id().cluster);
         self.pass.lock().erased = erased;
         loop {
@@ -176,7 +183,7 @@ impl Eraser {
         }
     }
 
-    async fn renew_files(&self, revision: u64, set_aside: &Path) -> io::Result<()> {
+    async fn renew_files(&self, revision: u64, set_aside: &SetAside) -> io::Result<()> {
         let needed = self.consensus.log().segment_bytes()
             + if self.consensus.settings().compaction.incremental {
                 self.consensus.state_bytes().min(REWRITE_BYTES)
@@ -194,8 +201,8 @@ impl Eraser {
         run_blocking(move || files.incoming().map(drop)).await??;
         self.replace_log().await?;
         self.rewrite_engine().await?;
-        let set_aside = set_aside.to_owned();
-        run_blocking(move || remove_durably(&set_aside)).await??;
+        let damaged = set_aside.by_repair.clone();
+        run_blocking(move || remove_durably(&damaged)).await??;
         // An older snapshot may be arriving in a temporary file.
         let since = Instant::now();
         while self
@@ -205,6 +212,15 @@ impl Eraser {
             .any(|it| it.direction == TransferDirection::Receiving)
         {
             self.wait_for("a snapshot from the leader", since).await?;
+        }
+        // Only the operator may delete them. Another pass would not help.
+        while let Some(copy) = set_aside.by_recoveries.iter().find(|it| it.exists()) {
+            let failure = format!(
+                "a recovery has kept its old files in {}; delete that directory",
+                copy.display()
+            );
+            self.pass.lock().failure = Some(failure);
+            self.pause(CHECK_EVERY).await;
         }
         let files = self.consensus.files().clone();
         let cluster = self.consensus.id().cluster;
@@ -308,10 +324,14 @@ impl Eraser {
             )));
         }
         self.set_stage(format!("waiting for {what}"));
-        let began = Instant::now();
-        sleep(POLL_EVERY).await;
-        self.pass.lock().waited += began.elapsed();
+        self.pause(POLL_EVERY).await;
         Ok(())
+    }
+
+    async fn pause(&self, time: Duration) {
+        let began = Instant::now();
+        sleep(time).await;
+        self.pass.lock().waited += began.elapsed();
     }
 }
 

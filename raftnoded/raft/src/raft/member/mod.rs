@@ -8,7 +8,7 @@ mod channels;
 pub mod formation;
 pub(crate) mod server;
 
-use std::{path::PathBuf, sync::Arc};
+use std::sync::Arc;
 
 use common::types::Problem;
 use tokio_util::task::AbortOnDropHandle;
@@ -23,19 +23,13 @@ use super::{
     },
     integrity::{
         comparison::{entry::LogCheck, scan::Scanner, verdicts::Verdicts},
-        erase::Eraser,
+        erase::{Eraser, SetAside},
         receive::SnapshotReceiver,
         repair::{donor::Donor, files::FileCheck},
     },
     membership::{
-        changes::Changes,
-        handover::Handover,
-        lookout::Lookout,
-        notifier::Notifier,
-        predecessor::Predecessor,
-        proposals::Proposals,
-        requests::Requests,
-        upgrade::{Upgrade, nodes::RequiredLevel},
+        changes::Changes, handover::Handover, lookout::Lookout, notifier::Notifier,
+        predecessor::Predecessor, proposals::Proposals, requests::Requests, upgrade::Upgrade,
     },
     peer::protocol::{Answer, Question},
     space::free::FreeSpace,
@@ -188,9 +182,8 @@ impl RaftMember {
         essential("the feature level", self.upgrade.clone().watch_level());
     }
 
-    /// Spawns the tasks that restart after a panic, and end with their handles. `set_aside` is the directory for damaged
-    /// files.
-    pub fn spawn_background_tasks(&self, set_aside: PathBuf) -> Vec<AbortOnDropHandle<()>> {
+    /// Spawns the tasks that restart after a panic, and end with their handles.
+    pub fn spawn_background_tasks(&self, set_aside: SetAside) -> Vec<AbortOnDropHandle<()>> {
         let erase = move |eraser: Arc<Eraser>| eraser.erase_regularly(set_aside.clone());
         vec![
             restarting("sweeping replies", &self.eraser, Eraser::sweep_regularly),

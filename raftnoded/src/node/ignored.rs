@@ -1,0 +1,52 @@
+//! Finds the settings for security that have no effect. An operator must not believe that they protect the cluster.
+
+use common::types::{Problem, ProblemCode};
+
+use crate::{
+    config::Config,
+    tls::{self, Keys},
+};
+
+/// Logs and returns a notice for each such setting of the member `name`.
+pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>) -> Vec<Problem> {
+    let mut found = Vec::new();
+    let mut add = |setting: &str, reason: &str, remedy: &str| {
+        let message = format!("--{setting} is ignored, because {reason}");
+        tracing::warn!("{message}; {remedy}");
+        found.push(
+            Problem::new(ProblemCode::SettingIgnored, format!("{name}: {message}"))
+                .with_remedy(remedy),
+        );
+    };
+    if let Some(keys) = keys {
+        // The file may be deleted after the first start.
+        if let Some(path) = config.ca.as_ref().filter(|it| it.is_file())
+            && !tls::read_authority(path, &[]).is_ok_and(|(ca, _)| ca == keys.ca())
+        {
+            add(
+                "ca",
+                "this member has another CA in tls/ca.key",
+                "to change the CA, replace that file",
+            );
+        }
+        return found;
+    }
+    for (setting, is_given) in [
+        ("ca", config.ca.is_some()),
+        ("token", config.token.is_some()),
+        ("token-file", config.token_file.is_some()),
+        (
+            "tls-min-version",
+            config.lasting.tls_min_version.is_some() && config.tls_cert.is_none(),
+        ),
+    ] {
+        if is_given {
+            add(
+                setting,
+                "the cluster is open, and everybody has all rights",
+                "to secure it, save a backup, and restore that with --ca",
+            );
+        }
+    }
+    found
+}
