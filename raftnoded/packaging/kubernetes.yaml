@@ -1,13 +1,5 @@
-# A secured cluster of three members. Build the image from the Containerfile, push it to your registry, and put
-# its name below. Then create the certificate authority of the cluster, and start it:
-#
-#   raftnoded ca new cluster.pem
-#   kubectl create secret generic raftnode-ca --from-file=ca.pem=cluster.pem
-#   kubectl apply -f kubernetes.yaml
-#   kubectl exec raftnode-0 -- raftctl user add shop write:shop
-#
-# The last command prints a token for clients. They connect to raftnode:7420. Never give them cluster.pem: it
-# has the private key. `raftctl ca show` prints the certificate.
+# A secured cluster of three members. docs/guides/kubernetes.md starts it, replaces a volume, grows it and restores it.
+# Tests run these arguments with real processes, but no real Kubernetes has run this file.
 
 # For clients: members that can serve requests.
 apiVersion: v1
@@ -102,13 +94,23 @@ spec:
             # Change it if your Kubernetes cluster has another DNS domain.
             - name: CLUSTER_DOMAIN
               value: cluster.local
+            # Only a pod that joins a running cluster needs it.
+            - name: RAFTNODED_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: raftnode-invitation
+                  key: token
+                  optional: true
           args:
             - --name=$(POD)
+            # The founders. The list stays as it is if you add replicas.
             - --peers=raftnode-0=raftnode-0.$(DOMAIN):7421,raftnode-1=raftnode-1.$(DOMAIN):7421,raftnode-2=raftnode-2.$(DOMAIN):7421
+            - --rejoin
             - --ca=/etc/raftnode/ca.pem
             - --listen=0.0.0.0:7420
             - --advertise=$(POD).$(DOMAIN):7420
             - --peer-listen=0.0.0.0:7421
+            - --peer-advertise=$(POD).$(DOMAIN):7421
             - --health-listen=0.0.0.0:7422
             # Each name by which DNS finds the two Services and this pod.
             - --tls-name=raftnode,raftnode.$(NAMESPACE),raftnode.$(NAMESPACE).svc,raftnode.$(NAMESPACE).svc.$(CLUSTER_DOMAIN),raftnode-members,raftnode-members.$(NAMESPACE),$(DOMAIN),$(DOMAIN).$(CLUSTER_DOMAIN),$(POD).raftnode-members,$(POD).raftnode-members.$(NAMESPACE),$(POD).$(DOMAIN).$(CLUSTER_DOMAIN)
@@ -138,7 +140,10 @@ spec:
           resources:
             requests:
               cpu: 500m
-              memory: 512Mi
+              memory: 1Gi
+            # The member takes its --max-memory from this limit. Without one, it counts on all memory of the node.
+            limits:
+              memory: 1Gi
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -92,7 +92,10 @@ pub(super) fn join_token(given: &Options) -> Result<Option<Token>, Failure> {
             "this token is for clients; `raftctl members invite` prints one for nodes",
         ));
     }
-    if given.join.is_none() && ![given.wait, given.rejoin].contains(&Some(true)) {
+    if given.join.is_none()
+        && given.peers.is_none()
+        && ![given.wait, given.rejoin].contains(&Some(true))
+    {
         return Err(invalid(
             "token",
             "it lets a node join a cluster; add --join or --wait",

@@ -100,15 +100,18 @@ impl Config {
         }
         if let Some(Peers(list)) = &given.peers {
             let name = given.name.as_ref().unwrap_or(&default_name);
-            let Some((_, own)) = list.iter().find(|(peer, _)| peer == name) else {
+            let may_join =
+                given.token.is_some() || given.token_file.is_some() || given.rejoin == Some(true);
+            if let Some((_, own)) = list.iter().find(|(peer, _)| peer == name) {
+                let own = own.clone();
+                given.peer_listen.get_or_insert(own.clone());
+                given.peer_advertise.get_or_insert(own);
+            } else if !may_join && membership.is_none() {
                 let list = Peers(list.clone());
                 let reason =
                     format!("{name} is not in the list {list}; set --name to one of these names");
                 return Err(invalid("peers", reason));
-            };
-            let own = own.clone();
-            given.peer_listen.get_or_insert(own.clone());
-            given.peer_advertise.get_or_insert(own);
+            }
         }
         let addresses = [
             &given.listen,

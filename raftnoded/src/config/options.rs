@@ -133,7 +133,7 @@ options! {
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     learner / "RAFTNODED_LEARNER": bool = false,
     /// With --peers or --join: if the data directory is empty, replace the member that has this
-    /// name, unless it is running
+    /// name, unless it is running. If no member has the name, join as a new one
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     rejoin / "RAFTNODED_REJOIN": bool = false,
     /// Heartbeat interval of the leader [default: 100ms]
@@ -201,7 +201,7 @@ options! {
     /// Log requests that take at least this long. "raftctl slow" shows them, too [default: 1s]
     #[arg(value_name = "TIME")]
     slow_request / "RAFTNODED_SLOW_REQUEST": Span = Span(Duration::from_secs(1)),
-    /// With --join, --wait or --rejoin: the token from "raftctl members invite". Ignored after joining
+    /// With --join, --wait or --peers: the token from "raftctl members invite". Ignored after joining
     #[arg(value_name = "TOKEN", hide_env_values = true)]
     token / "RAFTNODED_TOKEN": Token,
     /// File with the token

@@ -23,7 +23,7 @@ use crate::{
     raft::{NodeInfo, NodeState, PeerServer},
     server::Server,
     service::{Bounds, LocalNode, Service, check_name, open_audit_log},
-    tls::{self, GivenCertificate, Keys, Origin},
+    tls::{GivenCertificate, Keys, Origin},
 };
 
 impl Node {
@@ -179,7 +179,9 @@ fn open_keys(
     });
     let origin = match (&config.join_token, &config.ca) {
         _ if is_stored => Origin::Stored,
-        (Some(token), _) if config.peers.is_none() => Origin::Cluster(token.ca()),
+        (Some(token), _) if config.peers.is_none() || config.ca.is_none() => {
+            Origin::Cluster(token.ca())
+        }
         (_, Some(path)) => Origin::File(path.clone()),
         (_, None) => Origin::New,
     };

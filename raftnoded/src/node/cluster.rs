@@ -58,6 +58,10 @@ impl Node {
             systemd::status("waits to be added to a cluster");
             self.service.lifecycle().set_joining();
             self.admitted(formation::wait(&self.peers).await)?
+        } else if let Some(Peers(list)) = &self.config.peers
+            && list.iter().all(|(name, _)| *name != self.identity.name)
+        {
+            self.join(&self.other_members()).await?
         } else if let Some(Peers(list)) = &self.config.peers {
             systemd::status("waits for the other members of --peers");
             match formation::form(&self.peers, list).await {
@@ -69,6 +73,11 @@ impl Node {
                 },
                 Err(FormationError::Wiped { name, id, .. }) if self.config.rejoin => {
                     tracing::info!(name, id, "joining as a new member in place of the old one");
+                    self.join(&self.other_members()).await?
+                }
+                Err(FormationError::Outsider(_))
+                    if self.config.rejoin || self.config.join_token.is_some() =>
+                {
                     self.join(&self.other_members()).await?
                 }
                 Err(error) => return Err(error.into()),

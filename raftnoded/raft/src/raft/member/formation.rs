@@ -64,6 +64,8 @@ pub enum FormationError {
         name: String,
         id: u64,
     },
+    /// The others have a cluster without it. It can only join.
+    Outsider(Failure),
     Other(Failure),
 }
 
@@ -86,7 +88,7 @@ impl From<FormationError> for Failure {
                      invite --replace {name}` prints its command"
                 ),
             ),
-            FormationError::Other(failure) => failure,
+            FormationError::Outsider(failure) | FormationError::Other(failure) => failure,
         }
     }
 }
@@ -178,10 +180,13 @@ fn adopt(
 ) -> Result<Formed, FormationError> {
     let name = own.name.clone();
     match members.iter().find(|(_, info)| info.name == name) {
-        None => Err(rejected(format!(
-            "{name} is not among the members of the cluster {cluster_id:032x} that {from} belongs to; \
-             correct --peers, or give --join instead to make it a new member (in a secured cluster, with \
+        None => Err(FormationError::Outsider(Failure::new(
+            REJECTED,
+            format!(
+                "{name} is not among the members of the cluster {cluster_id:032x} that {from} belongs to; \
+             correct --peers, or add --rejoin to make it a new member (in a secured cluster, with \
              the --token that `raftctl members invite` prints)"
+            ),
         ))),
         Some((id, info)) if info.incarnation != own.incarnation => Err(FormationError::Wiped {
             cluster_id,
