@@ -69,6 +69,16 @@ impl Service {
             let author = permit.author();
             let tag = tag_of(author.user, call.tag, command);
             let has_scripts = matches!(prerequisite, Some(Prerequisite::Scripts));
+            if (cost.growth.is_some() || has_scripts)
+                && replica.raft.voter_space().caches_crowd_a_disk()
+            {
+                Box::pin(admission::caches::await_eviction(
+                    replica,
+                    command,
+                    call.reply_deadline(),
+                ))
+                .await?;
+            }
             let (_room, interpreter) =
                 match admission::decide(replica, command, tag, cost, has_scripts) {
                     Admission::Admit(room) => (room, None),

@@ -53,6 +53,8 @@ pub mod reserve {
 
     /// With less spare space, the member reports a problem, and frees what it can.
     pub const LOW: Share = share(2, 1);
+    /// With less spare space, writes to caches wait for the eviction, while caches exceed [`TOLERATED_CACHES`].
+    pub const AWAIT_EVICTION: Share = share(7, 4);
     /// With less spare space, a leader decides to accept no new data.
     pub const FULL: Share = share(1, 1);
     /// With less spare space, a leader delays new data at once. A fast writer could outrun its next decision.
@@ -62,10 +64,19 @@ pub mod reserve {
     /// With less free space, the member accepts no writes. The rest is for votes and the membership.
     pub const EXHAUSTED: Share = share(1, 4);
 
-    const _: () = assert!(ascends(&[EXHAUSTED, KEPT, BRAKE, FULL, LOW]));
+    const _: () = assert!(ascends(&[
+        EXHAUSTED,
+        KEPT,
+        BRAKE,
+        FULL,
+        AWAIT_EVICTION,
+        LOW
+    ]));
 
     /// A delete may copy this much to a history, even if that makes the disk low.
     pub const SMALL_COPY: Share = share(1, 8);
+    /// No write waits for smaller caches.
+    pub const TOLERATED_CACHES: Share = share(1, 16);
     /// Caches free this much more than a disk lacks, because they soon grow again.
     pub const CACHE_HEADROOM: Share = share(2, 1);
     /// On a low disk, a longer log since the last snapshot makes the next one urgent.

@@ -13,6 +13,7 @@
 //! Only memory and disks count here. The quotas of namespaces decide the result of a log entry, so the state machine
 //! checks them.
 
+pub(super) mod caches;
 pub(super) mod requeue;
 
 use common::{
@@ -23,7 +24,6 @@ use common::{
 
 use super::{
     Replica,
-    budget::RETRY_AFTER,
     rules::{self, Cost, Shape},
 };
 use crate::{
@@ -122,10 +122,7 @@ fn check_caches(replica: &Replica, has_room: bool) -> Result<(), Error> {
     if let Some(bytes) = memory.tolerated_caches(!has_room)
         && state_machine::caches_exceed(&*replica.engine, bytes)?
     {
-        return Err(Error::Overloaded {
-            reason: "it is evicting keys from caches".to_owned(),
-            retry_after: RETRY_AFTER,
-        });
+        return Err(caches::evicting());
     }
     Ok(())
 }

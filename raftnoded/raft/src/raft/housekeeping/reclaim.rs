@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::{compaction::Compactor, voters::VoterSpace};
 use crate::{
-    engine::Rewritten,
+    engine::{Engine, Rewritten},
     process::{
         disk::Level,
         thresholds::{reserve, snapshot},
@@ -69,6 +69,14 @@ fn has_shrunk(bytes: u64, largest: u64, is_incremental: bool) -> bool {
         snapshot::SHRINKAGE
     };
     bytes < largest - shrinkage.of(largest)
+}
+
+/// Returns the free space that a second copy of the tables needs. Blocks.
+fn copy_bytes(engine: &dyn Engine) -> u64 {
+    let tables = engine.table_bytes();
+    // All other files belong to a draft or a compaction, and have only borrowed their space.
+    let borrowed = engine.disk_bytes().saturating_sub(tables);
+    snapshot::COPY.of(tables).saturating_sub(borrowed)
 }
 
 /// Turns deletes into free disk space.
@@ -124,7 +132,7 @@ impl Reclaimer {
                 };
                 let bytes = engine.persist_bytes().saturating_sub(taken);
                 space.keep_store_room(bytes, engine.compaction_bytes());
-                space.set_copy_bytes(if has_peers { engine.draft_bytes() } else { 0 });
+                space.set_copy_bytes(if has_peers { copy_bytes(&*engine) } else { 0 });
                 space.settle_pending(counted, unapplied);
                 began.elapsed()
             });
@@ -158,6 +166,8 @@ impl Reclaimer {
                 {
                     Level::Full
                 }
+                // Writes wait for this pass.
+                Level::Low if self.voter_space.caches_crowd_a_disk() => Level::Full,
                 // The size of the files is the size of the snapshot that the leader offers.
                 Level::Ok if is_needed && self.is_incremental() => Level::Low,
                 level => level,

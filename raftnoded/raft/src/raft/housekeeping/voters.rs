@@ -6,7 +6,13 @@
 //! with the smallest limit, and sees the effect of each step at once. All other shortages are measured late, and are
 //! called a [`Lack`]. The leader acts once on each measurement, or it would free the same space again and again.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 
@@ -26,6 +32,9 @@ use crate::{
     state_machine::{self, Shortage},
 };
 
+/// The time in which the leader learns what a follower lacks.
+const MEASURED_WITHIN: Duration = Duration::from_secs(3);
+
 /// How long this member has been short of space.
 #[derive(Default)]
 struct Pressure {
@@ -33,6 +42,10 @@ struct Pressure {
     process_since: Option<Instant>,
     /// The disk has got back all space that the entries up to this index have freed.
     reclaimed: Option<u64>,
+    /// Since when another voter is low on disk space or memory.
+    follower_since: Option<Instant>,
+    /// When a write to a cache has last waited for disk space.
+    waited_at: Option<Instant>,
 }
 
 impl Pressure {
@@ -51,6 +64,8 @@ pub struct VoterSpace {
     consensus: Arc<Consensus>,
     replication: Arc<Replication>,
     pressure: Mutex<Pressure>,
+    /// Whether this member leads, and the disk of another voter is low.
+    is_follower_low: AtomicBool,
 }
 
 impl VoterSpace {
@@ -59,6 +74,7 @@ impl VoterSpace {
             consensus: Arc::clone(consensus),
             replication: Arc::clone(replication),
             pressure: Mutex::default(),
+            is_follower_low: AtomicBool::new(false),
         })
     }
 
@@ -73,6 +89,38 @@ impl VoterSpace {
             .into_iter()
             .map(|(_, capacity)| capacity.scale);
         space.note_voters(scales.fold(space.memory().scale().get(), u64::min));
+        self.note_followers();
+    }
+
+    fn note_followers(&self) {
+        let peers = self.consensus.peers();
+        let mut low = self.capacities();
+        low.retain(|(id, _)| {
+            self.consensus.leads() && peers.disk(*id) == Level::Low && peers.is_measured(*id)
+        });
+        let since = &mut self.pressure.lock().follower_since;
+        *since = (!low.is_empty()).then(|| since.unwrap_or_else(Instant::now));
+        // Each reply has the level, but only a later measurement tells that it is the disk.
+        let is_low = since.is_some_and(|it| it.elapsed() < MEASURED_WITHIN)
+            || low
+                .iter()
+                .any(|(_, it)| it.lack.is_some_and(|lack| lack.is_disk));
+        self.is_follower_low.store(is_low, Relaxed);
+    }
+
+    /// Returns whether caches take disk space that the other namespaces are about to need.
+    pub fn caches_crowd_a_disk(&self) -> bool {
+        let space = self.consensus.free_space();
+        let tolerated = space.tolerated_caches(self.is_follower_low.load(Relaxed));
+        // If the state cannot be read, the member stops when it applies the next entry.
+        tolerated.is_some_and(|bytes| {
+            state_machine::caches_exceed(&**self.consensus.engine(), bytes).unwrap_or(false)
+        })
+    }
+
+    /// Notes that a write waits for caches to shrink. They then shrink even if that cannot end the lack.
+    pub fn note_waiting_write(&self) {
+        self.pressure.lock().waited_at = Some(Instant::now());
     }
 
     /// Notes that the disk has got back all space that the entries up to an index have freed.
@@ -194,6 +242,11 @@ impl VoterSpace {
             return Ok(None);
         }
         let held = state_machine::holdings(&**self.consensus.engine())?;
+        let is_awaited = self
+            .pressure
+            .lock()
+            .waited_at
+            .is_some_and(|at| at.elapsed() < MEASURED_WITHIN);
         let curable = lacks.into_iter().filter_map(|(id, lag, mut lack)| {
             if lag.is_some_and(|lag| {
                 self.replication.lacks_room(lag) && lag.behind > self.consensus.timeouts().commit()
@@ -206,7 +259,12 @@ impl VoterSpace {
             }
             // A follower without any room could not even rewrite its files.
             let can_gain = lag.is_none() || lack.snapshot_room > 0;
-            (can_gain && (1..=held.spare_bytes).contains(&lack.bytes)).then_some((id, lack))
+            if can_gain && (1..=held.spare_bytes).contains(&lack.bytes) {
+                return Some((id, lack));
+            }
+            // Only caches yield for their writers, and not for a follower that is full anyway.
+            lack.has_lasted = false;
+            (is_awaited && lack.is_disk && (lag.is_none() || !lack.is_urgent)).then_some((id, lack))
         });
         Ok(curable.max_by_key(|(_, it)| (it.has_lasted, it.is_urgent, it.bytes)))
     }

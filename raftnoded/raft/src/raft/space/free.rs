@@ -262,6 +262,18 @@ impl FreeSpace {
         }
     }
 
+    /// Returns the size above which caches must stop growing, if this disk or that of a follower is low.
+    pub(crate) fn tolerated_caches(&self, is_follower_low: bool) -> Option<u64> {
+        let disk = &self.disk;
+        let small = disk.threshold(reserve::TOLERATED_CACHES);
+        match disk.level() {
+            Level::Low if disk.spare() < disk.threshold(reserve::AWAIT_EVICTION) => Some(small),
+            Level::Ok | Level::Low => is_follower_low.then_some(small),
+            // A write that the eviction cannot save is refused at once.
+            Level::Full | Level::Exhausted => disk.lacking().map(|bytes| bytes.max(small)),
+        }
+    }
+
     /// Returns the bytes that fit on the disk before it counts as low.
     pub(crate) fn spare_disk(&self) -> u64 {
         match self.disk_level() {
