@@ -228,9 +228,9 @@ bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a 
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)
 
-bench-repair: setup-rocksdb ## Measure how long a damaged member with a million keys takes to heal (BENCH_KEYS, BENCH_SUBJECTS)
+bench-repair: setup-rocksdb ## Measure the repair of a damaged member, and the replacement of a lost one (BENCH_ONLY=repair or replacement, BENCH_KEYS, BENCH_SUBJECTS)
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
-	$(BENCHMARK) benchmarks::repair::
+	$(BENCHMARK) benchmarks::repair::$(BENCH_ONLY)
 
 bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill caches and bitmaps (BENCH_ONLY=caches)
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)

@@ -113,3 +113,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="RaftnodeAlarm"}', value: 1 }
           - { labels: '{alertname="RaftnodeProblem", code="clock_skew"}', value: 1 }
+
+  - name: repairs, ignored settings, and paused or missing backups have alerts
+    interval: 1m
+    input_series:
+      - { series: 'raftnode_backup_paused{job="raftnode", instance="a", schedule="daily"}', values: "1x70" }
+      - { series: 'raftnode_problems{job="raftnode", instance="a", code="backup_missing"}', values: "1x70" }
+      - { series: 'raftnode_problems{job="raftnode", instance="a", code="repaired"}', values: "1x70" }
+      - { series: 'raftnode_problems{job="raftnode", instance="a", code="setting_ignored"}', values: "1x70" }
+    promql_expr_test:
+      - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="RaftnodeBackupMissing"}', value: 1 }
+          - { labels: '{alertname="RaftnodeBackupPaused"}', value: 1 }
+          - { labels: '{alertname="RaftnodeMemberRepaired"}', value: 1 }
+          - { labels: '{alertname="RaftnodeSettingIgnored"}', value: 1 }

@@ -12,16 +12,17 @@ use std::{
 
 use common::{
     Client, Error,
-    types::{Consistency, Delete, Get, Put, RemoveMemberRequest},
+    types::{Consistency, Delete, Get, ProblemCode, Put, RemoveMemberRequest},
 };
 use futures::future::join_all;
 use hyper::Method;
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
 use crate::harness::{
     cluster::{Cluster, Direct, Http, Slot, wait_for},
     faults::disks::{Disks, Filler},
-    skip,
+    seed, skip,
 };
 
 /// Settings for members on small file systems.
@@ -443,4 +444,35 @@ async fn a_member_exits_when_it_cannot_write_its_log() {
         cluster.member(broken).start();
         cluster.assert_replicas_equal("default").await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "test-all: needs root and RocksDB"]
+async fn a_disk_of_the_same_size_takes_a_store_and_health_warns_without_room_for_a_copy() {
+    let mut cluster = Cluster::prepare(3, &["--store", "rocksdb"]);
+    let disks = match Disks::under(&mut cluster, 160 << 20) {
+        Ok(disks) => disks,
+        Err(why) => return skip(format!("no small file systems: {why}")),
+    };
+    let cluster = cluster.started().await;
+    let small = &mut Small { cluster, disks };
+    let cluster = &mut small.cluster;
+    cluster.turn_off_history("default").await;
+    // The values exceed the disk, and their compressed size takes over half of it.
+    let space = cluster.client().await.namespace("default");
+    let mut rng = StdRng::seed_from_u64(seed());
+    for number in 0..1500 {
+        let mut value = vec![0; 128 << 10];
+        rng.fill(&mut value[..48 << 10]);
+        space.put(format!("{number:04}"), value).await.expect("put");
+    }
+    let lost = cluster.follower().await;
+    cluster
+        .await_problem(lost, ProblemCode::NoRoomForCopy, true)
+        .await;
+    cluster.member(lost).kill();
+    cluster.member(lost).wipe();
+    cluster.allow_rejoin(lost);
+    cluster.member(lost).start();
+    cluster.await_voters().await;
 }

@@ -9,7 +9,7 @@ use std::{
 
 use common::{
     Error,
-    types::{Consistency, Put},
+    types::{Consistency, ProblemCode, Put},
 };
 
 use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
@@ -215,4 +215,96 @@ async fn missing_and_damaged_directories_are_not_recovered() {
             .count(),
         1
     );
+}
+
+async fn a_recovery_never_ends_a_working_majority(access: Access) {
+    let mut cluster = access.start(3, &[]).await;
+    cluster.settled().await;
+    cluster.member(2).kill();
+    let space = cluster.client().await.namespace("default");
+    space.put("order", "paid").await.expect("put");
+    let data = cluster.members()[2].data().to_owned();
+    let refused = recover(&data, &["--confirm", "n3"]);
+    assert!(
+        refused.code == 5 && refused.stderr.contains("n1, n2 answer"),
+        "{refused:?}"
+    );
+
+    // A new cluster without writes gives way, even if it was the first to start.
+    cluster.kill_all();
+    assert_eq!(recover(&data, &["--confirm", "n3"]).code, 0);
+    cluster.member(2).start();
+    cluster.leader().await;
+    cluster.start_all();
+    assert_eq!(cluster.member(2).exited().await.code(), Some(3));
+    assert!(cluster.members()[2].stderr().contains("still a majority"));
+
+    // One with writes continues, and so does the old one.
+    cluster.settled().await;
+    (0..2).for_each(|index| cluster.member(index).pause());
+    cluster.member(2).start();
+    cluster.leader().await;
+    cluster
+        .direct(2)
+        .await
+        .put("default", "other", "1")
+        .await
+        .expect("put");
+    (0..2).for_each(|index| cluster.member(index).resume());
+    cluster
+        .await_problem(2, ProblemCode::SecondCluster, true)
+        .await;
+    wait_for("the claim is dropped", async || {
+        data.join("snapshot/survivors").exists().then_some(())
+    })
+    .await;
+    cluster.kill_all();
+    for index in [2, 0, 1] {
+        cluster.member(index).start();
+        wait_for("the member is ready", async || {
+            cluster.status(index).await?.ready.then_some(())
+        })
+        .await;
+    }
+    let held = contents(
+        &cluster.direct(0).await,
+        "default",
+        Consistency::Linearizable,
+    )
+    .await;
+    assert_eq!(Vec::from_iter(held.into_keys()), ["order"]);
+}
+
+open_and_closed!(a_recovery_never_ends_a_working_majority);
+
+#[tokio::test]
+async fn a_value_is_not_called_erased_while_a_recovery_keeps_it() {
+    let mut cluster = Cluster::single(&[]).await;
+    let space = cluster.client().await.namespace("default");
+    space.put("password", "secret").await.expect("put");
+    space.delete("password").await.expect("delete");
+    cluster.kill_all();
+    let data = cluster.members()[0].data().to_owned();
+    assert_eq!(recover(&data, &["--confirm", "n1"]).code, 0);
+    cluster.start_all();
+    cluster.leader().await;
+    let purge = |timeout| {
+        cluster.raftctl(0).run(&[
+            "history",
+            "purge",
+            "default",
+            "--all",
+            "--wait",
+            "--yes",
+            "--timeout",
+            timeout,
+        ])
+    };
+    let failed = purge("3s");
+    assert!(
+        failed.code == 1 && failed.stderr.contains("n1.before-recovery-1"),
+        "{failed:?}"
+    );
+    fs::remove_dir_all(data.with_extension("before-recovery-1")).expect("old files");
+    assert_eq!(purge("60s").code, 0);
 }

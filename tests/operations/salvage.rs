@@ -1,4 +1,4 @@
-//! `raftnoded extract` on the damaged data directory of the only member.
+//! `raftnoded extract` on a damaged backup, or on the damaged data directory of the only member.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -6,7 +6,10 @@ use serde_json::{Value, json};
 
 use crate::harness::{
     cluster::{Cluster, DEFAULT_TIMEOUT, Run, daemon, finish, wait_for},
-    faults::disks::state::{self, damage_state},
+    faults::disks::{
+        log::damage_entry,
+        state::{self, damage_state},
+    },
 };
 
 const KEYS: u64 = 2000;
@@ -187,4 +190,64 @@ async fn a_damaged_table_hides_only_the_keys_that_it_may_have_changed() {
     let run = extract(&data, "default");
     assert!(run.stderr.contains("any key may be"), "{}", run.stderr);
     assert_eq!((run.code, missing(&run)), (3, 0));
+}
+
+#[tokio::test]
+async fn a_damaged_log_loses_only_its_damaged_entry() {
+    let mut cluster = Cluster::single(&[]).await;
+    let space = cluster.client().await.namespace("orders");
+    // This write also creates the namespace.
+    let lost = space
+        .put("first", "lost-order")
+        .await
+        .expect("put")
+        .revision;
+    for key in ["second", "third"] {
+        space.put(key, "paid").await.expect("put");
+    }
+    cluster.member(0).kill();
+    let data = cluster.members()[0].data();
+    damage_entry(data, "lost-order");
+    state::flip(&data.join("identity.toml"), 40);
+    let run = extract(data, "orders");
+    assert_eq!((run.code, values(&run).len()), (3, 2), "{}", run.stderr);
+    for words in [&format!("revision {lost} is missing"), "identity.toml"] {
+        assert!(run.stderr.contains(words), "{}", run.stderr);
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_backup_is_refused_and_can_be_salvaged() {
+    let cluster = start("memory").await;
+    store(&cluster, (0..KEYS).map(key)).await;
+    let sound = fs::read(cluster.save_backup().await).expect("backup");
+    let file = cluster.directory().join("damaged.snap");
+    let run =
+        |command: &str, more: &[&str]| finish(daemon().arg(command).arg(&file).args(more), None);
+    let salvage = || run("extract", &["--namespace", "default", "--salvage"]);
+    let restored = cluster.directory().join("restored").display().to_string();
+    // The header, a block and the trailer.
+    for (offset, lost) in [
+        (20, 0..=0),
+        (sound.len() / 2, 1..=256),
+        (sound.len() - 3, 0..=0),
+    ] {
+        fs::write(&file, &sound).expect("file");
+        state::flip(&file, offset);
+        for refused in [
+            run("restore", &["--data-dir", &restored]),
+            run("extract", &["--namespace", "default"]),
+        ] {
+            assert!(
+                refused.code == 3
+                    && refused.stdout.is_empty()
+                    && refused.stderr.contains("--salvage"),
+                "{refused:?}"
+            );
+        }
+        assert!(lost.contains(&missing(&salvage())), "offset {offset}");
+    }
+    fs::write(&file, &sound[..sound.len() / 2]).expect("file");
+    let half = salvage();
+    assert!(half.code == 3 && missing(&half) < 1300, "{}", half.stderr);
 }

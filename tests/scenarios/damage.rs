@@ -3,7 +3,8 @@
 //! | damage | at the next start |
 //! | --- | --- |
 //! | an incomplete record at the end of the log | the record is removed, and the member continues |
-//! | elsewhere in the log | exit code 3; the message names file and offset |
+//! | elsewhere in the log | the member repairs its log |
+//! | the last copy of the vote | exit code 3; the message names the file |
 //! | missing entries after an orderly stop | exit code 3; the message names entry and directory |
 //! | missing entries after a kill | the leader detects it; exit code 3, also at further starts |
 //! | the snapshot of the memory store, or a RocksDB table | the member repairs its state, at the latest after a read |
@@ -24,7 +25,7 @@ use common::{
     client::Backup,
     types::{Consistency, Put},
 };
-use rand::RngExt;
+use rand::{RngExt, seq::IteratorRandom};
 
 use crate::harness::{
     cluster::{client_of, copy_directory, wait_for},
@@ -157,7 +158,7 @@ impl Damaged {
         }
         self.run.recover().await;
         let stderr = self.run.cluster.members()[index].stderr();
-        match stderr[before..].contains("state repaired") {
+        match stderr[before..].contains(" repaired\"") {
             true => Outcome::Healed,
             false => Outcome::Unharmed,
         }
@@ -192,21 +193,23 @@ async fn damage_log(member: &mut Damaged) {
     assert_eq!(process.events(message).len(), 1, "{}", process.stderr());
     member.run.confirm_fault(DAMAGE);
 
+    for damage in [Segment::flip_in_the_middle, Segment::flip_in_the_header] {
+        member.stop(false).await;
+        member.run.start_fault(DAMAGE, "a byte of the log");
+        let fullest = Segment::all(&member.data)
+            .into_iter()
+            .max_by_key(Segment::len);
+        damage(fullest.expect("segment"));
+        assert_eq!(member.outcome().await, Outcome::Healed);
+    }
+
     member.stop(false).await;
     let name = Segment::last(&member.data).name();
-    let offset = [&*name, "is damaged at offset", "replace the member"];
     member
         .rejects(
-            "the middle of the log",
-            |data| Segment::last(data).flip_in_the_middle(),
-            &offset,
-        )
-        .await;
-    member
-        .rejects(
-            "the header of a segment",
-            |data| Segment::last(data).flip_in_the_header(),
-            &[&*name, "is damaged at offset 0"],
+            "the header of the last segment",
+            |data| Segment::last(data).lose_header(),
+            &[&*name, "may have lost its vote", "replace the member"],
         )
         .await;
     member.restart().await;
@@ -319,7 +322,7 @@ async fn damage_identity(member: &mut Damaged) {
 /// Replaces the member instead of restoring its files.
 async fn replace(damaged: &mut Damaged) {
     damaged.stop(false).await;
-    Segment::last(&damaged.data).flip_in_the_middle();
+    Segment::last(&damaged.data).lose_header();
     damaged.refused("the log of a member to replace").await;
     let cluster = &mut damaged.run.cluster;
     cluster.member(damaged.index).wipe();
@@ -408,6 +411,35 @@ async fn s10_random_places_are_damaged(store: &'static str) {
 
 scenario!(s10_random_places_are_damaged);
 
+/// Flips a bit at a random place of a log, after a kill or an orderly stop under load.
+async fn damage_logs(store: &'static str, trials: usize) {
+    let mut member = Damaged::new(store).await;
+    let mut outcomes = BTreeMap::<_, usize>::new();
+    for trial in 0..trials {
+        member.stop(trial % 2 == 0).await;
+        let segments = Segment::all(&member.data);
+        let places = segments
+            .iter()
+            .flat_map(|it| it.used().map(move |offset| (it.path(), offset)));
+        let (path, offset) = places.choose(&mut member.run.rng).expect("a byte");
+        member
+            .run
+            .start_fault(DAMAGE, format!("offset {offset} of {}", path.display()));
+        flip(path, offset);
+        *outcomes.entry(member.outcome().await).or_default() += 1;
+        if trial % 20 == 19 {
+            member.run.restart_workloads().await;
+        }
+    }
+    eprintln!("{outcomes:?}");
+    assert!(
+        outcomes
+            .get(&Outcome::Refused)
+            .is_none_or(|it| it * 20 <= trials)
+    );
+    member.run.finish(CALLS).await;
+}
+
 mod on_request {
     use crate::harness::variable;
 
@@ -416,4 +448,13 @@ mod on_request {
     }
 
     on_both_stores!(random_places, "on request: 100 trials for each store");
+
+    async fn random_bytes_of_logs(store: &'static str) {
+        super::damage_logs(store, variable("DAMAGE_TRIALS", 100)).await;
+    }
+
+    on_both_stores!(
+        random_bytes_of_logs,
+        "on request: 100 trials for each store"
+    );
 }

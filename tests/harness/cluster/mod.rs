@@ -29,7 +29,7 @@ use common::{
     Client, Error, Rejection,
     protocol::DataClient,
     transport::Credentials,
-    types::{Change, Consistency, List, MemberDetails, MemberStatus, Role},
+    types::{Change, Consistency, List, MemberDetails, MemberStatus, ProblemCode, Role},
 };
 use tempfile::TempDir;
 
@@ -334,6 +334,31 @@ impl Cluster {
             .report_of(address, Duration::from_secs(2))
             .await;
         Some(report.ok()?.details)
+    }
+
+    /// Waits until a member reports a problem, or until it no longer does.
+    pub(crate) async fn await_problem(&self, index: usize, code: ProblemCode, is_reported: bool) {
+        wait_for(
+            &format!("{code:?} is reported: {is_reported}"),
+            async || {
+                let problems = self.details(index).await?.problems;
+                (problems.iter().any(|it| it.code == code) == is_reported).then_some(())
+            },
+        )
+        .await;
+    }
+
+    /// Waits until the running members are the only ones, and all of them vote.
+    pub(crate) async fn await_voters(&self) {
+        wait_for("all running members vote", async || {
+            let members = self.status(self.leader_now().await?).await?.members;
+            for index in self.running() {
+                let id = self.status(index).await?.id;
+                members.iter().find(|it| it.id == id && it.voter)?;
+            }
+            (members.len() == self.running().len()).then_some(())
+        })
+        .await;
     }
 
     /// Returns the leader if a majority follows it at the moment.

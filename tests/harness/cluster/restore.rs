@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use common::{client::Backup, types::Consistency};
 
-use super::{Cluster, DEFAULT_TIMEOUT, Member, daemon, finish, wait_for};
+use super::{Cluster, DEFAULT_TIMEOUT, Member, daemon, finish};
 
 impl Cluster {
     /// Saves a backup, and returns its file.
@@ -31,12 +31,7 @@ impl Cluster {
             self.prepare_to_join_first(index);
         }
         self.start_all();
-        wait_for("all members vote", async || {
-            let members = self.status(self.leader_now().await?).await?.members;
-            let voters = members.iter().filter(|member| member.voter).count();
-            (voters == self.members.len()).then_some(())
-        })
-        .await;
+        self.await_voters().await;
         self.settled().await;
     }
 

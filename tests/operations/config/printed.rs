@@ -126,6 +126,14 @@ async fn a_closed_cluster_is_created_and_restored() {
     let tokens = paste(home, &renew.replace("new USER", "ls -o table"));
     let dead = tokens.matches("dead since a restore").count();
     assert_eq!((tokens.matches(" ada ").count(), dead), (2, 1), "{tokens}");
+
+    // The old CA brings the old token back.
+    drop(new);
+    fs::copy(home.join("my ca.pem"), home.join("new one/tls/ca.key")).expect("file");
+    let new = Running::start(home, &after("start it: ", &restored).expect("command"));
+    new.suggestion().await;
+    assert_eq!(paste(home, &get("old.token")).trim(), "hello");
+    assert!(!paste(home, &renew.replace("new USER", "ls -o table")).contains("dead since"));
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The Debian package and the Kubernetes manifest.
 
+mod pods;
+
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -114,7 +116,7 @@ fn the_kubernetes_manifest_is_valid() {
     run(Command::new("python3")
         .env("PYTHONPATH", packages::python("operations/packaging"))
         .args(["-m", "kubernetes_validate", "--strict"])
-        .arg(shipped("kubernetes.yaml")));
+        .args(["kubernetes.yaml", "kubernetes-restore.yaml"].map(shipped)));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::{fs, net::TcpListener};
 
-use common::types::{ChangeSchedule, ScheduleChange};
+use common::types::{ChangeSchedule, ProblemCode, ScheduleChange};
 
 use super::{
     BUCKET, Server, assert_equal, change, fill, ok, restore, s3_environment, start,
@@ -182,4 +182,29 @@ async fn retention_and_restore_work_in_a_difficult_bucket() {
     let restored = restore(&url, &variables).await;
     assert_eq!(wire.fault(), Fault::None, "no download stalled");
     assert_equal(&cluster, 0, &restored).await;
+}
+
+#[tokio::test]
+async fn a_backup_that_vanishes_is_an_alarm_until_the_next_one() {
+    let shared = tempfile::tempdir().expect("temporary directory");
+    let folder = shared.path().display().to_string();
+    let cluster = Cluster::single(&["--backup-dir", &folder]).await;
+    let run = |line: &str| {
+        let run = cluster.raftctl(0).run(&Vec::from_iter(line.split(' ')));
+        assert_eq!(run.code, 0, "{run:?}");
+    };
+    run(&format!(
+        "backup schedule set daily file://{folder} --every 24h"
+    ));
+    run("backup run daily");
+    for file in crate::harness::faults::disks::state::files(shared.path()) {
+        std::fs::remove_file(file).expect("backup");
+    }
+    cluster
+        .await_problem(0, ProblemCode::BackupMissing, true)
+        .await;
+    run("backup run daily");
+    cluster
+        .await_problem(0, ProblemCode::BackupMissing, false)
+        .await;
 }

@@ -2,12 +2,12 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use common::{Client, ClientConfig, token::Token, transport::Credentials};
+use common::{Client, ClientConfig, token::Token, transport::Credentials, types::ProblemCode};
 
 use super::{invite, local};
 use crate::harness::{
     background::BackgroundClient,
-    cluster::{Access, Cluster, Member, daemon, finish, wait_for},
+    cluster::{Access, Cluster, Member, Raftctl, daemon, finish, wait_for},
     curl::curl,
 };
 
@@ -88,4 +88,30 @@ async fn a_leaked_authority_is_replaced_without_an_outage() {
             .then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_open_cluster_reports_a_ca_and_is_secured_by_a_restore() {
+    let mut cluster = Cluster::start(&[]).await;
+    cluster
+        .client()
+        .await
+        .namespace("default")
+        .put("k", "v")
+        .await
+        .expect("put");
+    let backup = cluster.save_backup().await;
+    cluster.member(2).kill();
+    cluster.member(2).set(&["--ca", "cluster.pem"]);
+    cluster.member(2).start();
+    cluster
+        .await_problem(2, ProblemCode::SettingIgnored, true)
+        .await;
+    cluster.member(2).unset("--ca");
+
+    cluster.close();
+    cluster.restore(&backup).await;
+    let get = ["get", "default", "k"];
+    cluster.raftctl(2).run(&get).prints("v");
+    assert_eq!(Raftctl::new(cluster.address(2)).run(&get).code, 8);
 }

@@ -8,7 +8,7 @@ use std::{
 
 use parking_lot::Mutex;
 
-use super::{EngineError, Memory, RawKey, Reader, Scan, Slice, View, is_empty_range};
+use super::{EngineError, RawKey, Reader, Scan, Slice, View, is_empty_range};
 
 /// How many bytes of `0xff` in a row the search for the end of a gap follows.
 const MAX_RUN: usize = 8;
@@ -247,7 +247,7 @@ impl Reader for Gapped {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{Engine, Writes};
+    use crate::engine::{Engine, Memory, Writes};
 
     #[test]
     fn a_scan_misses_only_the_gaps_and_names_them() {
@@ -267,7 +267,7 @@ mod tests {
         records.write(writes).unwrap();
         let key = |index: usize| keys.get(index).map(|it| RawKey::from(*it));
         let gaps = Vec::from_iter([1, 4, 6].map(|it| (key(it), key(it + 1))));
-        let remains = Remains::with_gaps(records, gaps.clone());
+        let remains = Remains::with_gaps(records.snapshot(), gaps.clone());
         let found = remains.scan(Unbounded, Unbounded, false);
         assert_eq!(Vec::from_iter(found.map(|it| it.unwrap().0.to_vec())), keys);
         assert_eq!(

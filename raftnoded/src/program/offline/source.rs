@@ -147,7 +147,7 @@ impl Source {
 
     /// Opens the backup at its beginning, in the current layout.
     pub(super) fn open(&self) -> Result<Box<dyn Read + '_>, Failure> {
-        compat::read_backup(self.open_file()?).map_err(|error| unreadable(error.into(), self))
+        compat::read_backup(self.open_file()?).map_err(|error| rejected(error, self))
     }
 
     /// Opens the bytes of the backup.

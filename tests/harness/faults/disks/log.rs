@@ -11,6 +11,8 @@ use std::{
 
 /// Size of the header page.
 const PAGE: usize = 4096;
+/// The used part of that page.
+const HEADER: usize = 28;
 
 /// Size of a record without its payload.
 const HEAD: usize = 40;
@@ -73,8 +75,17 @@ impl Segment {
         crc32c::crc32c_append(place, &head[4..HEAD])
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub(crate) fn name(&self) -> String {
         name_of(&self.path)
+    }
+
+    /// Returns the offsets of all bytes that have a meaning.
+    pub(crate) fn used(&self) -> impl Iterator<Item = usize> {
+        (0..HEADER).chain(PAGE..self.end)
     }
 
     /// Returns the number of records.
@@ -93,6 +104,36 @@ impl Segment {
     pub(crate) fn flip_in_the_header(mut self) {
         self.bytes[17] ^= 1;
         self.write();
+    }
+
+    /// Overwrites the header page, without which no record can be read.
+    pub(crate) fn lose_header(mut self) {
+        self.bytes[..PAGE].fill(0);
+        self.write();
+    }
+
+    /// Returns the index and the bytes of each entry that a later seal proves to be synced.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn sealed_entries(&self) -> Vec<(u32, std::ops::Range<usize>)> {
+        /// The kind of a vote. Entries have lower ones.
+        const VOTE: u8 = 16;
+        let head = |at: usize| &self.bytes[at..at + HEAD];
+        let numbered = self
+            .records
+            .iter()
+            .copied()
+            .filter(|at| head(*at)[6] == 0 && word(head(*at), 24) > 0);
+        let seal = numbered.clone().rfind(|at| head(*at)[7] == VOTE);
+        let synced = seal.map_or(0, |at| word(head(at), 12) as usize);
+        numbered
+            .filter(|at| *at < synced && head(*at)[7] < VOTE)
+            .map(|at| {
+                (
+                    word(head(at), 24),
+                    at..at + HEAD + word(head(at), 8) as usize,
+                )
+            })
+            .collect()
     }
 
     /// Appends an incomplete record, as a power cut may leave it. It was never acknowledged.
@@ -120,6 +161,18 @@ impl Segment {
     fn write(self) {
         fs::write(&self.path, self.bytes).expect("segment is written");
     }
+}
+
+/// Flips a bit of a text in the log. Its member may be running.
+pub(crate) fn damage_entry(data: &Path, text: &str) {
+    let found = Segment::all(data).into_iter().find_map(|segment| {
+        let offset = segment.bytes[..segment.end]
+            .windows(text.len())
+            .position(|it| it == text.as_bytes())?;
+        Some((segment.path, offset))
+    });
+    let (path, offset) = found.expect("the log has the text");
+    super::state::flip(&path, offset);
 }
 
 fn name_of(path: &Path) -> String {

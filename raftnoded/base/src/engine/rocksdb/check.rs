@@ -19,6 +19,9 @@ use crate::engine::{Aborted, Draft, Engine, EngineError, Reader, ReplaceError};
 const CACHE_BYTES: usize = 1 << 20;
 const OPEN_FILES: i32 = 20;
 
+/// After this many different errors, the next check must decide.
+const ATTEMPTS: usize = 4;
+
 /// See [`Engine::verify`].
 pub(super) fn verify(engine: &RocksDb) -> Result<(), EngineError> {
     let check = || match read_files(engine, true) {
@@ -26,12 +29,15 @@ pub(super) fn verify(engine: &RocksDb) -> Result<(), EngineError> {
         Err(EngineError::RocksDb { .. }) => read_files(engine, false),
         result => result,
     };
-    let Err(first) = check() else { return Ok(()) };
     // A compaction may delete a table during a check, but not the same one twice.
-    match check() {
-        Err(second) if second.to_string() == first.to_string() => Err(second),
-        _ => Ok(()),
+    let mut last = String::new();
+    for _ in 0..ATTEMPTS {
+        match check() {
+            Err(error) if error.to_string() != last => last = error.to_string(),
+            result => return result,
+        }
     }
+    Ok(())
 }
 
 fn read_files(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
@@ -91,5 +97,54 @@ pub(super) fn renew(engine: &RocksDb) -> Result<(), EngineError> {
         Ok(()) => replacement.switch(),
         Err(ReplaceError::Aborted) => Err(unreadable),
         Err(ReplaceError::Engine(error)) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::FileExt, path::Path};
+
+    use super::*;
+    use crate::engine::Batch;
+
+    #[test]
+    fn damage_behind_a_cache_or_an_open_file_is_found_and_healed() {
+        let damages: [fn(&Path); 2] = [
+            |table| fs::remove_file(table).unwrap(),
+            |table| {
+                fs::File::options()
+                    .write(true)
+                    .open(table)
+                    .unwrap()
+                    .write_all_at(b"XXXX", 8)
+                    .unwrap()
+            },
+        ];
+        for damage in damages {
+            let directory = tempfile::tempdir().unwrap();
+            let engine = RocksDb::open(directory.path()).unwrap();
+            engine
+                .handle()
+                .db
+                .set_options(&[("disable_auto_compactions", "true")])
+                .unwrap();
+            let mut batch = Batch::new(&engine);
+            batch.put(&b"key"[..], &b"value"[..]);
+            engine.write(batch.into_writes()).unwrap();
+            engine.persist().unwrap();
+            assert_eq!(engine.scan(Unbounded, Unbounded, false).count(), 1);
+            engine.verify().unwrap();
+
+            damage(&engine.directory.data_files(engine.handle().path()).unwrap()[0]);
+            assert!(matches!(engine.verify(), Err(EngineError::Damaged { .. })));
+            engine.renew().unwrap();
+            engine.verify().unwrap();
+            drop(engine);
+            let value = RocksDb::open(directory.path())
+                .unwrap()
+                .get(b"key")
+                .unwrap();
+            assert_eq!(value.as_deref(), Some(&b"value"[..]));
+        }
     }
 }

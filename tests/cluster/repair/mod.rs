@@ -1,5 +1,7 @@
 //! A member repairs its damaged state, or gives up and keeps its files.
 
+mod log;
+
 use std::{fs, path::Path, time::Duration};
 
 use common::{
@@ -295,6 +297,40 @@ async fn no_client_fails_when_it_meets_damage_on_the_leader() {
     for member in cluster.members() {
         assert!(!member.data().join("damaged-state").exists());
     }
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs RocksDB"]
+async fn a_check_finds_what_caches_and_open_files_hide() {
+    let mut cluster = filled(Access::Open, 1, "rocksdb", "0").await;
+    let data = cluster.members()[0].data().to_owned();
+    let delete = |part: &str| {
+        let mut files = state::files(&data);
+        files.retain(|it| it.to_string_lossy().contains(part));
+        // RocksDB may be faster.
+        files.into_iter().for_each(|it| _ = fs::remove_file(it));
+    };
+    let damages: [(&dyn Fn(), &str); 2] = [
+        (&|| delete("MANIFEST-"), "store"),
+        (&|| delete("/segment-"), "log"),
+    ];
+    for (damage, part) in damages {
+        let replaced = || {
+            cluster.members()[0]
+                .events(&format!("damaged {part} replaced"))
+                .len()
+        };
+        let before = replaced();
+        damage();
+        assert_eq!(cluster.raftctl(0).run(&["members", "compare"]).code, 0);
+        wait_for("the files are replaced", async || {
+            (replaced() > before).then_some(())
+        })
+        .await;
+    }
+    cluster.member(0).kill();
+    cluster.member(0).start();
+    await_repair(&cluster, 0, 0).await;
 }
 
 /// Starts a member, and waits for the scan that follows.
