@@ -72,7 +72,7 @@ fn describe() -> Option<simulated::Machine> {
     Some(simulated::Machine {
         available_memory: MEMORY,
         resident_memory: RESIDENT,
-        disk_bytes: Machine::DISK_BYTES,
+        disk_bytes: Machine::current()?.capacity(),
         free_disk_bytes: Machine::current()?.free_space(),
         compacts_often: COMPACTS_OFTEN.load(Relaxed),
     })

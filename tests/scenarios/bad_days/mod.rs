@@ -2,7 +2,8 @@
 //!
 //! Most seeds are a [`storm`] of faults. The others are a week that crosses operations with conditions: each day
 //! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
-//! member. It checks the [`promises`] after each. A few let members of different sizes run short of [`space`].
+//! member. It checks the [`promises`] after each. A few let members of different sizes run short of [`space`],
+//! or replace a member on [`filled_disks`].
 
 mod bugs;
 mod catch_up;
@@ -12,6 +13,7 @@ mod dates;
 mod differences;
 mod erasure;
 mod etcd;
+mod filled_disks;
 mod green;
 mod names;
 mod operations;
@@ -113,6 +115,7 @@ async fn simulate(seed: u64) {
         1 => week_of_mistakes(seed).await,
         2 => unfinished_upgrade(seed, 30).await,
         8 | 38 | 68 => space::nothing_is_dropped_in_silence(seed).await,
+        other if other % 30 == 9 => filled_disks::a_member_can_be_replaced(seed).await,
         _ => storm::run(seed).await,
     }
 }

@@ -26,6 +26,8 @@ pub struct Machine {
     is_disk_stalled: AtomicBool,
     sync_millis: AtomicU64,
     free_space: AtomicU64,
+    /// The size of a disk that its files fill.
+    capacity: Mutex<Option<u64>>,
     lookup: Mutex<Lookup>,
     /// The milliseconds by which the monotonic clock is ahead.
     jumped: AtomicI64,
@@ -56,7 +58,7 @@ pub(crate) fn host(machine: Option<&Machine>) -> Host {
 }
 
 impl Machine {
-    /// The size of each disk.
+    /// The usual size of a disk.
     pub const DISK_BYTES: u64 = 100 << 30;
 
     /// Adds a machine whose disk has this directory.
@@ -73,6 +75,7 @@ impl Machine {
             is_disk_stalled: AtomicBool::new(false),
             sync_millis: AtomicU64::new(1),
             free_space: AtomicU64::new(Self::DISK_BYTES),
+            capacity: Mutex::default(),
             lookup: Mutex::default(),
             jumped: AtomicI64::new(0),
             ahead: AtomicI64::new(0),
@@ -164,7 +167,21 @@ impl Machine {
 
     /// Returns the free bytes of the disk.
     pub fn free_space(&self) -> u64 {
-        self.free_space.load(Relaxed)
+        let capacity = *self.capacity.lock();
+        match capacity {
+            Some(bytes) => bytes.saturating_sub(file_bytes(&self.directory)),
+            None => self.free_space.load(Relaxed),
+        }
+    }
+
+    /// Returns the size of the disk.
+    pub fn capacity(&self) -> u64 {
+        self.capacity.lock().unwrap_or(Self::DISK_BYTES)
+    }
+
+    /// Sets the size of the disk. From now on, its free space is what its files leave.
+    pub fn set_capacity(&self, bytes: u64) {
+        *self.capacity.lock() = Some(bytes);
     }
 
     /// Sets the free bytes of the disk. Writes do not change them, but fail if they need more.
@@ -203,4 +220,15 @@ impl Machine {
     pub(crate) fn jumped(&self) -> i64 {
         self.jumped.load(Relaxed)
     }
+}
+
+/// Returns the size of all files below a directory.
+fn file_bytes(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .map(|entry| match entry.metadata() {
+            Ok(found) if found.is_dir() => file_bytes(&entry.path()),
+            found => found.map_or(0, |it| it.len()),
+        })
+        .sum()
 }

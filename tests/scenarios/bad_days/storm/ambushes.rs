@@ -91,6 +91,10 @@ impl Storm {
             if self.has_failed {
                 return;
             }
+            if self.rng.random_ratio(1, 6) {
+                self.rot().await;
+                continue;
+            }
             self.vary_weather();
             // Disks of different speeds widen the time in which only some members have synced.
             for member in 0..self.plan.members {

@@ -230,6 +230,7 @@ impl Storm {
                 .map(|it| it.path())
                 .chain([data.join("identity.toml")]),
         );
+        files.retain(|it| it.is_file());
         files.sort();
         let file = files.choose(&mut self.rng).expect("a file");
         let mut bytes = fs::read(file).expect("file");

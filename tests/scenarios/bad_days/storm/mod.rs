@@ -22,6 +22,7 @@ mod harm;
 mod operator;
 mod plan;
 mod probes;
+mod rot;
 mod weather;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
