@@ -5,7 +5,7 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
 };
 
 use common::{Client, token::TokenId};
@@ -19,6 +19,9 @@ pub(super) struct Backend {
     /// Its writes have no timeout, so a connection must [`attend`](super::attend) them.
     pub(super) client: Client,
     pub(super) pipeline: Pipeline,
+    /// Takes the commands that may wait for an eviction, so that they delay no others.
+    of_caches: OnceLock<Pipeline>,
+    service: Weak<Service>,
 }
 
 impl Backend {
@@ -26,8 +29,24 @@ impl Backend {
         let client = client.with_timeout(TIMEOUT).patient(Arc::default());
         Arc::new(Self {
             pipeline: Pipeline::new(&client, service),
+            of_caches: OnceLock::new(),
+            service: service.clone(),
             client,
         })
+    }
+
+    /// Returns the pipeline for writes to a namespace. Submissions keep their order only within one pipeline.
+    pub(super) fn pipeline_for(&self, namespace: &str) -> &Pipeline {
+        if self
+            .service
+            .upgrade()
+            .is_some_and(|it| it.may_await_eviction(namespace))
+        {
+            self.of_caches
+                .get_or_init(|| Pipeline::new(&self.client, &self.service))
+        } else {
+            &self.pipeline
+        }
     }
 }
 

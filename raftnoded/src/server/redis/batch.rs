@@ -241,9 +241,10 @@ impl Connection<'_> {
     /// Runs MSETs in order, and writes their replies. They share log entries.
     async fn store_all(&mut self, stores: Vec<(Version, Call, Steps)>) -> io::Result<()> {
         let (backend, id) = (self.backend.clone(), self.session.origin.id);
+        let pipeline = backend.pipeline_for(&self.session.settings.namespace);
         let queued = stores.into_iter().map(|(version, call, steps)| {
             let bytes = steps.size(0..steps.len());
-            let stored = backend.pipeline.store(id, steps.into_vec(), bytes);
+            let stored = pipeline.store(id, steps.into_vec(), bytes);
             async move { (version, call, stored.await) }
         });
         for (version, call, stored) in self.attend(join_all(queued.collect::<Vec<_>>())).await? {
@@ -408,8 +409,9 @@ impl Connection<'_> {
             limited_by = self.link.usage.limited_by();
         }
         let steps = work.steps[steps].to_vec();
+        let pipeline = backend.pipeline_for(&self.session.settings.namespace);
         let more = self
-            .attend(backend.pipeline.run(steps, bytes, limited_by))
+            .attend(pipeline.run(steps, bytes, limited_by))
             .await??;
         let size = results_size(&more);
         if is_trial && size > ALLOWANCE {

@@ -289,10 +289,10 @@ impl Connection<'_> {
             service.check_steps(self.sender, &steps[all]).await?;
         }
         if is_txn && watched.keys.is_empty() {
-            let stored =
-                self.backend
-                    .pipeline
-                    .store(self.session.origin.id, steps.into_vec(), bytes);
+            let stored = self
+                .backend
+                .pipeline_for(&self.session.settings.namespace)
+                .store(self.session.origin.id, steps.into_vec(), bytes);
             return Ok(Some(self.attend(stored).await??));
         }
         let needs_guess = !is_txn && !service.has(Feature::NetEffects);
