@@ -133,7 +133,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "The backup {{ $labels.schedule }} is paused"
+          summary: "The backup schedule {{ $labels.schedule }} is paused"
           description: A restore or a recovery pauses all schedules. `raftctl backup schedule resume` continues one.
 
       - alert: RaftnodeBackupMissing
@@ -156,7 +156,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} ignores a setting for security"
+          summary: "{{ $labels.instance }} ignores a security setting"
           description: "`raftctl health` names it."
 
       - alert: RaftnodeCertificateExpiresSoon

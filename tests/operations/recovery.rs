@@ -255,7 +255,7 @@ async fn a_recovery_never_ends_a_working_majority(access: Access) {
         .await_problem(2, ProblemCode::SecondCluster, true)
         .await;
     wait_for("the claim is dropped", async || {
-        data.join("snapshot/survivors").exists().then_some(())
+        data.join("snapshot/old-majority").exists().then_some(())
     })
     .await;
     cluster.kill_all();

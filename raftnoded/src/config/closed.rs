@@ -98,7 +98,7 @@ pub(super) fn join_token(given: &Options) -> Result<Option<Token>, Failure> {
     {
         return Err(invalid(
             "token",
-            "it lets a node join a cluster; add --join or --wait",
+            "it lets a node join a cluster; add --join or --wait, or --peers",
         ));
     }
     Ok(Some(token))

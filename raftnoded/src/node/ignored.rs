@@ -1,4 +1,4 @@
-//! Finds the settings for security that have no effect. An operator must not believe that they protect the cluster.
+//! Finds the security settings that have no effect. An operator must not believe that they protect the cluster.
 
 use common::types::{Problem, ProblemCode};
 

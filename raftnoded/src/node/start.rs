@@ -146,7 +146,7 @@ impl Node {
                     return Err(Failure::new(
                         DATA,
                         format!(
-                            "{failure}. This log was just written, so the disk fails; {REPLACE}"
+                            "{failure}. This log was just written, so the disk is probably failing; {REPLACE}"
                         ),
                     ));
                 }

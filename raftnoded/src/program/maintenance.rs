@@ -561,8 +561,8 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
          - {kept}\n\
          - Acknowledged writes that never reached {name} are lost. If another member survives whose last \
          log entry has a higher term or index, recover that one.\n\
-         - That includes revocations and erasures, so repeat the latest ones.\n\
-         - The other members are rejected from its first write on. They can join again with empty directories.\n\
+         - Revocations and erasures may be lost, too, so repeat the latest ones.\n\
+         - Once the new cluster is in use, the other members are rejected. They can join again with empty directories.\n\
          - Histories are kept, and large deletes and undos continue.\n\
          - Watchers of the old cluster must read again: revisions continue beyond {beyond}.\n\n\
          The command creates a new cluster of one, {name} with id 1, in this directory. It keeps the \

@@ -110,7 +110,7 @@ const RESIZE_EVERY: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug)]
 pub struct LocalNode {
     pub config: Config,
-    /// A notice for each setting for security that has no effect.
+    /// A notice for each security setting that has no effect.
     pub ignored_settings: Vec<Problem>,
     /// The name in the data directory.
     pub name: String,

@@ -83,7 +83,17 @@ impl Service {
                 match admission::decide(replica, command, tag, cost, has_scripts) {
                     Admission::Admit(room) => (room, None),
                     Admission::Rehearse(room, net) => (room, Some(self.interpreter(&permit, net)?)),
-                    Admission::Wait(error) | Admission::Refuse(error) => return Err(error),
+                    Admission::Wait(error) | Admission::Refuse(error) => {
+                        if Box::pin(admission::caches::await_room(
+                            replica,
+                            call.reply_deadline(),
+                        ))
+                        .await
+                        {
+                            continue;
+                        }
+                        return Err(error);
+                    }
                 };
             if let Some(Prerequisite::Expiry) = prerequisite {
                 Box::pin(await_expiry(replica, call)).await?;

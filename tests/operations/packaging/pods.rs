@@ -73,7 +73,7 @@ impl StatefulSet {
             command
                 .env_remove("RAFTCTL_ENDPOINTS")
                 .env("RAFTNODED_DATA_DIR", self.volume(0));
-            let run = finish(command.args(line.split(' ')), None);
+            let run = finish(command.arg("--local").args(line.split(' ')), None);
             (run.code == 0 && String::from_utf8_lossy(&run.stdout).contains(text)).then_some(run)
         })
         .await

@@ -132,7 +132,7 @@ fn check(
 ) -> Result<(), Failure> {
     let has_lost_end = membership.must_hold.is_some_and(|it| !log.has_reached(it));
     let reason = if log.owner().is_some_and(|owner| owner != own) {
-        "The log also belongs to another member"
+        "The log belongs to another member"
     } else if !log.knows_vote() || !log.knows_end() || has_lost_end {
         "The member may have lost its vote or its last entries, so it must not come back under its old id"
     } else {

@@ -29,13 +29,27 @@ pub(in crate::service) async fn await_eviction(
     let space = replica.raft.voter_space();
     while replica.consensus.leads() && space.caches_crowd_a_disk() {
         space.note_waiting_write();
-        // The write needs time, too.
-        if Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() >= until {
+        if !pause(replica, until).await {
             return Err(evicting());
         }
-        tokio::time::sleep(RETRY_AFTER).await;
     }
     Ok(())
+}
+
+/// Pauses if a write that was refused may fit once caches have shrunk. Returns whether it should try again.
+pub(in crate::service) async fn await_room(replica: &Replica, until: Instant) -> bool {
+    replica.consensus.leads()
+        && replica.raft.voter_space().caches_fill_a_disk()
+        && pause(replica, until).await
+}
+
+/// Pauses, unless the write itself would have no time left.
+async fn pause(replica: &Replica, until: Instant) -> bool {
+    let has_time = Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() < until;
+    if has_time {
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    has_time
 }
 
 impl Service {

@@ -112,10 +112,23 @@ impl VoterSpace {
     pub fn caches_crowd_a_disk(&self) -> bool {
         let space = self.consensus.free_space();
         let tolerated = space.tolerated_caches(self.is_follower_low.load(Relaxed));
+        tolerated.is_some_and(|bytes| self.caches_exceed(bytes))
+    }
+
+    /// Returns whether a disk is full, but probably only until caches have shrunk. Their growth may also fill it for the
+    /// moment between a snapshot and the purge of the log.
+    pub fn caches_fill_a_disk(&self) -> bool {
+        let (space, disk) = (
+            self.consensus.free_space(),
+            self.consensus.free_space().disk(),
+        );
+        (space.is_newly_full() && self.caches_exceed(disk.threshold(reserve::TOLERATED_CACHES)))
+            || (disk.level() == Level::Full && self.caches_crowd_a_disk())
+    }
+
+    fn caches_exceed(&self, bytes: u64) -> bool {
         // If the state cannot be read, the member stops when it applies the next entry.
-        tolerated.is_some_and(|bytes| {
-            state_machine::caches_exceed(&**self.consensus.engine(), bytes).unwrap_or(false)
-        })
+        state_machine::caches_exceed(&**self.consensus.engine(), bytes).unwrap_or(false)
     }
 
     /// Notes that a write waits for caches to shrink. They then shrink even if that cannot end the lack.

@@ -408,6 +408,6 @@ mod tests {
         let wiped = late("n3", 34);
         assert!(matches!(wiped, Err(FormationError::Wiped { id: 3, .. })));
         let stranger = late("n4", 1);
-        assert!(matches!(stranger, Err(FormationError::Other(_))));
+        assert!(matches!(stranger, Err(FormationError::Outsider(_))));
     }
 }

@@ -36,7 +36,7 @@ use crate::{
 const ADDRESSES: &str = "predecessors";
 
 /// The file with the names of an old majority that was seen.
-const SURVIVORS: &str = "survivors";
+const OLD_MAJORITY: &str = "old-majority";
 
 /// The pause between two questions, while the new cluster has one member and later.
 const ASK_EVERY: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub async fn find_old_majority(
     addresses: Vec<String>,
     timeout: Duration,
 ) -> Option<String> {
-    // The certificate must do, because the old cluster may have members that this one never knew.
+    // A valid certificate is enough, because the old cluster may have members that this one never knew.
     running_majority(
         cluster,
         None,
@@ -68,7 +68,7 @@ pub async fn find_old_majority(
 #[derive(Default)]
 struct State {
     is_used: bool,
-    /// The last index that is known to be no write.
+    /// The last index that is known not to be a write.
     checked: u64,
     has_dropped_claim: bool,
     /// The names of the old majority, while it runs.
@@ -92,7 +92,7 @@ impl Predecessor {
             addresses: files.read(ADDRESSES).lines().map(str::to_owned).collect(),
             state: Mutex::new(State {
                 checked: Lineage::restored_at(consensus.id().cluster),
-                has_dropped_claim: !files.read(SURVIVORS).is_empty(),
+                has_dropped_claim: !files.read(OLD_MAJORITY).is_empty(),
                 ..State::default()
             }),
         })
@@ -165,7 +165,7 @@ impl Predecessor {
         }
         tracing::error!(majority, "the cluster from before the recovery still runs");
         let files = self.consensus.files().clone();
-        if let Ok(Err(error)) = run_blocking(move || files.replace(SURVIVORS, &majority)).await {
+        if let Ok(Err(error)) = run_blocking(move || files.replace(OLD_MAJORITY, &majority)).await {
             tracing::warn!(%error, "cannot note that the old cluster runs");
         }
     }

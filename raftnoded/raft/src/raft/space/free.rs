@@ -72,7 +72,7 @@ pub struct FreeSpace {
     store_waits: AtomicBool,
     /// The disk space that the next snapshot or flush takes.
     persist_bytes: AtomicU64,
-    /// The disk space that a second copy of the store takes.
+    /// The free space that a second copy of the store still needs, or 0 without peers.
     copy_bytes: AtomicU64,
     /// The disk space that accepted entries are going to take, and that the last measurement lacks.
     pending_bytes: AtomicU64,
@@ -272,6 +272,13 @@ impl FreeSpace {
             // A write that the eviction cannot save is refused at once.
             Level::Full | Level::Exhausted => disk.lacking().map(|bytes| bytes.max(small)),
         }
+    }
+
+    /// Returns whether writes are refused for a disk that has only just become full.
+    pub(crate) fn is_newly_full(&self) -> bool {
+        (self.is_full() || self.disk.level() >= Level::Full)
+            && self.memory.level() < Level::Full
+            && self.full_since.lock().is_none_or(|it| it.elapsed() < GRACE)
     }
 
     /// Returns the bytes that fit on the disk before it counts as low.

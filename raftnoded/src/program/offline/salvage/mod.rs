@@ -43,7 +43,7 @@ use crate::{
     },
 };
 use log::replay;
-use snapshot::{FailingFile, SoundRecords};
+use snapshot::{LenientFile, SoundRecords};
 
 /// Writes the readable keys of a namespace in a data directory. Blocks.
 pub(crate) fn salvage(
@@ -96,7 +96,7 @@ pub(crate) fn salvage_backup(
     let stream = match source {
         Source::File(path) if path.is_file() => Box::new(
             File::open(path)
-                .and_then(FailingFile::new)
+                .and_then(LenientFile::new)
                 .map_err(Failure::io("read", path))?,
         ),
         _ => source.open_file()?,
@@ -211,7 +211,7 @@ fn lock(
 
 fn open_snapshot(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {
     let (path, memory) = (data_dir.join("snapshot/current.snap"), Memory::new());
-    let file = match File::open(&path).and_then(FailingFile::new) {
+    let file = match File::open(&path).and_then(LenientFile::new) {
         // The member has taken no snapshot yet.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(Remains::with_gaps(memory.snapshot(), Vec::new()));
@@ -228,7 +228,7 @@ fn open_snapshot(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {
 fn with_gaps(engine: &dyn Engine, records: SoundRecords<impl Read>, report: &Report) -> Remains {
     let (gaps, error) = records.finish();
     if let Some(error) = error {
-        report.add(format!("its end cannot be read: {error}"));
+        report.add(format!("the end of the snapshot cannot be read: {error}"));
     }
     Remains::with_gaps(engine.snapshot(), gaps)
 }

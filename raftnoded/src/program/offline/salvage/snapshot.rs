@@ -163,13 +163,13 @@ impl<R: Read> Read for Lookahead<R> {
 }
 
 /// A file that has zeros in the place of unreadable sectors. The checksums reveal what is missing.
-pub(super) struct FailingFile {
+pub(super) struct LenientFile {
     file: File,
     offset: u64,
     length: u64,
 }
 
-impl FailingFile {
+impl LenientFile {
     pub(super) fn new(file: File) -> io::Result<Self> {
         Ok(Self {
             length: file.metadata()?.len(),
@@ -179,7 +179,7 @@ impl FailingFile {
     }
 }
 
-impl Read for FailingFile {
+impl Read for LenientFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = (self.length - self.offset).min(buffer.len() as u64) as usize;
         if self

@@ -50,7 +50,7 @@ pub struct Fetch<'a> {
 }
 
 /// Another member that answers.
-pub(super) struct Peer<'a> {
+pub(super) struct Candidate<'a> {
     pub id: u64,
     pub address: &'a str,
     pub node: &'a NodeInfo,
@@ -62,7 +62,6 @@ pub(super) struct Peer<'a> {
 pub struct Fetched {
     pub data: SnapshotData,
     pub applied: Position,
-
     /// The term of the sender.
     pub term: u64,
 }
@@ -150,7 +149,7 @@ impl Fetch<'_> {
 
     async fn open<In: Wire, Out: Wire>(
         &self,
-        donor: &Peer<'_>,
+        donor: &Candidate<'_>,
         channel: Channel,
     ) -> Result<Connection<In, Out>, Obstacle> {
         let request = Request::Open {
@@ -171,7 +170,7 @@ impl Fetch<'_> {
     pub(super) async fn fill_holes(
         &self,
         log: &DamagedLog,
-        donor: &mut Peer<'_>,
+        donor: &mut Candidate<'_>,
     ) -> Result<(), Obstacle> {
         let mut has_gained = true;
         while std::mem::take(&mut has_gained) {
@@ -190,7 +189,7 @@ impl Fetch<'_> {
     }
 
     /// Returns the index that the state of a member must have reached.
-    fn needed_index(&self, donor: &Peer<'_>) -> u64 {
+    fn needed_index(&self, donor: &Candidate<'_>) -> u64 {
         match self.log {
             OwnLog::Sound(log) => log.purged().map_or(0, |it| it.index),
             OwnLog::Damaged(log) => {
@@ -205,7 +204,7 @@ impl Fetch<'_> {
     /// Fetches the state of a member. `report` gets the bytes received so far.
     pub(super) async fn ask(
         &self,
-        donor: &Peer<'_>,
+        donor: &Candidate<'_>,
         report: impl Fn(u64),
     ) -> Result<Fetched, Obstacle> {
         let index = self.needed_index(donor);
@@ -219,7 +218,7 @@ impl Fetch<'_> {
         let (files, disk, mut received) = (self.files.clone(), Arc::clone(self.disk), 0);
         if !disk.has_room(bytes) {
             return Err(Obstacle::passing(format!(
-                "the disk of this member has no space for its {}",
+                "the disk of this member has no space for a state of {}",
                 ByteSize(bytes)
             )));
         }

@@ -118,8 +118,8 @@ impl FileCheck {
         let mut damage = self.consensus.log().damage_flag().subscribe();
         loop {
             tokio::select! {
-                            () = self.rest.due() => {}
-                            _ = damage.wait_for(|is_damaged| *is_damaged), if !self.rest.has_failed() => {}
+                () = self.rest.due() => {}
+                _ = damage.wait_for(|is_damaged| *is_damaged), if !self.rest.has_failed() => {}
             }
             self.rest.finish(self.check_snapshot_and_log().await);
             self.read_repairs().await;

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use super::{
     entries::OwnLog,
-    fetch::{Fetch, Fetched, Obstacle, Peer},
+    fetch::{Candidate, Fetch, Fetched, Obstacle},
 };
 use crate::raft::{
     peer::protocol::{NodeInfo, NodeState},
@@ -64,7 +64,7 @@ pub async fn search(
                 && cluster_id == fetch.member.cluster
                 && id != fetch.member.node
             {
-                donors.push(Peer {
+                donors.push(Candidate {
                     id,
                     address,
                     node,

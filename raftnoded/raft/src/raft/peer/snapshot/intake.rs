@@ -57,9 +57,9 @@ pub(crate) async fn receive(
     let forwarding = async move {
         loop {
             let next = tokio::select! {
-                            biased;
-                            () = sender.closed() => None,
-                            next = next_chunk(connection, patience) => next?,
+                biased;
+                () = sender.closed() => None,
+                next = next_chunk(connection, patience) => next?,
             };
             let Some(chunk) = next else { return Ok(()) };
             count(chunk.len());

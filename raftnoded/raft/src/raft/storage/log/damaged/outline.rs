@@ -77,7 +77,7 @@ impl Outline {
         let id = Position { term, index };
         let vote = || codec::decode_vote(payload?).ok();
         match kind {
-            // The next index must exist.
+            // `index + 1` must not overflow.
             _ if index == u64::MAX => self.add_gap(),
             kind::BLANK | kind::COMMAND | kind::MEMBERSHIP => {
                 self.end_at(id);
