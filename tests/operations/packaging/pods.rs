@@ -72,8 +72,8 @@ impl StatefulSet {
             let mut command = Raftctl::new("").command();
             command
                 .env_remove("RAFTCTL_ENDPOINTS")
-                .env("RAFTNODED_DATA_DIR", self.volume(0));
-            let run = finish(command.arg("--local").args(line.split(' ')), None);
+                .arg(format!("--local={}", self.volume(0).display()));
+            let run = finish(command.args(line.split(' ')), None);
             (run.code == 0 && String::from_utf8_lossy(&run.stdout).contains(text)).then_some(run)
         })
         .await
