@@ -70,11 +70,12 @@ impl Service {
             let tag = tag_of(author.user, call.tag, command);
             let has_scripts = matches!(prerequisite, Some(Prerequisite::Scripts));
             if (cost.growth.is_some() || has_scripts)
-                && replica.raft.voter_space().caches_crowd_a_disk()
+                && admission::caches::must_wait(replica, command, cost)
             {
                 Box::pin(admission::caches::await_eviction(
                     replica,
                     command,
+                    cost,
                     call.reply_deadline(),
                 ))
                 .await?;
@@ -83,17 +84,7 @@ impl Service {
                 match admission::decide(replica, command, tag, cost, has_scripts) {
                     Admission::Admit(room) => (room, None),
                     Admission::Rehearse(room, net) => (room, Some(self.interpreter(&permit, net)?)),
-                    Admission::Wait(error) | Admission::Refuse(error) => {
-                        if Box::pin(admission::caches::await_room(
-                            replica,
-                            call.reply_deadline(),
-                        ))
-                        .await
-                        {
-                            continue;
-                        }
-                        return Err(error);
-                    }
+                    Admission::Wait(error) | Admission::Refuse(error) => return Err(error),
                 };
             if let Some(Prerequisite::Expiry) = prerequisite {
                 Box::pin(await_expiry(replica, call)).await?;

@@ -131,7 +131,7 @@ async fn one_template_replaces_a_volume_grows_to_five_and_restores_a_backup() {
     restore
         .args(["restore", "-", "--name", "raftnode-0"])
         .env("RAFTNODED_DATA_DIR", set.volume(0));
-    assert_eq!(finish(&mut restore, Some(&backup)).code, 0);
+    assert_eq!(finish(restore.stdin(Stdio::piped()), Some(&backup)).code, 0);
     set.scale(1);
     set.invite().await;
     set.scale(3);

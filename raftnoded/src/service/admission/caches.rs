@@ -12,44 +12,39 @@ use crate::{
     service::{
         Replica, Service,
         budget::RETRY_AFTER,
-        rules::{self, Place},
+        rules::{self, Cost, Place},
     },
-    state_machine,
+    state_machine::{self, Class},
 };
 
-/// Waits until the caches have shrunk, if a command writes to one.
+/// Returns whether a write that adds data must wait until caches have shrunk.
+pub(in crate::service) fn must_wait(replica: &Replica, command: &Command, cost: Cost) -> bool {
+    let space = replica.raft.voter_space();
+    (space.caches_crowd_a_disk() && has_cache(replica, rules::of_command(command).activity().place))
+// It would be refused otherwise.
+|| (cost.class == Class::Data && space.caches_fill_a_disk())
+}
+
+/// Waits as long as a write [must](must_wait).
 pub(in crate::service) async fn await_eviction(
     replica: &Replica,
     command: &Command,
+    cost: Cost,
     until: Instant,
 ) -> Result<(), Error> {
-    if !has_cache(replica, rules::of_command(command).activity().place) {
-        return Ok(());
-    }
     let space = replica.raft.voter_space();
-    while replica.consensus.leads() && space.caches_crowd_a_disk() {
-        space.note_waiting_write();
-        if !pause(replica, until).await {
-            return Err(evicting());
+    while replica.consensus.leads() && must_wait(replica, command, cost) {
+        let is_crowded = space.caches_crowd_a_disk();
+        if is_crowded {
+            space.note_waiting_write();
         }
-    }
-    Ok(())
-}
-
-/// Pauses if a write that was refused may fit once caches have shrunk. Returns whether it should try again.
-pub(in crate::service) async fn await_room(replica: &Replica, until: Instant) -> bool {
-    replica.consensus.leads()
-        && replica.raft.voter_space().caches_fill_a_disk()
-        && pause(replica, until).await
-}
-
-/// Pauses, unless the write itself would have no time left.
-async fn pause(replica: &Replica, until: Instant) -> bool {
-    let has_time = Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() < until;
-    if has_time {
+        // The write needs time, too. If no eviction would help, admission names the real cause.
+        if Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() >= until {
+            return if is_crowded { Err(evicting()) } else { Ok(()) };
+        }
         tokio::time::sleep(RETRY_AFTER).await;
     }
-    has_time
+    Ok(())
 }
 
 impl Service {
