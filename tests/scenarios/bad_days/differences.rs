@@ -99,6 +99,14 @@ fn take_images(cluster: &mut Cluster) {
 async fn write_after_an_image(cluster: &mut Cluster) {
     take_images(cluster);
     cluster.start_all();
+    // Only a follower reports its syncs.
+    if cluster.leader().await == 2 {
+        let client = cluster.client().await;
+        client
+            .transfer_leader(TransferLeaderRequest { to: None })
+            .await
+            .expect("transfer");
+    }
     for _ in 0..5 {
         put(cluster, WRONG).await;
     }

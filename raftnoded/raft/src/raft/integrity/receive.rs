@@ -213,7 +213,7 @@ impl SnapshotReceiver {
         if self.log_check.would_lose_writes(arrival.from).await {
             return Err(Failure::Differs);
         }
-        tracing::info!(bytes, "receiving a snapshot");
+
         let received = self.receive_chunks(arrival, connection).await?;
         let snapshot = Snapshot {
             meta: self.check(&received)?,
@@ -243,6 +243,10 @@ impl SnapshotReceiver {
             .peers()
             .begin_transfer(from, direction, arrival.offered);
         let count = |bytes: usize| {
+            // An offer alone may repeat each second.
+            if arrival.received == 0 {
+                tracing::info!(bytes = arrival.offered, "receiving a snapshot");
+            }
             arrival.received += bytes as u64;
             transfer.add(bytes);
         };
