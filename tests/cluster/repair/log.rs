@@ -58,7 +58,7 @@ async fn a_member_does_not_vote_without_an_entry_that_it_has_acknowledged() {
     cluster.member(1).start();
     cluster.member(2).start();
     cluster.await_problem(1, ProblemCode::Repairing, true).await;
-    // The time is simulated.
+    // No leader may appear, so there is no condition to wait for. The time is simulated.
     tokio::time::sleep(Duration::from_secs(15)).await;
     assert_eq!(cluster.leader_now().await, None);
     cluster.member(0).start();

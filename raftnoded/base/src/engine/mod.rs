@@ -162,7 +162,7 @@ pub trait Engine: Reader {
         Ok(())
     }
 
-    /// Writes all files anew, from the caches and the open files. Writes wait for it. Blocks.
+    /// Rewrites all files from the caches and the open files. Writes wait for it. Blocks.
     fn renew(&self) -> Result<(), EngineError> {
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Checks the files of a running database, and writes them anew.
+//! Checks the files of a running database, and rewrites them.
 //!
 //! The database itself reads from its caches, and from open files that may be deleted. So a second instance does the
 //! check. For the same reason, the first one may still have all records, and a restart would lose them.

@@ -2,7 +2,7 @@
 //!
 //! The model is protocol-aware recovery (Alagappan et al., FAST 2018). The [`outline`] tells which entries the log had.
 //! A lost one needs no repair if the state covers it. Otherwise it is a [`Hole`], which another member must fill. Then
-//! the log is written anew, with all that its member has acknowledged.
+//! the log is rewritten with all that its member has acknowledged.
 //!
 //! # Invariants
 //!

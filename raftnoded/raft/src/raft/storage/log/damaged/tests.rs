@@ -110,7 +110,7 @@ impl Sample {
     }
 }
 
-/// Returns the vote and the entries of the log that is written anew.
+/// Returns the vote and the entries of the rewritten log.
 async fn rewritten(damaged: DamagedLog) -> (Option<Vote>, Vec<Entry>) {
     let directory = TempDir::new().unwrap();
     let mut log = open(directory.path());
