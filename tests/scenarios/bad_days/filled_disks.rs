@@ -1,17 +1,20 @@
 //! Disks that the members fill themselves.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use common::{
-    Error,
+    Client, Error,
     protocol::{Configure, Recipient},
-    types::SetNamespace,
+    transport::connect,
+    types::{SetNamespace, TransferLeaderRequest},
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::world::Redis;
 use crate::harness::{
     cluster::Cluster,
+    resp::{command, show},
     simulation::{machine, tell},
 };
 
@@ -72,8 +75,9 @@ pub(super) async fn a_member_can_be_replaced(seed: u64) {
     assert_eq!(cluster.replica(lost, "default").await.len(), keys);
 }
 
-async fn a_cache_leaves_the_disks_to_other_namespaces() {
-    let cluster = start([100; 3]).await;
+/// Starts a cluster that has the cache `pages`.
+async fn with_cache(mebibytes: [u64; 3]) -> (Cluster, Client) {
+    let cluster = start(mebibytes).await;
     let client = cluster.client().await;
     let limits = SetNamespace {
         name: "pages".to_owned(),
@@ -86,6 +90,16 @@ async fn a_cache_leaves_the_disks_to_other_namespaces() {
         ..Configure::default()
     };
     client.configure(&cache).await.expect("namespace");
+    (cluster, client)
+}
+
+async fn a_cache_leaves_the_disks_to_other_namespaces() {
+    let (cluster, client) = with_cache([1000, 100, 100]).await;
+    // The leader has space, so it must act on what the others report.
+    if cluster.leader().await != 0 {
+        let transfer = TransferLeaderRequest { to: Some(1) };
+        client.transfer_leader(transfer).await.expect("transfer");
+    }
     for number in 0..1000 {
         client
             .namespace("pages")
@@ -101,4 +115,32 @@ async fn a_cache_leaves_the_disks_to_other_namespaces() {
     assert!(client.namespace("pages").count("").await.expect("count") > 100);
 }
 
+async fn a_redis_client_does_not_wait_behind_the_writer_of_a_cache() {
+    let (cluster, _) = with_cache([100; 3]).await;
+    let address = cluster.address(cluster.leader().await);
+    let open = async || Redis(connect(address, None).await.expect("connection"));
+    let (mut pages, mut orders) = (open().await, open().await);
+    assert_eq!(pages.run("SELECT pages").await, "OK");
+    let (page, mut overtaken) = ("p".repeat(VALUE), 0);
+    for number in 0..1000 {
+        pages.send(&command(&format!("SET {number} {page}"))).await;
+        let mut stored = pin!(pages.receive());
+        let mut waits = 0;
+        let reply = loop {
+            if let Ok(reply) = timeout(Duration::from_millis(50), &mut stored).await {
+                break reply;
+            }
+            assert_eq!(orders.run("SET order paid").await, "OK");
+            waits += 1;
+        };
+        assert_eq!(show(&reply), "OK");
+        overtaken = overtaken.max(waits);
+    }
+    assert!(
+        overtaken > 2,
+        "at most {overtaken} writes have passed one that waited"
+    );
+}
+
 simulated!(a_cache_leaves_the_disks_to_other_namespaces);
+simulated!(a_redis_client_does_not_wait_behind_the_writer_of_a_cache);

@@ -36,7 +36,7 @@ pub(super) const MAX_VALUE: usize = 64 << 10;
 pub(super) const JOBS: usize = 12;
 
 /// A connection that speaks the Redis protocol.
-pub(super) struct Redis(Socket);
+pub(super) struct Redis(pub(super) Socket);
 
 impl Redis {
     /// Sends a command without waiting for its reply.

@@ -18,15 +18,18 @@ use common::{
 use futures::future::join_all;
 
 use super::consensus::Consensus;
-use crate::raft::{
-    peer::{
-        date::wall_clock,
-        protocol::{self, Expected, Reply, Request},
-        table::Checks,
+use crate::{
+    process::disk::Level,
+    raft::{
+        peer::{
+            date::wall_clock,
+            protocol::{self, Expected, Reply, Request},
+            table::Checks,
+        },
+        space::capacity::Capacity,
+        timing::Timeouts,
+        types::{MemberInfo, majority::is_majority},
     },
-    space::capacity::Capacity,
-    timing::Timeouts,
-    types::{MemberInfo, majority::is_majority},
 };
 
 /// The pause between two checks.
@@ -71,7 +74,7 @@ impl Links {
         }
     }
 
-    /// Returns whether all links work, also those that the voters report on.
+    /// Returns whether all links work, also those that the voters report on, and no measurement is urgent.
     async fn check_all_links(&self) -> bool {
         let membership = self.consensus.server_state().membership_config;
         let voters = Vec::from_iter(membership.voter_ids());
@@ -89,6 +92,7 @@ impl Links {
         !join_all(Vec::from_iter(checks)).await.contains(&false)
     }
 
+    /// Returns whether the next check can wait for the usual interval.
     async fn check_link(&self, id: u64, info: &MemberInfo) -> bool {
         let checks = self
             .try_ports(id, info)
@@ -99,7 +103,8 @@ impl Links {
             });
         let is_well = checks.failures == 0 && checks.reported.is_empty();
         self.consensus.peers().set_checks(id, checks);
-        is_well
+        // Writes to caches wait until the leader knows how much space a follower lacks.
+        is_well && !(self.consensus.leads() && self.consensus.peers().disk(id) == Level::Low)
     }
 
     /// Checks both ports of a voter once.

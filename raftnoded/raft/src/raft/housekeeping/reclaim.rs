@@ -166,8 +166,8 @@ impl Reclaimer {
                 {
                     Level::Full
                 }
-                // Writes wait for this pass.
-                Level::Low if self.voter_space.caches_crowd_a_disk() => Level::Full,
+                // Writes wait for this pass, also if another member leads.
+                Level::Low if self.voter_space.has_large_caches() => Level::Full,
                 // The size of the files is the size of the snapshot that the leader offers.
                 Level::Ok if is_needed && self.is_incremental() => Level::Low,
                 level => level,

@@ -118,12 +118,15 @@ impl VoterSpace {
     /// Returns whether a disk is full, but probably only until caches have shrunk. Their growth may also fill it for the
     /// moment between a snapshot and the purge of the log.
     pub fn caches_fill_a_disk(&self) -> bool {
-        let (space, disk) = (
-            self.consensus.free_space(),
-            self.consensus.free_space().disk(),
-        );
-        (space.is_newly_full() && self.caches_exceed(disk.threshold(reserve::TOLERATED_CACHES)))
-            || (disk.level() == Level::Full && self.caches_crowd_a_disk())
+        let space = self.consensus.free_space();
+        (space.is_newly_full() && self.has_large_caches())
+            || (space.disk().level() == Level::Full && self.caches_crowd_a_disk())
+    }
+
+    /// Returns whether caches are so large that their writers wait for a low disk.
+    pub(super) fn has_large_caches(&self) -> bool {
+        let disk = self.consensus.free_space().disk();
+        self.caches_exceed(disk.threshold(reserve::TOLERATED_CACHES))
     }
 
     fn caches_exceed(&self, bytes: u64) -> bool {
