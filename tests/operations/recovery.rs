@@ -12,7 +12,9 @@ use common::{
     types::{Consistency, ProblemCode, Put},
 };
 
-use crate::harness::cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_for};
+use crate::harness::cluster::{
+    Access, Cluster, Run, Terminal, contents, daemon, finish, wait_at_most, wait_for,
+};
 
 fn recover(data: &Path, more: &[&str]) -> Run {
     let mut command = daemon();
@@ -276,6 +278,41 @@ async fn a_recovery_never_ends_a_working_majority(access: Access) {
 }
 
 open_and_closed!(a_recovery_never_ends_a_working_majority);
+
+#[tokio::test]
+#[ignore = "test-all: the member waits 30 s for its majority"]
+async fn a_running_minority_gives_way_to_a_recovered_cluster() {
+    let mut cluster = Cluster::start(&[]).await;
+    cluster.settled().await;
+    for index in [1, 2] {
+        cluster.member(index).kill();
+    }
+    assert_eq!(
+        recover(cluster.members()[2].data(), &["--confirm", "n3"]).code,
+        0
+    );
+    // With --peers, the first start fails while any old member answers.
+    cluster.member(0).pause();
+    cluster.member(2).start();
+    wait_for("the survivor leads", async || {
+        cluster.status(2).await?.leader
+    })
+    .await;
+    cluster
+        .direct(2)
+        .await
+        .put("default", "k", "v")
+        .await
+        .expect("put");
+    cluster.member(0).resume();
+    wait_at_most(
+        Duration::from_secs(120),
+        "the old member exits",
+        async || cluster.member(0).has_exited().then_some(()),
+    )
+    .await;
+    assert!(cluster.members()[0].stderr().contains("which was replaced"));
+}
 
 #[tokio::test]
 async fn a_value_is_not_called_erased_while_a_recovery_keeps_it() {

@@ -94,7 +94,7 @@ impl StatefulSet {
 }
 
 #[tokio::test]
-async fn one_template_replaces_a_volume_grows_to_five_and_restores_a_backup() {
+async fn one_template_replaces_a_volume_grows_shrinks_and_restores_a_backup() {
     let _slot = Slot::shared();
     let mut set = StatefulSet {
         pods: BTreeMap::new(),
@@ -125,8 +125,15 @@ async fn one_template_replaces_a_volume_grows_to_five_and_restores_a_backup() {
     set.scale(5);
     set.exec("health", "5 of 5").await;
 
+    for pod in [4, 3] {
+        set.exec(&format!("members remove raftnode-{pod} --yes"), "")
+            .await;
+        set.lose_volume(pod);
+    }
+    set.exec("health", "3 of 3").await;
+
     let backup = set.exec("snapshot save -", "").await.stdout;
-    (0..5).for_each(|pod| set.lose_volume(pod));
+    (0..3).for_each(|pod| set.lose_volume(pod));
     let mut restore = daemon();
     restore
         .args(["restore", "-", "--name", "raftnode-0"])

@@ -11,6 +11,7 @@ use super::{
 use crate::harness::{
     cluster::{Access, Cluster, Raftctl, daemon, finish, wait_for},
     curl::curl,
+    faults::disks::state,
 };
 
 /// Sets a schedule that makes only requested backups, and keeps one.
@@ -185,7 +186,7 @@ async fn retention_and_restore_work_in_a_difficult_bucket() {
 }
 
 #[tokio::test]
-async fn a_backup_that_vanishes_is_an_alarm_until_the_next_one() {
+async fn a_vanished_backup_and_a_paused_schedule_are_reported() {
     let shared = tempfile::tempdir().expect("temporary directory");
     let folder = shared.path().display().to_string();
     let cluster = Cluster::single(&["--backup-dir", &folder]).await;
@@ -194,17 +195,21 @@ async fn a_backup_that_vanishes_is_an_alarm_until_the_next_one() {
         assert_eq!(run.code, 0, "{run:?}");
     };
     run(&format!(
-        "backup schedule set daily file://{folder} --every 24h"
+        "backup schedule set nightly file://{folder} --every 24h"
     ));
-    run("backup run daily");
-    for file in crate::harness::faults::disks::state::files(shared.path()) {
-        std::fs::remove_file(file).expect("backup");
+    run("backup run nightly");
+    for file in state::files(shared.path()) {
+        fs::remove_file(file).expect("backup");
     }
     cluster
         .await_problem(0, ProblemCode::BackupMissing, true)
         .await;
-    run("backup run daily");
+    run("backup run nightly");
     cluster
         .await_problem(0, ProblemCode::BackupMissing, false)
         .await;
+
+    assert!(!is_raised(&cluster, "raftnode_backup_paused"));
+    run("backup schedule pause nightly");
+    assert!(is_raised(&cluster, "raftnode_backup_paused"));
 }

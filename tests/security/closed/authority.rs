@@ -102,12 +102,21 @@ async fn an_open_cluster_reports_a_ca_and_is_secured_by_a_restore() {
         .expect("put");
     let backup = cluster.save_backup().await;
     cluster.member(2).kill();
-    cluster.member(2).set(&["--ca", "cluster.pem"]);
+    cluster
+        .member(2)
+        .set(&["--ca", "cluster.pem", "--tls-min-version", "1.3"]);
     cluster.member(2).start();
     cluster
         .await_problem(2, ProblemCode::SettingIgnored, true)
         .await;
-    cluster.member(2).unset("--ca");
+    let health = cluster.raftctl(0).run(&["health", "--json"]).text();
+    for flag in ["--ca", "--tls-min-version"] {
+        assert!(
+            health.contains(&format!("n3: {flag} is ignored")),
+            "{health}"
+        );
+        cluster.member(2).unset(flag);
+    }
 
     cluster.close();
     cluster.restore(&backup).await;
