@@ -146,7 +146,7 @@ codes! {
         /// The host name of another member cannot be resolved.
         NameUnresolved = "name_unresolved", Notice,
             "repair the name server before you restart a member";
-        /// A node in the settings belongs to another cluster.
+        /// A node in the settings belongs to another cluster, or the cluster from before a recovery still runs.
         SecondCluster = "second_cluster", Problem,
             "Keep one cluster, and let the other node join it with a new --data-dir (in a secured cluster, with the \
              --token that `raftctl members invite` prints); or correct --peers and --join";
@@ -162,7 +162,7 @@ codes! {
         /// The members have different certificate authorities.
         CaDiffers = "ca_differs", Problem,
             "give all the new tls/ca.key, and restart them one by one";
-        /// A setting for security has no effect.
+        /// A security setting has no effect.
         SettingIgnored = "setting_ignored", Notice, "remove the setting";
         /// A certificate has expired.
         CertificateExpired = "certificate_expired", Problem,

@@ -98,7 +98,7 @@ pub struct RocksDb {
     cache: rdb::Cache,
     sizes: Sizes,
     current: RwLock<Arc<Handle>>,
-    /// Locked during every change, so that a replacement loses no write.
+    /// Locked during every change, so that no write goes to a database while it is replaced.
     writer: Arc<Mutex<()>>,
     /// The `N` of the next directory.
     next_generation: AtomicU64,

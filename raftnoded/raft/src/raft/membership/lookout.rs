@@ -33,7 +33,8 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// How long nodes are asked that have never answered, as long as there is a leader.
 const ASK_FOR: Duration = Duration::from_secs(60);
 
-/// After this long without a majority, a member gives way to a recovered cluster. Until then, the others may just be restarting.
+/// After this long without a majority, a member gives way to a recovered cluster. Until then, the others may just be
+/// restarting.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
 
 /// How often a cluster of one looks for other clusters.

@@ -21,7 +21,7 @@ use std::{
     path::Path,
 };
 
-use super::{Source, extract::print, rejected, scratch::Scratch};
+use super::{Source, extract::print, scratch::Scratch};
 use crate::{
     config::Store,
     data_dir::{
@@ -101,7 +101,7 @@ pub(crate) fn salvage_backup(
         ),
         _ => source.open_file()?,
     };
-    let mut records = SoundRecords::new(stream).map_err(|error| rejected(error, source))?;
+    let mut records = SoundRecords::new(stream).map_err(|error| unsupported(error, source))?;
     let scratch = Scratch::of(records.by_ref().map(Ok))?;
     let report = Report::default();
     let remains = with_gaps(&*scratch.engine, records, &report);
@@ -218,7 +218,8 @@ fn open_snapshot(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {
         }
         file => file.map_err(Failure::io("read", &path))?,
     };
-    let mut records = SoundRecords::new(file).map_err(|error| rejected(error, &path.display()))?;
+    let mut records =
+        SoundRecords::new(file).map_err(|error| unsupported(error, &path.display()))?;
     let loaded = memory.replace(&mut records.by_ref().map(Ok));
     loaded.map_err(|error| Failure::new(DATA, error))?;
     Ok(with_gaps(&memory, records, report))
@@ -320,4 +321,8 @@ fn describe(loss: &Loss) -> String {
             before.as_ref().map_or_else(|| "the end".to_owned(), name),
         ),
     }
+}
+
+fn unsupported(error: impl Display, snapshot: &dyn Display) -> Failure {
+    Failure::new(DATA, format!("{snapshot} cannot be salvaged: {error}"))
 }

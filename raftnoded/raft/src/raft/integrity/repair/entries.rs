@@ -75,12 +75,12 @@ impl OwnLog {
 
     fn read(&self, hole: Hole) -> io::Result<Vec<Entry>> {
         match self {
-            Self::Sound(log) if log.has(hole.anchor) => {
+            Self::Sound(log) if log.contains(hole.anchor) => {
                 let entries =
                     log.read_files(hole.first, hole.last.saturating_add(1), BATCH_BYTES)?;
                 // A new leader may have replaced entries during the read.
-                let is_current =
-                    log.has(hole.anchor) && entries.iter().all(|it| log.has(position(it.log_id)));
+                let is_current = log.contains(hole.anchor)
+                    && entries.iter().all(|it| log.contains(position(it.log_id)));
                 Ok(if is_current { entries } else { Vec::new() })
             }
             Self::Damaged(log) if log.had(hole.anchor) => log.entries(hole.first, hole.last),

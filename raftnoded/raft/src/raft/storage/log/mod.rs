@@ -312,7 +312,7 @@ impl LogStore {
     }
 
     /// Returns whether an entry is in the log.
-    pub(crate) fn has(&self, entry: state_machine::Position) -> bool {
+    pub(crate) fn contains(&self, entry: state_machine::Position) -> bool {
         self.state().index.id(entry.index) == Some(log_id(entry.term, entry.index))
     }
 

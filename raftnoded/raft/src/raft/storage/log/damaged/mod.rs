@@ -14,6 +14,7 @@ mod outline;
 mod tests;
 
 pub use outline::Hole;
+
 use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
