@@ -74,6 +74,7 @@ impl Service {
             {
                 Box::pin(admission::caches::await_eviction(
                     replica,
+                    &self.node.disk,
                     command,
                     cost,
                     call.reply_deadline(),

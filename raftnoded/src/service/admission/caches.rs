@@ -8,7 +8,7 @@ use std::time::Instant;
 use common::{Error, protocol::Command};
 
 use crate::{
-    process::disk::Level,
+    process::disk::{Disk, Level},
     service::{
         Replica, Service,
         budget::RETRY_AFTER,
@@ -28,6 +28,7 @@ pub(in crate::service) fn must_wait(replica: &Replica, command: &Command, cost: 
 /// Waits as long as a write [must](must_wait).
 pub(in crate::service) async fn await_eviction(
     replica: &Replica,
+    disk: &Disk,
     command: &Command,
     cost: Cost,
     until: Instant,
@@ -40,7 +41,9 @@ pub(in crate::service) async fn await_eviction(
         }
         // The write needs time, too. If no eviction would help, admission names the real cause.
         if Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() >= until {
-            return if is_crowded { Err(evicting()) } else { Ok(()) };
+            // Admission lags behind the disks, so it may refuse a write for which the eviction has just made room.
+            let may_pass = is_crowded || disk.level() < Level::Full;
+            return if may_pass { Err(evicting()) } else { Ok(()) };
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
