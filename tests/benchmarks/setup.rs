@@ -2,6 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use tempfile::TempDir;
+
 use crate::harness::{
     cluster::{Cluster, FAST_ELECTIONS, Raftctl},
     faults::links::{Delay, Links},
@@ -15,6 +17,7 @@ pub(super) struct Raftnode {
     pub(super) cluster: Cluster,
     pub(super) options: Options,
     _links: Option<Links>,
+    _backups: Option<TempDir>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -34,6 +37,7 @@ pub(super) struct Options {
     programs: Option<PathBuf>,
     is_closed: bool,
     has_no_history: bool,
+    keeps_log: bool,
     pub(super) uses_follower: bool,
 }
 
@@ -47,6 +51,7 @@ impl Options {
                 ("etcd", "") => options.protocol = Protocol::Etcd,
                 ("closed", "") => options.is_closed = true,
                 ("no-history", "") => options.has_no_history = true,
+                ("keep-log", "") => options.keeps_log = true,
                 ("follower", "") => options.uses_follower = true,
                 ("members", count) => options.members = Some(count.parse().expect("number")),
                 ("round-trip", time) => {
@@ -69,6 +74,7 @@ impl Raftnode {
     /// resp, http, etcd  the protocol of the clients
     /// closed            TLS and tokens, for the native protocol
     /// no-history        the namespace keeps no history
+    /// keep-log          a schedule of backups keeps the log in a temporary folder
     /// follower          the clients connect to a follower, and stay there
     /// members=5         the number of members (3)
     /// round-trip=10ms   a delay between the members
@@ -79,7 +85,12 @@ impl Raftnode {
         let (store, options) = (words.next().unwrap_or_default(), Options::parse(words));
         let count = options.members.unwrap_or(3);
         // The figures are those of the default settings.
-        let settings = [["--store", store], FAST_ELECTIONS].concat();
+        let mut settings = [["--store", store], FAST_ELECTIONS].concat();
+        let backups = options
+            .keeps_log
+            .then(|| tempfile::tempdir().expect("temporary directory"));
+        let folder = backups.as_ref().map(|it| it.path().to_str().expect("text"));
+        settings.extend(folder.iter().flat_map(|folder| ["--backup-dir", folder]));
         let (mut cluster, links) = match options.round_trip {
             Some(time) => {
                 let (cluster, links) = Cluster::prepare_behind_links(count, &settings, 0);
@@ -103,10 +114,18 @@ impl Raftnode {
         if options.has_no_history {
             cluster.turn_off_history(NAMESPACE).await;
         }
+        if let Some(folder) = folder {
+            let url = format!("file://{folder}");
+            let set = ["backup", "schedule", "set", "nightly", &url];
+            let rest = ["--cron", "0 0 29 2 *", "--keep-log", "1d"];
+            let run = cluster.raftctl(0).run(&[&set[..], &rest].concat());
+            assert_eq!(run.code, 0, "{run:?}");
+        }
         Self {
             cluster,
             options,
             _links: links,
+            _backups: backups,
         }
     }
 

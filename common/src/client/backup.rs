@@ -11,12 +11,14 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{Client, Route, link};
 use crate::{
+    compat::if_supported,
     error::Error,
-    protocol::ControlClient,
+    protocol::{ChangeKeptLog, ControlClient, Feature, KeptLogChange, ListKeptLogs},
     transport::{Credentials, context_until},
     types::{
-        BackupFile, CloseBackupRequest, Consistency, OpenBackupReply, OpenBackupRequest,
-        ReadBackupRequest, TriggerSnapshotReply, VerifyBackupReply, VerifyBackupRequest,
+        BackupFile, CloseBackupRequest, Consistency, KeptLog, OpenBackupReply, OpenBackupRequest,
+        ReadBackupRequest, RestorablePeriod, Schedule, ScheduleSettings, TriggerSnapshotReply,
+        VerifyBackupReply, VerifyBackupRequest,
     },
 };
 
@@ -216,6 +218,58 @@ impl Client {
         let (control, context) = self.control(route, timeout).await?;
         let listed = control.list_backups(context, schedule.to_owned()).await;
         reply(listed, timeout)
+    }
+
+    /// Creates or replaces a schedule that also stores the log. Each revision of the last `keep_log` can then be restored.
+    /// The first backup starts at once. [`ScheduleChange::Set`](crate::types::ScheduleChange::Set) makes the schedule
+    /// a plain one again.
+    ///
+    /// # Errors
+    /// See [`Client::write`].
+    pub async fn set_continuous_schedule(
+        &self,
+        name: &str,
+        settings: ScheduleSettings,
+        keep_log: Duration,
+    ) -> Result<Schedule, Error> {
+        let request = ChangeKeptLog {
+            name: name.to_owned(),
+            change: KeptLogChange::Set {
+                settings,
+                keep: keep_log,
+            },
+        };
+        Ok(*self.request(Box::new(request)).await?)
+    }
+
+    /// Lists the schedules that keep the log, ordered by name. A cluster of an earlier release has none.
+    ///
+    /// # Errors
+    /// See [`Client::read`].
+    pub async fn kept_logs(&self) -> Result<Vec<KeptLog>, Error> {
+        let reply = self.ask(ListKeptLogs, Consistency::Linearizable).await;
+        Ok(if_supported(reply)?.unwrap_or_default())
+    }
+
+    /// Lists the periods that the storage of a schedule can restore, newest first, as a member sees them. There are none
+    /// without a stored log.
+    ///
+    /// # Errors
+    /// [`Error::StorageFailed`], or why the member cannot be reached.
+    pub async fn list_periods_from(
+        &self,
+        route: impl Into<Route>,
+        schedule: &str,
+        timeout: Duration,
+    ) -> Result<Vec<RestorablePeriod>, Error> {
+        let context = context_until(Instant::now() + timeout);
+        let route = route.into();
+        let control = link::control(&route, self.credentials(), timeout.min(CONNECT)).await?;
+        if !Feature::KeptLogs.in_protocol(control.protocol) {
+            return Ok(Vec::new());
+        }
+        let listed = control.client.list_periods(context, schedule.to_owned());
+        reply(listed.await, timeout)
     }
 
     /// Makes a member read and verify a backup in external storage.

@@ -131,6 +131,8 @@ features! {
         LeasedUndo,
         /// A member that refuses a snapshot sends the code of its problem.
         RefusalCodes,
+        /// A schedule of backups can keep the log.
+        KeptLogs,
     }
 }
 

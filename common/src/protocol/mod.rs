@@ -24,6 +24,7 @@
     )
 )]
 
+mod backup;
 mod bits;
 mod browse;
 mod cache;
@@ -50,6 +51,7 @@ use futures::future::BoxFuture;
 use tarpc::{client::RpcError, context::Context};
 
 use crate::transport::Welcome;
+pub use backup::*;
 pub use bits::*;
 pub use browse::*;
 pub use cache::*;

@@ -85,6 +85,8 @@ pub trait Control {
     async fn topics(request: ListTopics) -> Result<Vec<(Bytes, u64)>, Error>;
     /// Returns the progress of this member's comparison of all members.
     async fn compare(request: Compare) -> Result<Comparison, Error>;
+    /// Returns what the backups and the log in the storage of a schedule can restore, newest first.
+    async fn list_periods(schedule: String) -> Result<Vec<RestorablePeriod>, Error>;
 }
 
 /// Implements what all methods of a service share: each returns a `Result`.
@@ -124,5 +126,5 @@ methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIn
 methods!(
     ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
     OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,
-    Activity, SetLogLevel, Details, Clients, Topics, Compare
+    Activity, SetLogLevel, Details, Clients, Topics, Compare, ListPeriods
 );

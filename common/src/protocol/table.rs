@@ -19,10 +19,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, Configure, Dated,
-    DescribeCaches, DescribeSettings, Description, Effects, Fault,
+    AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog, Configure,
+    Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault,
     Feature::*,
-    HasLargeHashes, ListCaches, Lookup, Message, Mutation, NoteReads, OnCollection,
+    HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, Mutation, NoteReads, OnCollection,
     PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory,
@@ -82,6 +82,7 @@ requests! {
         Configure(Box<Configure>)          -> Configured(Box<Description>), AtomicSettings, NeedsTag;
         SetEvictionPolicy(SetEvictionPolicy) -> Done,                     LruCaches, NeedsTag;
         NoteReads(Box<NoteReads>)          -> Done,                       LruCaches, NeedsTag;
+        ChangeKeptLog(Box<ChangeKeptLog>)  -> Schedule(Box<Schedule>),    KeptLogs, NeedsTag;
     }
 }
 
@@ -229,6 +230,7 @@ requests! {
         Settings(DescribeSettings)           -> Settings(Box<Description>),     AtomicSettings, OnlyReads;
         PreviewSettings(PreviewSettings)     -> SettingsPreview(Box<SettingsPreview>), AtomicSettings, OnlyReads;
         DescribeCaches(DescribeCaches)       -> CacheInfos(CacheInfos),         LruCaches, OnlyReads;
+        KeptLogs(ListKeptLogs)               -> KeptLogs(Vec<KeptLog>),         KeptLogs, OnlyReads;
     }
 }
 
@@ -263,6 +265,7 @@ replies! {
         Settings(Box<Description>),
         SettingsPreview(Box<SettingsPreview>),
         CacheInfos(CacheInfos),
+        KeptLogs(Vec<KeptLog>),
     }
 }
 

@@ -180,7 +180,7 @@ pub struct FailedBackup {
 pub struct BackupFile {
     /// The name in the folder of the schedule.
     pub name: String,
-    /// When the backup began. It has every write acknowledged before.
+    /// The date of its state. It has no later write.
     pub date: u64,
     /// Its revision.
     pub revision: Revision,
@@ -279,4 +279,34 @@ pub struct VerifyBackupReply {
     pub records: u64,
     /// The CRC32C of the whole.
     pub checksum: u32,
+}
+
+/// The log that a schedule keeps. See [`Client::set_continuous_schedule`](crate::Client::set_continuous_schedule).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct KeptLog {
+    /// The name of the schedule.
+    pub schedule: String,
+    /// How far back a restore reaches at least.
+    pub keep: Duration,
+    /// A restore would have every write before this date, as far as the leader knows.
+    pub restorable_until: Option<u64>,
+    /// Why the stored log does not reach the present, if the leader has raised an alarm.
+    pub problem: Option<String>,
+}
+
+/// A time of which each revision can be restored, from a backup and the log after it. Its dates are whole seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RestorablePeriod {
+    /// The revision of its oldest backup.
+    pub from_revision: Revision,
+    /// The date of that backup.
+    pub from_date: u64,
+    /// The revision of its last log entry.
+    pub to_revision: Revision,
+    /// The date of that entry. It is old if the cluster has been idle.
+    pub to_date: u64,
+    /// The size of its log.
+    pub log_bytes: u64,
 }

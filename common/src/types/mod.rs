@@ -32,9 +32,10 @@ pub use activity::{
 };
 pub use backup::{
     BACKUP_IDLE, BackupFile, BackupId, ChangeSchedule, CloseBackupRequest, FailedBackup,
-    FinishedBackup, ListSchedules, OpenBackupReply, OpenBackupRequest, ReadBackupReply,
-    ReadBackupRequest, Retention, RunningBackup, Schedule, ScheduleChange, ScheduleInfo,
-    ScheduleSettings, Timing, TriggerSnapshotReply, VerifyBackupReply, VerifyBackupRequest,
+    FinishedBackup, KeptLog, ListSchedules, OpenBackupReply, OpenBackupRequest, ReadBackupReply,
+    ReadBackupRequest, RestorablePeriod, Retention, RunningBackup, Schedule, ScheduleChange,
+    ScheduleInfo, ScheduleSettings, Timing, TriggerSnapshotReply, VerifyBackupReply,
+    VerifyBackupRequest,
 };
 pub use clients::{ConnectedClient, MAX_LISTED_CLIENTS};
 pub use collection::*;

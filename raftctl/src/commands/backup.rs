@@ -11,7 +11,7 @@ use common::{
     json::time::{date_in_seconds, parse_duration},
     transport::MAX_TIMEOUT,
     types::{
-        BackupFile, ChangeSchedule, Consistency, ListSchedules, Retention, Schedule,
+        BackupFile, ChangeSchedule, Consistency, KeptLog, ListSchedules, Retention, Schedule,
         ScheduleChange, ScheduleInfo, ScheduleSettings, Timing, VerifyBackupRequest,
     },
 };
@@ -20,7 +20,7 @@ use super::{Invocation, idempotent::IfExists};
 use crate::{
     cluster::{
         Survey, label,
-        schedule::{STORAGE_TIMEOUT, message, retention, state, timing},
+        schedule::{STORAGE_TIMEOUT, log_of, message, period_of, retention, state, timing},
     },
     output::{
         self, Exit, Failure, Format, Record, Tone, Value,
@@ -34,6 +34,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// If no member works on a backup for this long, all have failed. The leader leaves it to others for 5 s.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(12);
 
+/// A listing of the storage needs no leader, so it waits only this long for one.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
 const SET: &str = "\
 URL is s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH, or file:///PATH below the --backup-dir of \
 the members. Credentials and other endpoints come from the environment of each member, such as \
@@ -43,11 +46,15 @@ Each member first writes and reads a test file. If one cannot, nothing is change
 again changes nothing either, so a paused schedule stays paused.
 
 A follower makes the backup. It counts only after it was read back and verified. Without --keep options, no \
-backup is ever deleted. All times are in UTC.";
+backup is ever deleted. All times are in UTC.
+
+With --keep-log, the leader also uploads all changes every 10 seconds, and the first backup starts at once. \
+The backups of that time stay, whatever the other --keep options say. Such backups and their log contain \
+deleted values.";
 
 const LS: &str = "\
 STATE is ok, running, failing, overdue or paused. A schedule is failing if its last attempt failed, or if it \
-could not delete old backups. A backup is overdue if two scheduled times have passed without one.
+could not delete old backups or store its log. A backup is overdue if two scheduled times have passed without one.
 
 Plain output: NAME, URL, WHEN, KEEP, STATE, LAST, BYTES, NEXT, MESSAGE.";
 
@@ -69,10 +76,13 @@ pub(crate) enum Command {
     Run(NameArg),
     /// List the backups of a schedule, newest first
     ///
-    /// Plain output: FILE, DATE, REVISION, BYTES, MEMBER.
+    /// Plain output: FILE, DATE, REVISION, BYTES, MEMBER. With a kept log, REACH and REACH_REVISION follow: how far a
+    /// restore from that backup reaches.
     #[command(visible_alias = "list")]
     Ls(NameArg),
     /// Read a backup from the storage and check it
+    ///
+    /// With a kept log, it also checks the log up to the next backup.
     ///
     /// Plain output: FILE, DATE, REVISION, BYTES, MEMBER, RECORDS, CHECKSUM.
     Verify {
@@ -146,6 +156,9 @@ pub(crate) struct SetArgs {
     /// Keep the last backup of each of the latest N months
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     keep_monthly: u32,
+    /// Also keep the log, so that any moment of this time can be restored, such as 3d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    keep_log: Option<Duration>,
     /// Do not test whether each member can use the storage
     #[arg(long)]
     no_test: bool,
@@ -177,12 +190,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         }
         Command::Schedule(command) => schedule(command, invocation).await,
         Command::Run(NameArg { name }) => make(name, invocation).await,
-        Command::Ls(NameArg { name }) => {
-            let list = async |client: &Client, route| {
-                client.list_backups_from(route, name, STORAGE_TIMEOUT).await
-            };
-            output.table(ask(invocation, list).await?.iter().map(file))
-        }
+        Command::Ls(NameArg { name }) => list(name, invocation).await,
         Command::Verify { name, file: wanted } => {
             let verified = ask(invocation, async |client, route| {
                 let request = VerifyBackupRequest {
@@ -199,6 +207,49 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             output.done_as(&record, format!("{} is valid  {bytes}", escape(name)))
         }
     }
+}
+
+/// Lists the backups of a schedule, and how far its log reaches.
+async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let (files, periods) = ask(invocation, async |client, route| {
+        let files = client.list_backups_from(route.clone(), name, STORAGE_TIMEOUT);
+        let periods = client.list_periods_from(route, name, STORAGE_TIMEOUT);
+        let (files, periods) = tokio::join!(files, periods);
+        Ok((files?, periods))
+    })
+    .await?;
+    let periods = periods.unwrap_or_else(|error| {
+        output.shortfall(&format!("the log was not listed: {error}"));
+        Vec::new()
+    });
+    if periods.is_empty() {
+        return output.table(files.iter().map(file));
+    }
+    // The names of the files show neither a foreign log nor a failing upload.
+    let logs = tokio::time::timeout(LEADER_TIMEOUT, invocation.client().kept_logs()).await;
+    let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
+    if let Some(problem) = log_of(&logs, name).and_then(|log| log.problem.as_ref()) {
+        output.shortfall(problem);
+    }
+    output.table(files.iter().map(|backup| {
+        let period = period_of(&periods, backup);
+        file(backup)
+            .field("reach", period.map(|it| date_in_seconds(it.to_date)))
+            .field("reach_revision", period.map(|it| Value::Id(it.to_revision)))
+            .rank(1)
+    }))?;
+    if output.format() == Format::Table {
+        output.flush()?;
+        for it in &periods {
+            let (from, to) = (date_in_seconds(it.from_date), date_in_seconds(it.to_date));
+            let bytes = size(it.log_bytes);
+            output.note(&format!(
+                "any moment from {from} to {to} can be restored, with {bytes} of log"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Asks the members one after the other, followers first, until one replies.
@@ -237,7 +288,7 @@ async fn list_after(client: &Client, done: &str) -> Result<Vec<ScheduleInfo>, Fa
 async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
-    let (name, done, wanted) = match command {
+    let (name, done) = match command {
         ScheduleCommand::Ls => {
             let schedules = client.read(ListSchedules, Consistency::default()).await?;
             if schedules.is_empty() && output.format() == Format::Table {
@@ -251,36 +302,79 @@ async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<
                 true => Some(invocation.survey().await?),
                 false => None,
             };
-            let describe = |info| describe(info, cluster.as_ref());
+            let logs = client.kept_logs().await?;
+            let describe = |info| describe(info, &logs, cluster.as_ref());
             return output.table(schedules.iter().map(describe));
         }
         ScheduleCommand::Set(args) => {
             if !args.no_test {
                 test(&args.url, invocation).await?;
             }
-            (&args.name, "set", ScheduleChange::Set(args.settings()))
+            set(&client, args, invocation).await?;
+            (&args.name, "set")
         }
-        ScheduleCommand::Pause(it) => (&it.name, "paused", ScheduleChange::Pause),
-        ScheduleCommand::Resume(it) => (&it.name, "resumed", ScheduleChange::Resume),
+        ScheduleCommand::Pause(NameArg { name }) => {
+            change(&client, name, ScheduleChange::Pause).await?;
+            (name, "paused")
+        }
+        ScheduleCommand::Resume(NameArg { name }) => {
+            change(&client, name, ScheduleChange::Resume).await?;
+            (name, "resumed")
+        }
         ScheduleCommand::Delete { schedule, .. } => {
-            (&schedule.name, "deleted", ScheduleChange::Delete)
+            change(&client, &schedule.name, ScheduleChange::Delete).await?;
+            (&schedule.name, "deleted")
         }
     };
-    change(&client, name, wanted).await?;
     let schedules = list_after(&client, &format!("the schedule {name} was {done}")).await?;
+    // The change is done, so the command must not fail for lack of a detail.
+    let logs = client.kept_logs().await.unwrap_or_default();
     let info = schedules.iter().find(|info| info.schedule.name == *name);
     let record = match info {
-        Some(info) => describe(info, None),
+        Some(info) => describe(info, &logs, None),
         None => Record::new().field("name", name),
     };
     let next = info.and_then(|info| info.next);
     let is_paused = info.is_some_and(|info| info.schedule.paused);
+    let is_requested = info.is_some_and(|info| info.schedule.requested.is_some());
     let next = match next {
+        Some(_) if is_requested && log_of(&logs, name).is_some() => "  next backup now".to_owned(),
         Some(next) => format!("  next backup {}", date_in_seconds(next)),
         None if is_paused && matches!(command, ScheduleCommand::Set(_)) => "  paused".to_owned(),
         None => String::new(),
     };
     output.done_as(&record, format!("{done} {}{next}", escape(name)))
+}
+
+/// Sets a schedule, and warns of what follows from a change of `--keep-log`.
+async fn set(client: &Client, args: &SetArgs, invocation: &Invocation) -> Result<(), Failure> {
+    let (output, name) = (&invocation.output, &args.name);
+    let had_log = log_of(&client.kept_logs().await?, name).is_some();
+    let Some(keep_log) = args.keep_log else {
+        change(client, name, ScheduleChange::Set(args.settings())).await?;
+        if had_log {
+            output.shortfall(&format!(
+                "{name} no longer keeps the log; to continue it, set the schedule again with --keep-log"
+            ));
+        }
+        return Ok(());
+    };
+    client
+        .set_continuous_schedule(name, args.settings(), keep_log)
+        .await?;
+    if had_log {
+        return Ok(());
+    }
+    output.remark("these backups and their log keep deleted values, including secrets");
+    // The user may lack the right to see them.
+    let caches = client.caches(Consistency::default()).await;
+    if let Some(cache) = caches.unwrap_or_default().first() {
+        output.caution(&format!(
+            "the log also has every write to a cache such as {}; 1,000 small writes per second take about 29 GB a day",
+            cache.namespace
+        ));
+    }
+    Ok(())
 }
 
 /// Makes each member write and read a file.
@@ -385,20 +479,21 @@ fn file(file: &BackupFile) -> Record {
 }
 
 /// Describes a schedule. `cluster` names the member that makes a backup.
-fn describe(info: &ScheduleInfo, cluster: Option<&Survey>) -> Record {
+fn describe(info: &ScheduleInfo, logs: &[KeptLog], cluster: Option<&Survey>) -> Record {
     let schedule = &info.schedule;
     let last = schedule.last.as_ref();
-    let (state, tone) = state(info);
+    let log = log_of(logs, &schedule.name);
+    let (state, tone) = state(info, log);
     let running = schedule.running.as_ref();
     let member = running.and_then(|running| cluster?.member(running.member));
     let member = member.map(|seen| label(&seen.member));
     let settings = &schedule.settings;
-    Record::new()
+    let record = Record::new()
         .field("name", &schedule.name)
         .tone(Tone::Accent)
         .field("url", &settings.url)
         .field("when", timing(&settings.timing))
-        .field("keep", retention(settings.keep))
+        .field("keep", retention(settings.keep, log))
         .rank(1)
         .field("state", state)
         .tone(tone)
@@ -407,7 +502,11 @@ fn describe(info: &ScheduleInfo, cluster: Option<&Survey>) -> Record {
         .title("size")
         .field("next", info.next.map(date_in_seconds))
         .rank(2)
-        .field("message", message(schedule, member))
+        .field("message", message(schedule, log, member))
         .last()
-        .json("file", last.map(|last| &last.file.name))
+        .json("file", last.map(|last| &last.file.name));
+    match log {
+        Some(log) => record.json("reach", log.restorable_until.map(date_in_seconds)),
+        None => record,
+    }
 }

@@ -41,8 +41,8 @@ follow.";
 const PURGE: &str = "\
 Current values stay. To remove a secret, delete or overwrite its key first, then purge. Erased \
 bytes remain in the Raft log, in snapshots and in the files of RocksDB until those are replaced. \
---wait replaces them now, and fails if a member is down. Earlier backups keep the value, so rotate \
-a secret that has leaked.
+--wait replaces them now, and fails if a member is down. Earlier backups and their log keep the value, \
+so rotate a secret that has leaked.
 
 Without KEY or --all, --wait erases nothing more. Use that to wait again, or after `ns delete` or \
 `--history off`.
@@ -133,7 +133,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     } else {
         erase_files(&space, namespace, None, invocation).await?
     };
-    report(namespace, key.as_ref(), revision, *wait, invocation)
+    report(namespace, key.as_ref(), revision, *wait, invocation)?;
+    // The user may lack the right to see them.
+    for log in invocation.client().kept_logs().await.unwrap_or_default() {
+        invocation.output.note(&format!(
+            "the backups and the log of the schedule {} keep the erased values for at least {}",
+            log.schedule,
+            output::text::exact(log.keep)
+        ));
+    }
+    Ok(())
 }
 
 async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(), Failure> {

@@ -201,7 +201,7 @@ mod tests {
         }
 
         let mut stored = schedule(Timing::Cron("* * * * * *".to_owned()), HOUR);
-        let name = crate::backup::file_name(HOUR, 1, "n1", false);
+        let name = crate::backup::file_name(HOUR, 1, "n1", crate::backup::Kind::Plain, false);
         stored.last = Some(FinishedBackup {
             due: HOUR,
             finished: HOUR,

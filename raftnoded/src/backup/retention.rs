@@ -1,11 +1,11 @@
 //! Which backups are deleted.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, time::Duration};
 
 use chrono::{DateTime, Datelike, Utc};
 use common::types::{BackupFile, Retention};
 
-use super::{is_manual, utc};
+use super::{is_base, is_manual, utc};
 
 /// Returns the number of the day, week or month of a date.
 type Period<'a> = &'a dyn Fn(DateTime<Utc>) -> i32;
@@ -32,6 +32,23 @@ pub(crate) fn expired(
     let mut expired = unkept(keep, scheduled, verified);
     expired.extend(unkept(Retention { last, ..keep }, manual, verified));
     expired
+}
+
+/// Returns the revision of the base from which a restore reaches back for `keep`: the newest one before that time, or
+/// else the oldest. It must stay, with all later bases and log. `files` is sorted, newest first.
+///
+/// The time counts from the backup that was just verified. Files with later revisions do not count.
+pub(crate) fn first_needed_base(
+    keep: Duration,
+    files: &[BackupFile],
+    verified: &BackupFile,
+) -> Option<u64> {
+    let keep = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
+    let start = verified.date.saturating_sub(keep);
+    let counts = |file: &&BackupFile| is_base(&file.name) && file.revision <= verified.revision;
+    let mut bases = files.iter().filter(counts);
+    let before = bases.clone().find(|base| base.date <= start);
+    Some(before.or_else(|| bases.next_back())?.revision)
 }
 
 /// Applies the rules to backups of one kind.
@@ -130,7 +147,13 @@ mod tests {
     fn manual_and_scheduled_backups_do_not_displace_each_other() {
         // All are from one day. Those with odd revisions are manual.
         let files = (1..=9).rev().map(|revision| {
-            let name = super::super::file_name(0, revision, "n1", revision % 2 == 1);
+            let name = super::super::file_name(
+                0,
+                revision,
+                "n1",
+                super::super::Kind::Plain,
+                revision % 2 == 1,
+            );
             super::super::parse_file_name(&name, 0).unwrap()
         });
         let expired_by = |last, daily, weekly| {
@@ -146,6 +169,31 @@ mod tests {
         assert_eq!(expired_by(1, 0, 0), [6, 4, 2, 7, 5, 3, 1]);
         assert_eq!(expired_by(3, 0, 0), [2, 3, 1]);
         assert_eq!(expired_by(0, 3, 1), [6, 4, 2, 1]);
+    }
+
+    #[test]
+    fn the_log_needs_the_newest_base_before_its_time() {
+        use super::super::{Kind, file_name, parse_file_name};
+
+        // Each revision is also the second of its backup.
+        let (base, plain) = (Kind::Base(None), Kind::Plain);
+        let files = [
+            (99, base),
+            (50, base),
+            (40, base),
+            (30, plain),
+            (20, base),
+            (10, plain),
+        ];
+        let files = files.map(|(revision, kind)| {
+            parse_file_name(&file_name(revision * 1000, revision, "n1", kind, false), 0).unwrap()
+        });
+        let needed = |keep| first_needed_base(Duration::from_secs(keep), &files, &files[1]);
+        assert_eq!(
+            [1, 10, 11, 35, u64::MAX].map(needed),
+            [40, 40, 20, 20, 20].map(Some)
+        );
+        assert_eq!(first_needed_base(Duration::ZERO, &files, &files[5]), None);
     }
 
     #[test]

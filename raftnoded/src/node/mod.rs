@@ -164,6 +164,7 @@ impl Node {
             tracing::info!("stopping");
             systemd::stopping();
         }
+        let has_led = consensus.leads();
         let draining = self.service.drain(DRAIN_TIMEOUT);
         let handing_over = async {
             raft.handover().hand_over().await;
@@ -173,6 +174,10 @@ impl Node {
             }
         };
         tokio::join!(draining, handing_over);
+        // The next leader may be stopping, too.
+        if !must_restart && (has_led || consensus.leads()) {
+            self.service.finish_shipping().await;
+        }
         self.close().await;
         consensus.shutdown().await.map_err(Failure::log)?;
         self.note_end(consensus.log());

@@ -14,9 +14,9 @@ use common::{
     types::{
         Activity, ActivityRequest, AddMemberRequest, BackupFile, CloseBackupRequest, Consistency,
         GetRevision, Leader, Member, MemberStatus, OpenBackupReply, OpenBackupRequest,
-        ReadBackupReply, ReadBackupRequest, RemoveMemberRequest, SetLogLevelRequest,
-        SetMemberRequest, TransferLeaderRequest, TriggerSnapshotReply, VerifyBackupReply,
-        VerifyBackupRequest,
+        ReadBackupReply, ReadBackupRequest, RemoveMemberRequest, RestorablePeriod,
+        SetLogLevelRequest, SetMemberRequest, TransferLeaderRequest, TriggerSnapshotReply,
+        VerifyBackupReply, VerifyBackupRequest,
     },
 };
 use parking_lot::Mutex;
@@ -29,7 +29,7 @@ use super::{
         Need,
         audit::{Audit, Line},
     },
-    backup::{PER_KEY, Pinned, Stream, pin, schedules::verify},
+    backup::{PER_KEY, Pinned, Stream, pin, schedules::verify, stored_log},
     budget::Account,
     internal,
     limits::invalid,
@@ -220,8 +220,10 @@ impl Control for Allowed {
             revision,
             keys,
             estimated_bytes,
+            ..
         } = pinned?;
-        let backup = backups.open(Arc::new(Mutex::new(Stream::new(writer))))?;
+        let stream = Stream::new(writer.for_backup());
+        let backup = backups.open(Arc::new(Mutex::new(stream)))?;
         tracing::info!(revision, keys, "backup started");
         Ok(OpenBackupReply {
             backup,
@@ -267,6 +269,16 @@ impl Control for Allowed {
         Ok(files)
     }
 
+    async fn list_periods(
+        self,
+        _: Context,
+        schedule: String,
+    ) -> Result<Vec<RestorablePeriod>, Error> {
+        let replica = self.0.service.replica()?;
+        let (storage, files) = self.0.service.stored_backups(replica, &schedule).await?;
+        Ok(stored_log::periods(&storage, &files).await?)
+    }
+
     async fn verify_backup(
         self,
         _: Context,
@@ -275,7 +287,7 @@ impl Control for Allowed {
         let replica = self.0.service.replica()?;
         let (storage, files) = self.0.service.stored_backups(replica, &schedule).await?;
         let is_wanted = |found: &BackupFile| file.as_ref().is_none_or(|name| found.name == *name);
-        let found = files.into_iter().find(is_wanted);
+        let found = files.iter().find(|it| is_wanted(it)).cloned();
         let failed = |reason| Error::StorageFailed { reason };
         let file = found.ok_or_else(|| {
             let name = file.as_deref().unwrap_or("any backup");
@@ -283,6 +295,8 @@ impl Control for Allowed {
         })?;
         let verified = verify(&storage, &file.name).await;
         let (_, summary) = verified.map_err(|error| failed(format!("{}: {error}", file.name)))?;
+        let log = stored_log::verify(&storage, replica.cluster_id, &files, &file).await;
+        log.map_err(failed)?;
         Ok(VerifyBackupReply {
             file,
             records: summary.records,

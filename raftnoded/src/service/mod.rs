@@ -75,7 +75,7 @@ use crate::{
     tls::{GivenCertificate, Keys},
 };
 use access::{Accounts, audit::AuditLog};
-use backup::{Stream, backups, missing::MissingBackups};
+use backup::{Stream, backups, missing::MissingBackups, shipping::Shipping};
 use budget::{Account, Budget, pool::Pool};
 use cache_reads::CacheReads;
 use census::Census;
@@ -226,6 +226,7 @@ pub struct Service {
     views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
     missing_backups: MissingBackups,
+    shipping: Shipping,
     usage: Arc<LatestUsage>,
     counts: Counts,
     cache_reads: CacheReads,
@@ -260,6 +261,7 @@ impl Service {
             views: views(),
             backups: backups(),
             missing_backups: MissingBackups::default(),
+            shipping: Shipping::default(),
             usage: Arc::new(LatestUsage::new(&lifecycle)),
             counts: Counts::default(),
             cache_reads: CacheReads::default(),
@@ -292,6 +294,7 @@ impl Service {
             restarting("resuming watches", self, Self::sift_histories),
             restarting("judging fitness", &self.fitness, Fitness::judge_regularly),
             restarting("checking backups", self, Self::check_backups),
+            restarting("uploading the log", self, Self::ship_logs),
             restarting("quotas", &self.usage, LatestUsage::measure_regularly),
         ]
     }

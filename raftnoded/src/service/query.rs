@@ -14,6 +14,7 @@ use common::{
 use super::{
     access::{Need, Permit},
     admission,
+    backup::shipping,
     budget::pool::Pool,
     limits::{check_access, check_namespaces},
     read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source, is_too_slow},
@@ -158,6 +159,7 @@ impl Read for Query {
                 let described = schedules.into_iter().map(|it| backup::describe(it, now));
                 QueryReply::Schedules(described.collect())
             }
+            Query::KeptLogs(_) => QueryReply::KeptLogs(shipping::kept_logs(state)?),
             Query::ReadBlocks(read) => {
                 QueryReply::Blocks(state_machine::read_blocks(state, read, PAGE_BYTES)?)
             }
@@ -242,8 +244,18 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             if let Query::PreviewSettings(preview) = query {
                 admit_dry_run(reading, &Command::Configure(preview.0.clone()))?;
             }
+            // Only the leader knows how far the upload is.
+            if let (Query::KeptLogs(_), Source::Follower { .. }) = (query, reading.source)
+                && reading.replica.consensus.has(Feature::KeptLogs)
+            {
+                return Err(ASK_LEADER);
+            }
             reading.hide_expired().await?;
-            Ok(reading.on_thread(query, || reading.view()).await?)
+            let mut reply = reading.on_thread(query, || reading.view()).await?;
+            if let QueryReply::KeptLogs(logs) = &mut reply {
+                reading.service.shipping.add_progress(logs);
+            }
+            Ok(reply)
         }
         Plan::OpenView => {
             debug_assert_eq!(reading.source, Source::Leader);

@@ -1,6 +1,9 @@
 //! Backups in external storage: schedules, real storage servers, and faults while a backup is made.
 
+mod deleted;
 mod failures;
+mod log;
+mod replay;
 mod wire;
 
 use std::{
@@ -296,7 +299,7 @@ async fn azure_works() {
     back_up_and_restore("az", &variables).await;
 }
 
-/// Makes two backups with several parts each, keeps one, and restores it.
+/// Makes two backups with several parts each, keeps one, and restores it. Then it does that with the log.
 async fn back_up_and_restore(scheme: &str, variables: &[(&str, String)]) {
     let cluster = start(1, &[], variables).await;
     fill(&cluster.client().await, 12, 1_000_000).await;
@@ -314,6 +317,7 @@ async fn back_up_and_restore(scheme: &str, variables: &[(&str, String)]) {
     assert_eq!(list.len(), 1, "{list:?}");
     let restored = restore(&url, variables).await;
     assert_equal(&cluster, 0, &restored).await;
+    log::keep_and_restore(cluster, &url, variables).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     protocol::{
-        Command, Configure, EvictionPolicy, NoteReads, Notified, PurgeHistory, Recipient, Revert,
-        Reverted, Run, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetLargeHashes,
-        SetNotifications, Step, TypedPut, Undo, etcd,
+        ChangeKeptLog, Command, Configure, EvictionPolicy, KeptLogChange, NoteReads, Notified,
+        PurgeHistory, Recipient, Revert, Reverted, Run, Scrub, SetEviction, SetEvictionPolicy,
+        SetHistory, SetLargeHashes, SetNotifications, Step, TypedPut, Undo, etcd,
     },
     types::*,
 };
@@ -239,6 +239,7 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (RevokeLease { id: 1 }.into(), false),
         (OpenSession { ttl: Duration::from_secs(60) }.into(), false),
         (ChangeSchedule { name: name(), change: ScheduleChange::Pause }.into(), false),
+        (Command::ChangeKeptLog(Box::new(ChangeKeptLog { name: name(), change: KeptLogChange::RequestBase })), false),
         (AddItems { namespace: shop(), key: bloom.clone(), items: vec!["m".into()], filter: filter.clone(), condition: None }.into(), true),
         (LoadFilter { namespace: shop(), key: bloom, filter, blocks: Vec::new(), lifetime: Lifetime::Keep, condition: None }.into(), true),
         (Command::ChangeAccess(role.into()), false),

@@ -528,6 +528,16 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
         row!("list scheduled backups", Backup, list_backups("missing".to_owned())),
         row!("verify a scheduled backup", Backup, verify_backup(VerifyBackupRequest {
             schedule: "missing".to_owned(), file: None })),
+        row!("list restorable periods", Backup, list_periods("missing".to_owned())),
+        ("list kept logs", Need::Backup, |it| Box::pin(async move {
+            let query = protocol::Query::KeptLogs(protocol::ListKeptLogs);
+            rpc_result(it.data.read(within(TIMEOUT), None, Consistency::default(), query).await).map(drop)
+        })),
+        ("change a kept log", Need::Backup, |it| Box::pin(async move {
+            let change = protocol::ChangeKeptLog { name: "missing".to_owned(), change: protocol::KeptLogChange::RequestBase };
+            let command = protocol::Command::ChangeKeptLog(Box::new(change));
+            rpc_result(it.data.write(within(TIMEOUT), None, None, command).await).map(drop)
+        })),
         row!("list schedules", Backup, read ListSchedules),
         row!("change a schedule", Backup, write ChangeSchedule {
             name: "missing".to_owned(), change: ScheduleChange::Pause }),

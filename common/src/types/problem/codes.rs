@@ -205,6 +205,15 @@ codes! {
         /// Old backups were not deleted.
         BackupRetentionFailed = "backup_retention_failed", Problem,
             "check that the members may delete files at the destination";
+        /// The log of a backup schedule does not reach its storage.
+        BackupLogBehind = "backup_log_behind", Problem,
+            "repair the storage; the upload then continues by itself";
+        /// The stored log has a gap, and no backup follows it yet.
+        BackupLogGap = "backup_log_gap", Problem,
+            "`raftctl backup run` makes a backup now; a larger --log-retain bridges longer outages of the storage";
+        /// The storage has the log of another copy of the cluster, as after a rollback of its disks.
+        BackupLogForeign = "backup_log_foreign", Problem,
+            "set the schedule again with another URL, and stop any copy of the cluster that still runs";
         /// A backup schedule is paused.
         BackupPaused = "backup_paused", Notice,
             "resume it when you need backups again";

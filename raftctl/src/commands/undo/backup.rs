@@ -120,7 +120,8 @@ async fn last_before(
             client.list_backups_from(cluster.route_to(leader), &schedule.name, STORAGE_TIMEOUT);
         let earlier = files.await.ok()?.into_iter().filter(|file| match moment {
             Moment::Revision(revision) => file.revision <= revision,
-            Moment::Date(date) => file.date <= date,
+            // The date in a name is rounded down to a second.
+            Moment::Date(date) => file.date.saturating_add(1000) <= date,
             _ => false,
         });
         let file = earlier.max_by_key(|file| file.revision)?;

@@ -125,7 +125,7 @@ fn schedules() -> Listing {
         next: Some(CLOCK + 14 * HOUR),
         overdue: false,
     };
-    Listing::from_iter([backups::item(&info, CLOCK)])
+    Listing::from_iter([backups::item(&info, None, CLOCK)])
 }
 
 fn slow() -> Listing {
@@ -165,7 +165,7 @@ type Case = (&'static str, &'static str, fn() -> Listing, &'static str);
 fn every_view_and_its_dialog_fit_80_by_24() {
     let users = || users::listing(&access());
     let tokens = || access().tokens.iter().map(tokens::item).collect();
-    let files = || Listing::from_iter([backup_files::item(&file(), CLOCK)]);
+    let files = || Listing::from_iter([backup_files::item(&file(), &[], CLOCK)]);
     let cases: [Case; 9] = [
         ("leases", ":leases<Enter>", leases, "j<Ctrl-d>"),
         ("locks", ":locks<Enter>", locks, "<Ctrl-d>"),

@@ -88,7 +88,7 @@ pub use space::{
 };
 pub use storage::{
     clock,
-    log::{self, Content, EntryInfo},
+    log::{self, Content, EntryInfo, RawEntry},
     machine,
 };
 pub use timing::Timeouts;

@@ -23,10 +23,11 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use common::types::BackupFile;
-use futures::TryStreamExt;
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use object_store::{
-    ObjectStore, ObjectStoreExt, WriteMultipart,
+    ObjectMeta, ObjectStore, ObjectStoreExt, WriteMultipart,
     buffered::BufReader,
     local::LocalFileSystem,
     path::{Path, PathPart},
@@ -34,7 +35,11 @@ use object_store::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::{is_name, parse_file_name};
+use super::{
+    is_name,
+    log::{self, LogFile},
+    parse_file_name,
+};
 
 /// The size of a part of an upload, and of a piece that is read.
 const PART_BYTES: usize = 8 << 20;
@@ -175,14 +180,11 @@ impl Storage {
     async fn backups(&self, recursive: bool) -> Result<Vec<(String, BackupFile)>, StorageError> {
         let files = match self.directory() {
             Some(directory) => blocking(move || local::files(&directory, recursive)).await?,
+            None if recursive => self.names(self.store.list(Some(&self.folder))).await?,
             None => {
-                let objects = self.store.list(Some(&self.folder));
-                let files = objects.try_filter_map(|object| {
-                    let below = object.location.as_ref().strip_prefix(self.folder.as_ref());
-                    let below = below.map(|below| below.trim_start_matches('/').to_owned());
-                    future::ready(Ok(below.map(|below| (below, object.size))))
-                });
-                files.try_collect().await?
+                // This skips the many files of the log.
+                let listed = self.store.list_with_delimiter(Some(&self.folder)).await?;
+                self.names(stream::iter(listed.objects).map(Ok)).await?
             }
         };
         let backups = files.iter().filter_map(|(path, bytes)| {
@@ -196,18 +198,70 @@ impl Storage {
         Ok(found)
     }
 
-    /// Removes what killed processes left of backups before a revision. Cloud storage keeps the parts of an
+    /// Returns the path below this folder and the size of each object.
+    async fn names(
+        &self,
+        objects: impl Stream<Item = object_store::Result<ObjectMeta>>,
+    ) -> Result<Vec<(String, u64)>, StorageError> {
+        let files = objects.try_filter_map(|object| {
+            let below = object.location.as_ref().strip_prefix(self.folder.as_ref());
+            let below = below.map(|below| below.trim_start_matches('/').to_owned());
+            future::ready(Ok(below.map(|below| (below, object.size))))
+        });
+        Ok(files.try_collect().await?)
+    }
+
+    /// Returns the log files of this schedule that end at an index or later, sorted by their first index.
+    pub(crate) async fn list_log(&self, from: u64) -> Result<Vec<LogFile>, StorageError> {
+        let folder = self.folder(log::FOLDER);
+        let files = match folder.directory() {
+            Some(directory) => blocking(move || local::files(&directory, false)).await?,
+            None => {
+                let offset = folder.path(&log::prefix(from));
+                let objects = self.store.list_with_offset(Some(&folder.folder), &offset);
+                folder.names(objects).await?
+            }
+        };
+        let files = files.iter();
+        let files = files.filter_map(|(name, bytes)| LogFile::parse(name, *bytes));
+        let mut files: Vec<_> = files.filter(|file| file.last >= from).collect();
+        files.sort_by_key(|file| (file.first, file.last));
+        Ok(files)
+    }
+
+    /// Writes a log file of this schedule, with one request.
+    pub(crate) async fn write_log(
+        &self,
+        file: &LogFile,
+        chunks: Vec<Bytes>,
+    ) -> Result<(), StorageError> {
+        let path = self.folder(log::FOLDER).path(&file.name());
+        self.store.put(&path, chunks.into_iter().collect()).await?;
+        Ok(())
+    }
+
+    /// Reads a log file of this schedule, with one request.
+    pub(crate) async fn read_log(&self, file: &LogFile) -> Result<Bytes, StorageError> {
+        let path = self.folder(log::FOLDER).path(&file.name());
+        Ok(self.store.get(&path).await?.bytes().await?)
+    }
+
+    /// Removes what killed processes left of files before a revision. Cloud storage keeps the parts of an
     /// upload outside the folder, where only its own rules remove them.
     pub(crate) async fn remove_unfinished(&self, before: u64) -> Result<(), StorageError> {
         let Some(directory) = self.directory() else {
             return Ok(());
         };
         blocking(move || {
+            let revision = |name: &str| match parse_file_name(name, 0) {
+                Some(backup) => Some(backup.revision),
+                None => LogFile::parse(name, 0).map(|file| file.last),
+            };
             for (name, _) in local::files(&directory, false)? {
                 // `object_store` writes to NAME#NUMBER, and then renames the file.
                 if let Some((backup, number)) = name.rsplit_once('#')
                     && number.parse::<u32>().is_ok()
-                    && parse_file_name(backup, 0).is_some_and(|file| file.revision < before)
+                    && revision(backup).is_some_and(|revision| revision < before)
                     && let Err(error) = fs::remove_file(directory.join(&name))
                     && error.kind() != io::ErrorKind::NotFound
                 {

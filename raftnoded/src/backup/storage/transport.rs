@@ -15,12 +15,19 @@ use object_store::{
     path::Path,
 };
 
-use crate::backup::parse_file_name;
+use crate::backup::{log::LogFile, parse_file_name};
 
-/// How the listings of S3 and Google, and those of Azure, mark an object and its name.
-const TAGS: [[&str; 4]; 2] = [
+/// How the listings of S3 and Google, and those of Azure, mark an object or a folder, and its name.
+const TAGS: [[&str; 4]; 4] = [
     ["<Contents>", "</Contents>", "<Key>", "</Key>"],
     ["<Blob>", "</Blob>", "<Name>", "</Name>"],
+    [
+        "<CommonPrefixes>",
+        "</CommonPrefixes>",
+        "<Prefix>",
+        "</Prefix>",
+    ],
+    ["<BlobPrefix>", "</BlobPrefix>", "<Name>", "</Name>"],
 ];
 
 #[derive(Debug)]
@@ -83,12 +90,14 @@ impl Transport {
     }
 }
 
-/// Removes all other objects from a page of a listing. XML escapes `<`, so no name contains a tag.
+/// Removes all other objects and all folders from a page of a listing.
 fn only_backups(page: &str) -> String {
-    let Some([open, close, before, after]) = TAGS.into_iter().find(|tags| page.contains(tags[0]))
-    else {
-        return page.to_owned();
-    };
+    let pass = |page: String, tags| filter(&page, tags);
+    TAGS.into_iter().fold(page.to_owned(), pass)
+}
+
+/// Removes the items with these tags, unless they belong to a backup. XML escapes `<`, so no name contains a tag.
+fn filter(page: &str, [open, close, before, after]: [&str; 4]) -> String {
     let (mut kept, mut rest) = (String::new(), page);
     while let Some((text, from_object)) = rest.split_once(open)
         && let Some((object, next)) = from_object.split_once(close)
@@ -104,7 +113,7 @@ fn only_backups(page: &str) -> String {
     kept + rest
 }
 
-/// Returns whether the XML text of a name is a valid path of a backup.
+/// Returns whether the XML text of a name is a valid path of a backup or a log file.
 fn is_backup(path: &str) -> bool {
     let is_printable = |reference: &str| {
         let (number, _) = reference.split_once(';')?;
@@ -116,7 +125,7 @@ fn is_backup(path: &str) -> bool {
     };
     let mut references = path.split("&#").skip(1);
     let name = path.rsplit('/').next().unwrap_or_default();
-    parse_file_name(name, 0).is_some()
+    (parse_file_name(name, 0).is_some() || LogFile::parse(name, 0).is_some())
         && references.all(|reference| is_printable(reference).is_some())
         && Path::parse(path).is_ok_and(|parsed| parsed.as_ref() == path)
 }

@@ -46,6 +46,11 @@ impl MissingBackups {
         };
     }
 
+    /// Returns whether a listing has lacked this backup of a schedule.
+    pub(super) fn contains(&self, schedule: &str, file: &BackupFile) -> bool {
+        self.0.lock().get(schedule) == Some(file)
+    }
+
     pub(in crate::service) fn problems(&self, replica: &Replica) -> Vec<Problem> {
         let mut missing = self.0.lock();
         missing.retain(|name, file| {

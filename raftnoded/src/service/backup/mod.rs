@@ -3,8 +3,11 @@
 //! The view is encoded only as far as the client has read, so a slow client costs the memory of one
 //! piece.
 
+mod cleanup;
 pub(super) mod missing;
 pub(super) mod schedules;
+pub(super) mod shipping;
+pub(super) mod stored_log;
 
 use std::{sync::Arc, time::Instant};
 
@@ -85,8 +88,11 @@ impl Stream {
 
 /// The state of a member at one moment.
 pub(super) struct Pinned {
+    /// It writes the whole state. A plain backup needs [`SnapshotWriter::for_backup`].
     pub(super) writer: SnapshotWriter,
     pub(super) revision: u64,
+    /// No write in the state is later.
+    pub(super) date: u64,
     /// The number of keys in all namespaces.
     pub(super) keys: u64,
     /// The estimated size of the stream.
@@ -110,7 +116,7 @@ pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Err
         drop(view);
         tokio::time::sleep(POLL_EVERY).await;
     };
-    let cluster_id = replica.cluster_id;
+    let (cluster_id, now) = (replica.cluster_id, replica.consensus.date().millis());
     let prepared = tokio::task::spawn_blocking(move || {
         let all = state_machine::namespaces(&*view)?;
         let keys: u64 = all.iter().map(|namespace| namespace.keys).sum();
@@ -119,9 +125,9 @@ pub(super) async fn pin(replica: &Replica, until: Instant) -> Result<Pinned, Err
             keys,
             estimated_bytes: bytes + keys * PER_KEY,
             revision: state_machine::revision(&*view)?,
-            writer: SnapshotWriter::new(view, cluster_id)
-                .map_err(unreadable)?
-                .for_backup(),
+            // The leader's clock may be ahead.
+            date: now.max(state_machine::date(&*view)?),
+            writer: SnapshotWriter::new(view, cluster_id).map_err(unreadable)?,
         })
     });
     prepared.await.map_err(internal)?

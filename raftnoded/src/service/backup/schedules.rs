@@ -25,7 +25,7 @@ use common::{
     Error,
     protocol::Outcome,
     types::{
-        BackupFile, ChangeSchedule, Problem, ProblemCode, Retention, Role, RunningBackup, Schedule,
+        BackupFile, ChangeSchedule, Problem, ProblemCode, Role, RunningBackup, Schedule,
         ScheduleChange, ScheduleInfo,
     },
 };
@@ -33,9 +33,9 @@ use futures::FutureExt;
 use tokio::sync::mpsc;
 use tokio_util::{io::SyncIoBridge, sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Pinned, pin};
+use super::{Pinned, cleanup::delete_old, pin};
 use crate::{
-    backup::{self, Folders, Storage, StorageError},
+    backup::{self, Folders, Kind, Storage, StorageError},
     service::{Call, Identity, Replica, Service, internal},
     state_machine::{self, Header, Summary},
 };
@@ -63,16 +63,13 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long failed requests to the storage are repeated, for a backup and for a user who waits.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * 60);
-const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of chunks that wait for the upload.
 const CHUNKS: usize = 4;
 
 /// The maximum number of backups that a member makes at once. Schedules that failed get half of them.
 const MAX_RUNNING: usize = 4;
-
-/// After this long, the deletion of old backups ends at the next error.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A date that is further ahead comes from a wrong clock.
 const MAX_SKEW: Duration = Duration::from_secs(60);
@@ -105,7 +102,9 @@ impl Service {
                 {
                     let (service, name) = (Arc::clone(&self), schedule.name.clone());
                     // A second request may replace this one before the claim.
-                    let is_manual = schedule.requested == Some(due);
+                    let log = state_machine::kept_log(&*replica.engine, &name).unwrap_or_default();
+                    let is_manual = schedule.requested == Some(due)
+                        && log.is_none_or(|log| log.requested != due);
                     let backup = async move { service.back_up(&name, due, is_manual).await };
                     let task = tokio::spawn(backup);
                     running.insert(schedule.name, AbortOnDropHandle::new(task));
@@ -209,16 +208,23 @@ impl Service {
             .storage(replica, schedule, RETRY_TIMEOUT)
             .map_err(describe)?;
         let Pinned {
-            mut writer,
+            writer,
             revision,
+            date,
             estimated_bytes,
             ..
         } = pin(replica, Instant::now() + LARGE_CHANGE_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
+        let log = state_machine::kept_log(&*replica.engine, &schedule.name);
+        let keep_log = log.map_err(|error| error.to_string())?.map(|log| log.keep);
+        let (mut writer, kind) = match keep_log {
+            Some(_) => (writer, Kind::Base(hash_at(replica, revision).await?)),
+            None => (writer.for_backup(), Kind::Plain),
+        };
         // They may take the space that this backup needs.
         let cleaned = storage.remove_unfinished(revision).await;
-        let name = backup::file_name(running.began, revision, &self.node.name, is_manual);
+        let name = backup::file_name(date, revision, &self.node.name, kind, is_manual);
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let encoding = tokio::task::spawn_blocking(move || {
             while let Some(chunk) = writer.next_chunk()? {
@@ -257,12 +263,12 @@ impl Service {
             Ok(summary) => {
                 let file = BackupFile {
                     name,
-                    date: running.began,
+                    date,
                     revision,
                     member: self.node.name.clone(),
                     bytes: summary.bytes,
                 };
-                let deleting = delete_old(&storage, schedule, revision);
+                let deleting = delete_old(&storage, schedule, keep_log, &file);
                 let deleted = stop.run_until_cancelled(deleting).await.unwrap_or(Ok(()));
                 Ok((file, deleted.and(cleaned.map_err(describe)).err()))
             }
@@ -276,7 +282,7 @@ impl Service {
     }
 
     /// Returns the folder of a schedule.
-    fn storage(
+    pub(super) fn storage(
         &self,
         replica: &Replica,
         schedule: &Schedule,
@@ -367,6 +373,13 @@ fn millis(time: Duration) -> u64 {
     time.as_millis() as u64
 }
 
+/// Returns the hash of an entry, if the log of this member has it.
+pub(super) async fn hash_at(replica: &Replica, index: u64) -> Result<Option<u32>, String> {
+    let entries = replica.consensus.log().read_raw(index, index + 1, 0).await;
+    let entries = entries.map_err(|error| format!("cannot read the log of the member: {error}"))?;
+    Ok(entries.first().map(backup::log::hash))
+}
+
 /// Reads a file and verifies it.
 pub(crate) async fn verify(storage: &Storage, name: &str) -> Result<(Header, Summary), String> {
     let file = storage
@@ -376,31 +389,6 @@ pub(crate) async fn verify(storage: &Storage, name: &str) -> Result<(Header, Sum
     let reading = tokio::task::spawn_blocking(|| state_machine::verify(SyncIoBridge::new(file)));
     let verified = reading.await.map_err(|error| error.to_string())?;
     verified.map_err(|error| error.to_string())
-}
-
-/// Deletes the backups that the schedule does not keep, now that the one of a revision is verified. Returns
-/// the first error.
-async fn delete_old(storage: &Storage, schedule: &Schedule, verified: u64) -> Result<(), String> {
-    let keep = schedule.settings.keep;
-    if keep == Retention::default() {
-        return Ok(());
-    }
-    let files = storage.list().await.map_err(|error| error.to_string())?;
-    let (schedule, began) = (&schedule.name, Instant::now());
-    let mut result = Ok(());
-    for BackupFile { name: file, .. } in backup::expired(keep, files, verified) {
-        match storage.delete(&file).await {
-            Ok(()) => tracing::info!(schedule, file, "old backup deleted"),
-            Err(error) => {
-                tracing::warn!(schedule, file, %error, "cannot delete an old backup");
-                result = result.and(Err(format!("{file}: {error}")));
-                if began.elapsed() > DELETE_TIMEOUT {
-                    break;
-                }
-            }
-        }
-    }
-    result
 }
 
 /// Returns the schedules of a cluster.
@@ -452,7 +440,7 @@ pub(crate) fn problems(replica: &Replica) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use common::types::{FailedBackup, ScheduleSettings, Timing};
+    use common::types::{FailedBackup, Retention, ScheduleSettings, Timing};
 
     use super::*;
 

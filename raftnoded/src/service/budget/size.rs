@@ -73,6 +73,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         | QueryReply::View(_)
         | QueryReply::Closed(())
         | QueryReply::Schedules(_)
+        | QueryReply::KeptLogs(_)
         | QueryReply::Blocks(_)
         | QueryReply::Sender(_) => 0,
     };

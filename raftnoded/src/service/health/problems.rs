@@ -52,6 +52,7 @@ impl Service {
         if let Some(replica) = self.lifecycle.leading() {
             problems.extend(schedules::problems(replica));
             problems.extend(self.missing_backups.problems(replica));
+            problems.extend(self.shipping.problems());
             problems.extend(usage.alarms);
         }
         problems

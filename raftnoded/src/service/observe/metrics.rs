@@ -432,7 +432,7 @@ impl Service {
         );
         add(
             "raftnode_backup_last_success_timestamp_seconds",
-            "When the last verified backup began, in seconds since 1970.",
+            "The date of the last verified backup, in seconds since 1970.",
             |info| Some(info.schedule.last.as_ref()?.file.date / 1000),
         );
         add(
@@ -448,6 +448,15 @@ impl Service {
             "Size of the last backup, in bytes.",
             |info| Some(info.schedule.last.as_ref()?.file.bytes),
         );
+        let mut reach = metrics.gauge(
+            "raftnode_backup_restorable_timestamp_seconds",
+            "How far a restore with the kept log would reach, in seconds since 1970. Only the leader reports it.",
+        );
+        for ScheduleInfo { schedule, .. } in &schedules {
+            if let Some(date) = self.shipping.restorable_until(&schedule.name) {
+                reach.add(&[("schedule", schedule.name.as_str())], date / 1000);
+            }
+        }
     }
 }
 

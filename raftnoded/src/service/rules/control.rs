@@ -72,6 +72,7 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
         | ControlRequest::CloseBackup { .. }
         | ControlRequest::TestStorage { .. }
         | ControlRequest::ListBackups { .. }
+        | ControlRequest::ListPeriods { .. }
         | ControlRequest::VerifyBackup { .. } => needing(Grant::Backup),
     }
 }

@@ -1,7 +1,10 @@
 //! Schedules of backups.
 
+use std::time::Duration;
+
 use common::{
     Error,
+    protocol::{ChangeKeptLog, KeptLogChange, ListKeptLogs},
     types::{ChangeSchedule, Grant, ListSchedules, ScheduleChange, ScheduleSettings, Timing},
 };
 
@@ -15,6 +18,10 @@ const MAX_NAME_BYTES: usize = 64;
 
 /// The maximum length of the URL and of the cron expression of a schedule.
 const MAX_TEXT_BYTES: usize = 1024;
+
+/// The shortest and the longest time for which a schedule keeps the log.
+const MIN_KEEP_LOG: Duration = Duration::from_secs(1);
+const MAX_KEEP_LOG: Duration = Duration::from_secs(3660 * 24 * 3600);
 
 impl CommandPayload for ChangeSchedule {
     const RULES: CommandRules<Self> = CommandRules {
@@ -50,6 +57,37 @@ impl CommandPayload for ChangeSchedule {
 }
 
 impl QueryPayload for ListSchedules {
+    const RULES: QueryRules<Self> =
+        QueryRules::of_cluster(|_, user| user.has(&Grant::Backup), |_| Plan::Lookup);
+}
+
+impl CommandPayload for Box<ChangeKeptLog> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |log, _| {
+            check_name(&log.name)?;
+            if let KeptLogChange::Set { settings, keep } = &log.change {
+                check_settings(settings)?;
+                if !(MIN_KEEP_LOG..=MAX_KEEP_LOG).contains(keep) {
+                    return Err(invalid("a schedule can keep the log for 1s to 3660d"));
+                }
+            }
+            Ok(0)
+        },
+        rights: |_, user| user.has(&Grant::Backup),
+        cost: |_, _| Cost::NO_GROWTH,
+        shape: |_| Shape::Plain,
+        prerequisite: |_| None,
+        audit: |log| {
+            Some(match log.change {
+                KeptLogChange::Set { .. } => Audit::before("set backup schedule", &log.name),
+                KeptLogChange::RequestBase => Audit::after("run backup schedule", &log.name),
+            })
+        },
+        activity: |_| Label::write("backup schedule", Place::Cluster),
+    };
+}
+
+impl QueryPayload for ListKeptLogs {
     const RULES: QueryRules<Self> =
         QueryRules::of_cluster(|_, user| user.has(&Grant::Backup), |_| Plan::Lookup);
 }

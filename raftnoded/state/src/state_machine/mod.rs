@@ -102,7 +102,7 @@ pub use commands::collections::{
 };
 pub use commands::lease::{describe_lease, leased_outside, leases};
 pub use commands::run::read_steps;
-pub use commands::schedule::{is_free, is_wanted, schedule, schedules};
+pub use commands::schedule::{KeptLogRecord, is_free, is_wanted, kept_log, schedule, schedules};
 pub use commands::script::{ScriptId, script_id};
 pub use commands::settings::{describe_settings, preview_settings};
 pub use commands::undo::{
@@ -116,7 +116,7 @@ pub use common::{
     types::{EventKind, Rejection},
 };
 pub use context::bits::look_up_bits;
-pub use context::date::{due_jump, is_date_outdated};
+pub use context::date::{due_jump, is_date_outdated, jump_back_over};
 pub use context::locks::{require_unlocked, respecting_locks};
 pub use derived::cache::{caches, describe_cache};
 pub use derived::class::Class;
@@ -131,13 +131,13 @@ pub use derived::notifications::notified;
 pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::fields::Fields;
 pub use layout::globals::{
-    OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, initialize, level,
+    OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, date, initialize, level,
     membership, revision,
 };
 pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};
 pub use layout::proposal::{
-    Action, COMMAND_VERSION, Policy, Proposal, Upkeep, encode, level_of, stamp,
+    Action, COMMAND_VERSION, Policy, Proposal, Upkeep, date_of, encode, level_of, stamp,
 };
 pub use layout::user::Author;
 pub use range::KeyRange;
@@ -157,7 +157,8 @@ pub use refusal::{Refusal, Reply, StoreError, StoredReply};
 pub use snapshot::digest::{Digest, digest, hash, hash_bytes};
 pub use snapshot::{
     CopyError, Excerpt, FormatError, Header, SnapshotError, SnapshotWriter, Successor, Summary,
-    copy_as, level_of_snapshot, load_draft, records_of, restore, restore_as, verify,
+    copy_as, date_of_snapshot, level_of_snapshot, load_draft, records_of, restore, restore_as,
+    verify,
 };
 pub use store::net::NetEffect;
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use common::{
     Error,
     transport::MAX_TIMEOUT,
-    types::{BackupFile, Grant, VerifyBackupRequest},
+    types::{BackupFile, Grant, RestorablePeriod, VerifyBackupRequest},
 };
 
 use super::{Field, Item, Kind, Listing, Need, Source};
 use crate::{
-    cluster::schedule::STORAGE_TIMEOUT,
+    cluster::schedule::{STORAGE_TIMEOUT, period_of},
     output::Failure,
     tui::{
         Dashboard,
@@ -27,6 +27,7 @@ pub(crate) static VIEW: Kind = Kind {
     columns: &[
         Column::name("file", 20).grows(),
         Column::number("date", 14).sorts(),
+        Column::number("reach", 14).spare(1).sorts(),
         Column::number("revision", 12).spare(2).sorts(),
         Column::number("size", 9).spare(1).sorts(),
         Column::name("member", 12).spare(3).sorts(),
@@ -44,16 +45,29 @@ pub(crate) static VIEW: Kind = Kind {
 async fn load(source: Source) -> Result<Listing, Failure> {
     let name = &source.argument;
     let files = source.ask_any(|client, route| async move {
-        client.list_backups_from(route, name, STORAGE_TIMEOUT).await
+        let files = client.list_backups_from(route.clone(), name, STORAGE_TIMEOUT);
+        let periods = client.list_periods_from(route, name, STORAGE_TIMEOUT);
+        let (files, periods) = tokio::join!(files, periods);
+        Ok((files?, periods))
     });
-    let files = files.await?;
-    Ok(files.iter().map(|file| item(file, source.now)).collect())
+    let (files, periods) = files.await?;
+    let note = periods
+        .is_err()
+        .then(|| "the log was not listed".to_owned());
+    let periods = periods.unwrap_or_default();
+    let items = files.iter().map(|file| item(file, &periods, source.now));
+    Ok(Listing {
+        items: items.collect(),
+        note,
+    })
 }
 
-pub(crate) fn item(file: &BackupFile, now: u64) -> Item {
+pub(crate) fn item(file: &BackupFile, periods: &[RestorablePeriod], now: u64) -> Item {
+    let reach = period_of(periods, file).map_or(file.date, |period| period.to_date);
     let fields = vec![
         Field::text(&file.name),
         Field::time(file.date, now),
+        Field::time(reach, now),
         Field::id(file.revision),
         Field::size(file.bytes),
         Field::text(&file.member),

@@ -1,6 +1,6 @@
 //! `:backups` lists the backup schedules.
 
-use common::types::{ChangeSchedule, Grant, ListSchedules, ScheduleChange, ScheduleInfo};
+use common::types::{ChangeSchedule, Grant, KeptLog, ListSchedules, ScheduleChange, ScheduleInfo};
 
 use super::{Field, INTERVAL, Item, Kind, Listing, Need, Source, backup_files};
 use crate::{
@@ -22,7 +22,8 @@ pub(crate) static VIEW: Kind = Kind {
         Column::name("schedule", 10).grows(),
         Column::text("state", 7).sorts(),
         Column::text("when", 11).spare(2),
-        Column::number("last", 14).sorts(),
+        Column::number("last", 14).spare(1).sorts(),
+        Column::number("reach", 14).sorts(),
         Column::number("size", 9).spare(3).sorts(),
         Column::number("next", 14).spare(1).sorts(),
         Column::text("keep", 18).spare(5),
@@ -48,13 +49,21 @@ type Subject = (String, bool);
 
 async fn load(source: Source) -> Result<Listing, Failure> {
     let schedules = source.read(ListSchedules).await?;
-    Ok(schedules.iter().map(|it| item(it, source.now)).collect())
+    // Without a leader, the schedules are still worth showing.
+    let logs = tokio::time::timeout(INTERVAL, source.client.kept_logs()).await;
+    let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
+    let items = schedules.iter().map(|info| {
+        let log = schedule::log_of(&logs, &info.schedule.name);
+        item(info, log, source.now)
+    });
+    Ok(items.collect())
 }
 
-pub(crate) fn item(info: &ScheduleInfo, now: u64) -> Item {
+pub(crate) fn item(info: &ScheduleInfo, log: Option<&KeptLog>, now: u64) -> Item {
     let (it, settings) = (&info.schedule, &info.schedule.settings);
-    let (state, tone) = schedule::state(info);
+    let (state, tone) = schedule::state(info, log);
     let last = it.last.as_ref().map(|last| &last.file);
+    let reach = log.and_then(|log| log.restorable_until);
     let time = |ms: Option<u64>| ms.map_or_else(Field::none, |ms| Field::time(ms, now));
     let fields = vec![
         Field::text(&it.name),
@@ -65,11 +74,12 @@ pub(crate) fn item(info: &ScheduleInfo, now: u64) -> Item {
         }),
         Field::text(schedule::timing(&settings.timing)),
         time(last.map(|file| file.date)),
+        time(reach.or(last.map(|file| file.date))),
         last.map_or_else(Field::none, |file| Field::size(file.bytes)),
         time(info.next),
-        Field::text(schedule::retention(settings.keep)),
+        Field::text(schedule::retention(settings.keep, log)),
         Field::text(&settings.url),
-        Field::text(schedule::message(it, None).unwrap_or_default()),
+        Field::text(schedule::message(it, log, None).unwrap_or_default()),
     ];
     Item::new(&it.name, (it.name.clone(), it.paused), fields)
 }

@@ -566,6 +566,11 @@ impl Consensus {
         &self.log
     }
 
+    /// Returns the bytes of log that stay after a snapshot.
+    pub fn log_retain(&self) -> u64 {
+        self.settings.compaction.retain
+    }
+
     pub fn free_space(&self) -> &Arc<FreeSpace> {
         &self.space
     }

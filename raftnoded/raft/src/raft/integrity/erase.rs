@@ -47,6 +47,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// A step that waits fails after this time. An unused listing or backup ends much earlier.
 const PATIENCE: Duration = Duration::from_secs(300);
 
+/// How long a pass waits for the upload of the log to a backup. After that, the backup has a gap.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The timeout of a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1800);
 
@@ -73,6 +76,15 @@ struct Progress {
     waited: Duration,
 }
 
+/// What a pass and the upload of the log to a backup know about each other.
+#[derive(Default)]
+struct Upload {
+    /// The first entry that a backup lacks, if this member uploads any.
+    next: Option<u64>,
+    /// The last entry that a pass has wanted to purge.
+    awaited: u64,
+}
+
 /// Rewrites the files that may have erased values.
 pub struct Eraser {
     consensus: Arc<Consensus>,
@@ -80,6 +92,7 @@ pub struct Eraser {
     proposals: Arc<Proposals>,
     compactor: Arc<Compactor>,
     pass: Mutex<Progress>,
+    upload: Mutex<Upload>,
 }
 
 impl Eraser {
@@ -95,7 +108,18 @@ impl Eraser {
             proposals: Arc::clone(proposals),
             compactor: Arc::clone(compactor),
             pass: Mutex::default(),
+            upload: Mutex::default(),
         })
+    }
+
+    /// Notes the first entry that this member has yet to upload to a backup. A pass waits briefly for it.
+    pub fn set_next_upload(&self, next: Option<u64>) {
+        self.upload.lock().next = next;
+    }
+
+    /// Returns the entry up to which the log should be uploaded at once, because a pass is about to purge it.
+    pub fn awaited_upload(&self) -> u64 {
+        self.upload.lock().awaited
     }
 
     /// Returns how far this member has erased values from its files, without its name.
@@ -250,6 +274,12 @@ impl Eraser {
             self.wait_for("the leader", since).await?;
         }
         let last = last.min(self.consensus.applied());
+        self.upload.lock().awaited = last;
+        let since = Instant::now();
+        let is_uploaded = || self.upload.lock().next.is_none_or(|next| next > last);
+        while !is_uploaded() && since.elapsed() < UPLOAD_TIMEOUT {
+            self.wait_for("the upload of its log", since).await?;
+        }
         self.set_stage("taking a snapshot".to_owned());
         self.compactor
             .compact(Instant::now() + SNAPSHOT_TIMEOUT)

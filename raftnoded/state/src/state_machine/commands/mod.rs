@@ -82,6 +82,7 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::AddItems(add) => Outcome::ItemsAdded(bloom::add(store, add)?),
         Command::LoadFilter(load) => Outcome::Put(bloom::load(store, load)?),
         Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(store, change)?),
+        Command::ChangeKeptLog(change) => Outcome::Schedule(schedule::change_log(store, change)?),
         Command::ChangeAccess(change) => Outcome::Access(access::change(store, change)?),
         Command::RaiseLevel(to) => Outcome::Level(level::raise(store, *to)?),
         Command::Undo(undo) => undo::undo(store, undo)?,

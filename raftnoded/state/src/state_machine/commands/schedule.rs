@@ -6,14 +6,20 @@
 //!
 //! Scheduled times are dates. Members may have wrong clocks, so only the date of the log entry counts,
 //! which is the leader's.
+//!
+//! A schedule that keeps the log also has a [`KeptLogRecord`]. Only the storage knows how much of the log it has, because
+//! an entry about each upload would cause the next one.
+
+use std::time::Duration;
 
 use common::{
-    protocol::Feature,
+    protocol::{ChangeKeptLog, Feature, KeptLogChange},
     types::{
         ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup,
         Schedule, ScheduleChange, ScheduleSettings,
     },
 };
+use serde::{Deserialize, Serialize};
 
 use crate::engine::{EngineError, Reader, Record};
 use crate::limits::{BACKUP_CLAIM_TTL, WRONG_CLOCK_MS};
@@ -22,6 +28,22 @@ use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::Store;
+
+/// The log that a schedule keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeptLogRecord {
+    /// How far back a restore must reach.
+    pub keep: Duration,
+    /// The first entry to store: the one that started or resumed the log, or changed its URL.
+    pub since: u64,
+    /// The last [`Schedule::requested`] that the log needed. That backup is not a manual one.
+    pub requested: u64,
+}
+
+/// Returns the log that a schedule keeps, if it keeps one.
+pub fn kept_log(reader: &dyn Reader, name: &str) -> Result<Option<KeptLogRecord>, EngineError> {
+    record::find(reader, Key::KeptLog(name))
+}
 
 /// Returns all schedules, ordered by name.
 pub fn schedules(reader: &dyn Reader) -> Result<Vec<Schedule>, EngineError> {
@@ -80,6 +102,14 @@ pub(crate) fn change(
         ) => new(name, settings, date),
         (found, _) => found?,
     };
+    if let Some(log) = kept_log(&store.batch, name)? {
+        if matches!(change, ScheduleChange::Set(_) | ScheduleChange::Delete) {
+            store.batch.delete(Key::KeptLog(name).encode());
+        } else if *change == ScheduleChange::Resume && schedule.paused {
+            let log = start_log(store, &mut schedule, log.keep);
+            record::put(&mut store.batch, Key::KeptLog(name), &log);
+        }
+    }
     match change {
         ScheduleChange::Set(settings) => {
             schedule = set(schedule, settings, date, level(&store.batch)?);
@@ -144,6 +174,53 @@ pub(crate) fn change(
     }
     record::put(&mut store.batch, Key::Schedule(name), &schedule);
     Ok(Box::new(schedule))
+}
+
+pub(crate) fn change_log(
+    store: &mut Store<'_>,
+    ChangeKeptLog { name, change }: &ChangeKeptLog,
+) -> Result<Box<Schedule>, StoreError> {
+    let (date, old_log) = (store.date, kept_log(&store.batch, name)?);
+    let (schedule, log) = match change {
+        KeptLogChange::Set { settings, keep } => {
+            let old: Option<Schedule> = record::find(&store.batch, Key::Schedule(name))?;
+            let old = old.unwrap_or_else(|| new(name, settings, date));
+            let (has_moved, was_paused) = (old.settings.url != settings.url, old.paused);
+            let mut schedule = set(old, settings, date, level(&store.batch)?);
+            let log = match old_log {
+                Some(log) if !has_moved && was_paused == schedule.paused => {
+                    KeptLogRecord { keep: *keep, ..log }
+                }
+                _ => start_log(store, &mut schedule, *keep),
+            };
+            // Its first backup waits until it is resumed.
+            if schedule.paused && old_log.is_none() {
+                schedule.requested = None;
+            }
+            (schedule, log)
+        }
+        KeptLogChange::RequestBase => {
+            let mut schedule = schedule(&store.batch, name)?;
+            let Some(mut log) = old_log.filter(|_| !schedule.paused) else {
+                return Ok(Box::new(schedule));
+            };
+            (schedule.requested, log.requested) = (Some(date), date);
+            (schedule, log)
+        }
+    };
+    record::put(&mut store.batch, Key::Schedule(name), &schedule);
+    record::put(&mut store.batch, Key::KeptLog(name), &log);
+    Ok(Box::new(schedule))
+}
+
+/// Starts the stored log at the current entry, and requests the backup on which it can be replayed.
+fn start_log(store: &Store<'_>, schedule: &mut Schedule, keep: Duration) -> KeptLogRecord {
+    schedule.requested = Some(store.date);
+    KeptLogRecord {
+        keep,
+        since: store.index,
+        requested: store.date,
+    }
 }
 
 /// Returns a schedule with other settings. With [`Feature::StableSchedules`], only a backup ends an alarm about the

@@ -10,6 +10,7 @@ use super::{
     keys::{self, Key},
     namespace,
     record::{self, scan},
+    time::Epoch,
 };
 use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::process::failure::{DATA, Failure};
@@ -73,6 +74,11 @@ pub fn revision(reader: &dyn Reader) -> Result<u64, EngineError> {
 /// Returns the clock of the cluster in milliseconds: the latest time in an applied log entry.
 pub fn clock(reader: &dyn Reader) -> Result<u64, EngineError> {
     Ok(record::find(reader, Key::Clock)?.unwrap_or(0))
+}
+
+/// Returns the date of the last applied log entry, to a few milliseconds. Before [`Feature::Dates`], it is near 1970.
+pub fn date(reader: &dyn Reader) -> Result<u64, EngineError> {
+    Ok(Epoch::of(reader)?.date(clock(reader)?))
 }
 
 /// Returns the last membership, in the format of the Raft layer.

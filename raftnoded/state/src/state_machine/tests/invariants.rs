@@ -259,6 +259,7 @@ fn read(reader: &dyn Reader) -> Walk {
                     .push((chunk, value.len() as u64));
             }
             Key::Schedule(_)
+            | Key::KeptLog(_)
             | Key::Recent(..)
             | Key::RecentReclaimed
             | Key::Erasure

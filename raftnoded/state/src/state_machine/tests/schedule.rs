@@ -1,15 +1,20 @@
 //! Schedules of backups.
 
+use common::protocol::{ChangeKeptLog, KeptLogChange};
+
 use super::*;
 
 const HOUR: u64 = 60 * 60 * 1000;
 
 /// Applies a change at a date. The clock of the cluster is the date.
 fn change(store: &mut Store, date: u64, change: ScheduleChange) -> Result<Schedule, Rejection> {
-    store.index += 1;
     let name = "nightly".to_owned();
-    let command = ChangeSchedule { name, change }.into();
-    let mut entry = encode(&command, None, Policy::default(), Author::default());
+    apply(store, date, &ChangeSchedule { name, change }.into())
+}
+
+fn apply(store: &mut Store, date: u64, command: &Command) -> Result<Schedule, Rejection> {
+    store.index += 1;
+    let mut entry = encode(command, None, Policy::default(), Author::default());
     stamp(&mut entry, date, date);
     let mut applier = Applier::new(&**store.engine()).unwrap();
     let reply = applier.apply(store.index, Proposal::decode(&entry).unwrap());
@@ -23,11 +28,15 @@ fn change(store: &mut Store, date: u64, change: ScheduleChange) -> Result<Schedu
 }
 
 fn set(url: &str) -> ScheduleChange {
-    ScheduleChange::Set(ScheduleSettings {
+    ScheduleChange::Set(settings(url))
+}
+
+fn settings(url: &str) -> ScheduleSettings {
+    ScheduleSettings {
         url: url.to_owned(),
         timing: Timing::Every(Duration::from_secs(3600)),
         keep: Retention::default(),
-    })
+    }
 }
 
 fn finish(claim: u64) -> ScheduleChange {
@@ -178,5 +187,43 @@ fn from_level_1_on_setting_a_schedule_again_keeps_its_state() {
         assert_eq!((same == paused, same.paused), (level == 1, level == 1));
         let moved = change(store, 4 * HOUR, set("s3://b")).unwrap();
         assert!(!moved.paused && moved.failures.is_empty());
+    }
+}
+
+#[test]
+fn a_kept_log_starts_with_a_backup_whenever_it_cannot_continue() {
+    let mut store = Store::new(TestEngine::memory());
+    let store = &mut store;
+    store.apply(&[raise(SUPPORTED_LEVEL)]);
+    let keep_log = |store: &mut Store, date, url, seconds| {
+        let change = KeptLogChange::Set {
+            settings: settings(url),
+            keep: Duration::from_secs(seconds),
+        };
+        let name = "nightly".to_owned();
+        let command = Command::ChangeKeptLog(Box::new(ChangeKeptLog { name, change }));
+        apply(store, date, &command).unwrap()
+    };
+    let log = |store: &Store| kept_log(&**store.engine(), "nightly").unwrap();
+    let has_just_started = |store: &Store| log(store).unwrap().since == store.index;
+
+    assert_eq!(keep_log(store, 1, "s3://a", 60).requested, Some(1));
+    assert!(has_just_started(store));
+    assert_eq!(keep_log(store, 2, "s3://a", 90).requested, Some(1));
+    assert_eq!(log(store).unwrap().keep.as_secs(), 90);
+    change(store, 3, ScheduleChange::Resume).unwrap();
+    assert_eq!(log(store).unwrap().requested, 1);
+
+    change(store, 4, ScheduleChange::Pause).unwrap();
+    assert!(keep_log(store, 5, "s3://a", 90).paused);
+    let resumed = change(store, 6, ScheduleChange::Resume).unwrap();
+    assert!(resumed.requested == Some(6) && has_just_started(store));
+    assert_eq!(keep_log(store, 7, "s3://b", 90).requested, Some(7));
+    assert!(has_just_started(store));
+
+    for ending in [set("s3://b"), ScheduleChange::Delete] {
+        keep_log(store, 8, "s3://b", 90);
+        change(store, 9, ending).unwrap();
+        assert_eq!(log(store), None);
     }
 }

@@ -21,6 +21,7 @@ mod fuzz;
 pub(crate) mod index;
 mod lineage;
 pub(crate) mod marks;
+mod raw;
 mod read;
 #[cfg(test)]
 mod tests;
@@ -59,6 +60,7 @@ use crate::{
     wal::{Done, Journal, OpenError, Options, REPLACE, RecordPosition, RecordRef, Visit, Wal},
 };
 use index::{Index, record};
+pub use raw::RawEntry;
 use read::Reader;
 pub use read::{Content, EntryInfo};
 

@@ -179,6 +179,8 @@ table! {
     [0x60 as SCHEDULE] Schedule(name: &'a str) => "schedule {name}";
     /// The text of the Lua script with this SHA-1.
     [0x61 as SCRIPT] Script(id: [u8; 20]) => "script {}", hex(id);
+    /// The `KeptLogRecord` of a schedule that keeps the log.
+    [0x62] KeptLog(name: &'a str) => "kept log of schedule {name}";
 
     /// The `GranteeRecord` of a user.
     [0x70 as USER] User(name: &'a str) => "user {name}";

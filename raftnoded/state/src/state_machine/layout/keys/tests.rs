@@ -258,6 +258,7 @@ fn later_kinds_keep_their_bytes() {
         (Key::ReplyPiece(1, 2, 3), format!("57{one}{two}00000003")),
         (Key::Erased(1), format!("58{one}")),
         (Key::Script([7; 20]), format!("61{}", "07".repeat(20))),
+        (Key::KeptLog("a"), "6261".to_owned()),
     ] {
         assert_eq!(hex(&key.encode()), bytes, "{key:?}");
         assert_eq!(Key::decode(&key.encode()).unwrap(), key);
