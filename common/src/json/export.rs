@@ -23,17 +23,28 @@
 //! {"consumer_group":{"group":"mailers","consumer":"w1","idle_ms":40,"inactive_ms":900}}
 //! {"consumer_group":{"group":"mailers","consumer":"w1","id":"7-0","idle_ms":900,"deliveries":1}}
 //! ```
+//!
+//! An export with the settings of its namespace has version 2, because older programs would ignore them:
+//!
+//! ```text
+//! {"raftnode_export":2,"namespace":"web","revision":"1204","settings":{"default_ttl_ms":1800000,"max_keys":1000}}
+//! ```
 
 use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Deserializer, Serialize};
 
+#[doc(hidden)]
+pub use super::settings::Settings;
 use super::{Element, Id, group::GroupLine, millis, text_or_base64};
 use crate::types::{self, BloomBlock, Collection, Entry, Revision, StreamId, ValueType};
 
 /// The version of the format. It changes if an older program would misread a newer file.
 pub const VERSION: u64 = 1;
+
+/// The version of an export whose first line has the settings of its namespace.
+pub const VERSION_WITH_SETTINGS: u64 = 2;
 
 /// A line of an export. Each kind of line sets only its own fields.
 ///
@@ -46,7 +57,7 @@ pub struct Line<'a> {
     /// The version of the format. It marks the first line.
     #[serde(rename = "raftnode_export", skip_serializing_if = "Option::is_none")]
     pub version: Option<u64>,
-    // The rest of the first line only informs people. Lines from other sources may use their names freely.
+    // The rest of the first line is not read here, so lines from other sources may use their names freely.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     namespace: Option<&'a str>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
@@ -55,6 +66,8 @@ pub struct Line<'a> {
     prefix_b64: Option<String>,
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
     revision: Option<Id>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    settings: Option<&'a Settings>,
 
     /// The key, if it is UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -124,6 +137,16 @@ impl<'a> Line<'a> {
             revision: Some(Id(revision)),
             ..Self::default()
         }
+    }
+
+    /// Adds the settings of the namespace to the first line, if there are any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_settings(mut self, settings: Option<&'a Settings>) -> Self {
+        if settings.is_some() {
+            (self.version, self.settings) = (Some(VERSION_WITH_SETTINGS), settings);
+        }
+        self
     }
 
     /// Creates the line of a key.

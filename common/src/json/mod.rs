@@ -17,6 +17,7 @@ mod history;
 mod lease;
 mod member;
 mod namespace;
+mod settings;
 pub mod time;
 mod txn;
 mod watch;

@@ -25,7 +25,7 @@ fn samples() -> [Vec<u8>; 2] {
         entry(b"user/2", b"", None),
         entry("\u{fc}\n".as_bytes(), b"x", None),
     ];
-    let mut writer = Writer::new("default", b"user/", 1204).expect("into memory");
+    let mut writer = Writer::new("default", b"user/", 1204, None).expect("into memory");
     for entry in &entries {
         writer.entry(entry, None).expect("into memory");
     }
@@ -64,7 +64,7 @@ fn assert_is_exported(item: &Item) {
         value: item.value.clone(),
         ..entry(b"", b"", ttl)
     };
-    let mut writer = Writer::new("default", b"", 1).expect("into memory");
+    let mut writer = Writer::new("default", b"", 1, None).expect("into memory");
     writer.entry(&entry, None).expect("into memory");
     let read = &items(&writer.finish().expect("into memory"))[0];
     assert_eq!((&read.key, &read.value), (&item.key, &item.value));

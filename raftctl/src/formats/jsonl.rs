@@ -13,7 +13,7 @@ use common::{
     BloomFilter,
     json::{
         self,
-        export::{Line, VERSION},
+        export::{Line, Settings, VERSION, VERSION_WITH_SETTINGS},
     },
     types::{
         BLOOM_BLOCK_BYTES, BloomBlock, CollectionKind, Element, Entry, Lifetime, MAX_TTL, Revision,
@@ -42,12 +42,17 @@ pub(crate) struct Writer {
 
 impl Writer {
     /// Starts an export with its first line.
-    pub(crate) fn new(namespace: &str, prefix: &[u8], revision: Revision) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        namespace: &str,
+        prefix: &[u8],
+        revision: Revision,
+        settings: Option<&Settings>,
+    ) -> Result<Self, Failure> {
         let mut writer = Self {
             buffer: Vec::new(),
             keys: 0,
         };
-        writer.line(&Line::header(namespace, Some(prefix), revision))?;
+        writer.line(&Line::header(namespace, Some(prefix), revision).with_settings(settings))?;
         Ok(writer)
     }
 
@@ -206,9 +211,9 @@ impl<R: BufRead> Reader<R> {
             }
             let line = self.parse(&text)?;
             if let Some(version) = line.version {
-                if version != VERSION {
+                if ![VERSION, VERSION_WITH_SETTINGS].contains(&version) {
                     return Err(self.invalid(format!(
-                        "the export has version {version}, and this raftctl reads version {VERSION}"
+                        "the export has version {version}, and this raftctl reads versions {VERSION} and {VERSION_WITH_SETTINGS}"
                     )));
                 }
                 if self.is_export || self.keys > 0 {
@@ -219,6 +224,11 @@ impl<R: BufRead> Reader<R> {
                 let prefix = header["prefix"].as_str().map(Vec::from);
                 let prefix = prefix.or_else(|| from_base64(header["prefix_b64"].as_str()?));
                 sink.start_export(&prefix.unwrap_or_default())?;
+                if version == VERSION_WITH_SETTINGS {
+                    let settings = serde_json::from_value(header["settings"].clone());
+                    let invalid = |error| self.invalid(format!("invalid `settings`: {error}"));
+                    sink.settings(settings.map_err(invalid)?);
+                }
             } else if line.end {
                 let keys = self.keys.to_string();
                 if !self.is_export || line.keys.as_ref() != Some(&keys) {
@@ -511,6 +521,22 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn settings_that_cannot_be_applied_are_refused() {
+        for (header, message) in [
+            (r#"2,"settings":{"max_key":1}"#, "unknown field `max_key`"),
+            (r#"2,"settings":{"max_keys":-1}"#, "invalid `settings`"),
+            (r#"2,"settings":{"notify_keyspace_events":"?"}"#, "letter"),
+            ("2", "invalid `settings`"),
+            ("3", "the export has version 3"),
+        ] {
+            let text = format!("{{\"raftnode_export\":{header}}}\n{}", lines(&["a"]));
+            let (batches, ended) = read(&text, 9);
+            let found = ended.unwrap_err();
+            assert!(batches.is_empty() && found.contains(message), "{found}");
+        }
+    }
+
+    #[test]
     fn keys_of_an_export_expire_only_if_they_have_a_ttl() {
         let text = "{\"key\":\"a\",\"value\":\"\"}\n{\"key\":\"b\",\"value\":\"\",\"ttl_ms\":5}\n";
         let lifetimes = |text: &str| {
@@ -544,7 +570,7 @@ pub(super) mod tests {
             block: 0,
             bits: vec![7; BLOOM_BLOCK_BYTES].into(),
         };
-        let mut writer = Writer::new("default", b"\xfe", 9).unwrap();
+        let mut writer = Writer::new("default", b"\xfe", 9, None).unwrap();
         for entry in &entries {
             writer.entry(entry, None).unwrap();
         }
@@ -598,7 +624,7 @@ pub(super) mod tests {
             ..entry(b"jobs", b"", None)
         };
         let element = Element::Plain(Bytes::from_static(b"\xff"));
-        let mut writer = Writer::new("default", b"", 9).unwrap();
+        let mut writer = Writer::new("default", b"", 9, None).unwrap();
         writer.collection(&list, None).unwrap();
         for _ in 0..1001 {
             writer.element(&element).unwrap();

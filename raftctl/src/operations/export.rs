@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use common::{
     Client, Error,
+    json::export::Settings,
     protocol::{Rows, TypedPage},
     types::{
         CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision, ViewId,
@@ -29,6 +30,8 @@ pub(crate) struct Export<'a> {
     /// In order. There is at least one, and none contains another.
     pub(crate) targets: &'a [WatchTarget],
     pub(crate) moment: Option<Moment>,
+    /// The settings for the first line.
+    pub(crate) settings: Option<&'a Settings>,
     pub(crate) output: &'a Output,
     /// Receives the number of keys so far.
     pub(crate) progress: &'a dyn Fn(u64),
@@ -147,7 +150,7 @@ impl Export<'_> {
         let exact = Some(Moment::Revision(revision));
         state.moment = moment.and(exact);
         state.fallback = exact.filter(|_| !file.is_file());
-        let mut writer = Writer::new(namespace, prefix, revision)?;
+        let mut writer = Writer::new(namespace, prefix, revision, self.settings)?;
         let mut expired = 0;
         loop {
             for (entry, value_type) in typed.entries().filter(|it| target.includes(&it.0.key)) {

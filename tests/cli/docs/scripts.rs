@@ -59,6 +59,7 @@ scripts! {
     keys: Open, 1, [];
     namespaces: Open, 1, [];
     redis: Open, 3, ["--redis-databases", "default,sessions"];
+    settings: Open, 1, [];
     undo: Open, 1, [];
     users: Closed, 1, [];
 }

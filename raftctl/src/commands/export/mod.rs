@@ -13,7 +13,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::types::{Revision, WatchTarget};
+use common::{
+    json::export::Settings,
+    types::{Revision, WatchTarget},
+};
 
 use super::Invocation;
 use crate::{
@@ -81,6 +84,9 @@ pub(crate) struct Args {
     /// Export only keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true, value_parser = bytes())]
     prefix: Option<Bytes>,
+    /// Add the current settings of the namespace; `raftctl import` creates it with them
+    #[arg(long, conflicts_with = "format")]
+    settings: bool,
     #[command(flatten)]
     past: PastArgs,
     #[command(flatten)]
@@ -105,6 +111,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     let output = &invocation.output;
     let client = args.config.startup.connect(invocation).await?;
+    let mut settings = None;
+    if args.settings {
+        let space = client.describe_settings(&args.namespace, Default::default());
+        settings = Some(Settings::from(&space.await?));
+    }
     let mut file = Destination::open(args.path())?;
     let is_file = file.is_file();
     let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
@@ -113,6 +124,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         namespace: &args.namespace,
         targets: &[WatchTarget::Prefix(args.prefix.clone().unwrap_or_default())],
         moment: args.past.moment(),
+        settings: settings.as_ref(),
         output,
         progress: &|keys| bar.set_position(keys),
     };

@@ -20,7 +20,7 @@ use common::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::{Args, OnConflict, place::Unit, plan::Plan};
+use super::{Args, OnConflict, place::Unit, plan::Plan, source::Reader};
 use crate::{
     formats::Item,
     output::{Failure, text::size},
@@ -210,7 +210,7 @@ impl<'a> Check<'a> {
     }
 
     /// Makes the whole check for `--replace`.
-    pub(super) async fn plan(mut self, plan: &Plan<'_>) -> Result<(), Failure> {
+    pub(super) async fn plan(mut self, plan: &Plan<'_>, reader: &Reader) -> Result<(), Failure> {
         // A transaction deletes first.
         for old in plan.deletes.iter().filter(|_| plan.is_small()) {
             let freed = old.key.len() as u64 + old.size;
@@ -230,7 +230,7 @@ impl<'a> Check<'a> {
             .map(|(new, old)| (new.clone(), old.map(|it| stored(it.size))));
         let (items, stored): (Vec<_>, Vec<_>) = puts.unzip();
         self.batch(&items, &stored)?;
-        self.finish().await
+        self.finish(reader).await
     }
 
     fn item(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Error> {
@@ -307,8 +307,8 @@ impl<'a> Check<'a> {
     }
 
     /// Ends the check with what only the leader knows.
-    pub(super) async fn finish(self) -> Result<(), Failure> {
-        self.probe().await?;
+    pub(super) async fn finish(self, reader: &Reader) -> Result<(), Failure> {
+        self.probe(reader.settings.is_some()).await?;
         let may_ask =
             |grant: &Grant| matches!(grant, Grant::Admin | Grant::Monitor | Grant::Operate);
         // A small import that a full cluster refuses fails at its first write.
@@ -353,7 +353,7 @@ impl<'a> Check<'a> {
     }
 
     /// Sends a put whose condition never holds. That tests `--max-value-bytes`, and whether a namespace is created.
-    async fn probe(&self) -> Result<(), Failure> {
+    async fn probe(&self, creates_namespace: bool) -> Result<(), Failure> {
         let Some((item, size)) = self.largest.clone() else {
             return Ok(());
         };
@@ -362,6 +362,9 @@ impl<'a> Check<'a> {
             ..Put::new(&self.args.namespace, item.key.clone(), vec![0; size])
         };
         match self.client.write(put).await {
+            Err(error) if creates_namespace && error.code() == ErrorCode::NamespaceNotFound => {
+                Ok(())
+            }
             Err(error) if error.code() != ErrorCode::ConditionFailed => {
                 Err(self.unit.refused(&[item], error))
             }

@@ -7,6 +7,7 @@ mod place;
 mod plan;
 mod preview;
 mod replace;
+mod settings;
 mod source;
 mod write;
 
@@ -43,6 +44,9 @@ JSON lines, JSON arrays and tables have the fields key and value, and optionally
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
 Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace skips \
 keys with a TTL, and keys with a lease that --leases does not describe.
+
+An export that was made with --settings creates the namespace with them. A namespace that exists \
+keeps its own, and a warning names the differences.
 
 A file or a folder is checked before the first write, so a refused one stores nothing. JSON and \
 tables from a pipe are written as they arrive. Then an error names the last line that is stored.
@@ -169,7 +173,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         match (args.replace, args.dry_run) {
             (true, _) => replace::run(&mut import, &mut reader, &client, args, invocation).await,
             (false, true) => preview::run(&mut reader, &client, args, output).await,
-            (false, false) => import.run(&mut reader, args, output).await,
+            (false, false) => import.run(&mut reader, args, invocation).await,
+        }?;
+        reader.bar.finish_and_clear();
+        if let Some(settings) = reader.settings.as_ref().filter(|_| args.dry_run) {
+            settings::preview(&args.namespace, settings, &client, invocation).await?;
+        }
+        match &import.configured {
+            Some(created) => created.finish(&client, invocation).await,
+            None => Ok(()),
         }
     };
     if args.dry_run {
@@ -200,6 +212,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     if import.created_namespace {
         typo::note_created(&args.namespace, &client, output).await;
+    }
+    if let Some(created) = &import.configured
+        && !matches!(ended, Ok(None))
+    {
+        created.abandon(invocation);
     }
     let resume = match args.rule() {
         OnConflict::Overwrite => "run the same command again to import the rest",

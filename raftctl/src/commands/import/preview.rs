@@ -46,7 +46,7 @@ pub(super) async fn run(
     reader.bar.finish_and_clear();
     output.flush()?;
     checked?;
-    check.finish().await?;
+    check.finish(reader).await?;
     reader.lists.check(client, args, output).await;
     output.note(&format!(
         "nothing was written: the import would add {}, change {changed} and keep {kept}",

@@ -60,7 +60,7 @@ pub(super) async fn run(
         let check = async {
             Check::start(client, args, reader.unit)
                 .await?
-                .plan(&plan)
+                .plan(&plan, reader)
                 .await
         };
         patiently(check, reader, output).await?;
@@ -76,7 +76,11 @@ pub(super) async fn run(
             let effect = format!("add {added}, change {changed}, delete {deleted} and keep {kept}");
             output.note(&format!("nothing was written: the import would {effect}"));
         }
-        if args.dry_run || plan.is_empty() {
+        if args.dry_run {
+            return Ok(());
+        }
+        import.create_namespace(reader, invocation).await?;
+        if plan.is_empty() {
             return Ok(());
         }
         // An empty file and a forgotten prefix are likely mistakes, so even a script must confirm them.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-
+use common::json::export::Settings;
 use indicatif::ProgressBar;
 use tokio::{
     sync::mpsc::{self, Receiver},
@@ -172,7 +172,7 @@ impl Source {
                     Event::Batch(batch) if unit != Unit::Line => {
                         progress.inc(batch.iter().filter(|item| item.ends_key()).count() as u64);
                     }
-                    Event::Batch(_) | Event::Skipped | Event::Document(_) => {}
+                    Event::Batch(_) | Event::Skipped | Event::Document(_) | Event::Settings(_) => {}
                     Event::Detail(_) if !is_verbose => return true,
                     _ if is_first => {}
                     // The first reading has made these remarks.
@@ -198,6 +198,7 @@ impl Source {
             target,
             skipped: 0,
             is_flat: false,
+            settings: None,
             lists: Lists::default(),
             again,
             events,
@@ -217,6 +218,8 @@ pub(super) struct Reader {
     pub(super) lists: Lists,
     /// See [`Event::Flat`].
     pub(super) is_flat: bool,
+    /// The settings of an export. They are known with the first batch.
+    pub(super) settings: Option<Settings>,
     pub(super) target: Target,
     again: Option<Again>,
     events: Receiver<Event>,
@@ -239,6 +242,7 @@ impl Reader {
                     return Ok(Some(batch));
                 }
                 Event::Document(text) => self.again = Some(Again::Document(text)),
+                Event::Settings(settings) => self.settings = Some(*settings),
                 Event::Flat => self.is_flat = true,
                 Event::Skipped => self.skipped += 1,
                 Event::Detail(text) => self.bar.suspend(|| output.verbose(&text)),

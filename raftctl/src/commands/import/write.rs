@@ -16,7 +16,14 @@ use common::{
 };
 use tokio::time::timeout;
 
-use super::{Args, OnConflict, check::Check, etcd, place::Unit, source::Reader};
+use super::{
+    Args, Invocation, OnConflict,
+    check::Check,
+    etcd,
+    place::Unit,
+    settings::{self, Created},
+    source::Reader,
+};
 use crate::{
     commands::undo::offer::{Extent, Written},
     formats::{CollectionPart, FilterPart, Item, read::Target},
@@ -47,6 +54,8 @@ pub(super) struct Import<'a> {
     /// Whether a transaction of `--replace` may be stored.
     is_change_in_doubt: bool,
     pub(super) created_namespace: bool,
+    /// The namespace, if it was created with the settings of an export.
+    pub(super) configured: Option<Created>,
     /// False once the cluster has refused the type of a value.
     stores_types: bool,
     target: Target,
@@ -93,6 +102,7 @@ impl<'a> Import<'a> {
             in_doubt: None,
             is_change_in_doubt: false,
             created_namespace: false,
+            configured: None,
             stores_types: true,
             target: reader.target.clone(),
             skipped_filter: None,
@@ -109,8 +119,9 @@ impl<'a> Import<'a> {
         &mut self,
         reader: &mut Reader,
         args: &Args,
-        output: &Output,
+        invocation: &Invocation,
     ) -> Result<(), Failure> {
+        let output = &invocation.output;
         let mut next = reader.next(output).await?;
         if next.is_some() && reader.can_restart() {
             let started = Check::start(self.client, args, self.unit);
@@ -120,14 +131,33 @@ impl<'a> Import<'a> {
                 check.batch(&batch, &stored)?;
                 next = reader.next(output).await?;
             }
-            patiently(check.finish(), reader, output).await?;
+            patiently(check.finish(reader), reader, output).await?;
             reader.restart(args, output)?;
             next = reader.next(output).await?;
         }
+        self.create_namespace(reader, invocation).await?;
         while let Some(batch) = next {
             patiently(self.write(batch), reader, output).await?;
             next = reader.next(output).await?;
         }
+        Ok(())
+    }
+
+    /// Creates the namespace, if the source has its settings.
+    pub(super) async fn create_namespace(
+        &mut self,
+        reader: &mut Reader,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let Some(settings) = reader.settings.take() else {
+            return Ok(());
+        };
+        if settings.etcd {
+            self.target.etcd.get_or_insert_default();
+        }
+        let created = settings::create(self.namespace, settings, self.client, invocation);
+        self.configured = patiently(created, reader, &invocation.output).await?;
+        self.created_namespace |= self.configured.is_some();
         Ok(())
     }
 

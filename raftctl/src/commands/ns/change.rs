@@ -37,7 +37,11 @@ impl SettingsArgs {
                 size(default)
             ));
         }
-        Ok(Configure {
+        Ok(self.configure(name, recipient))
+    }
+
+    pub(super) fn configure(&self, name: &str, recipient: Recipient) -> Configure {
+        Configure {
             recipient,
             limits: SetNamespace {
                 name: name.to_owned(),
@@ -51,7 +55,7 @@ impl SettingsArgs {
             large_hashes: self.large_hashes,
             evict: self.evict,
             evict_policy: self.evict_policy,
-        })
+        }
     }
 }
 
@@ -159,7 +163,7 @@ fn failure(error: ConfigureError, done: &str, resume: &str) -> Failure {
     }
 }
 
-fn is_over_limits(space: &Description) -> bool {
+pub(in crate::commands) fn is_over_limits(space: &Description) -> bool {
     space.cache.is_none() && quota(&space.info).is_some_and(|(used, _)| used > 100)
 }
 

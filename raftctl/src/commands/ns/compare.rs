@@ -1,56 +1,61 @@
-//! Compares a namespace that exists with the settings of `ns create --if-not-exists`.
+//! Compares a namespace that exists with the settings of `ns create --if-not-exists`, or of an import.
 
 use bytesize::ByteSize;
-use common::types::Change;
+use common::{
+    protocol::{Configure, Description},
+    types::Change,
+};
 
-use super::{Invocation, SettingsArgs};
+use super::Invocation;
 use crate::{
     commands::idempotent::Differences,
     output::{
-        Failure,
         shell::word,
         text::{exact, size},
     },
 };
 
 /// Warns of the named settings that the namespace does not have.
-pub(super) async fn warn(
-    name: &str,
-    args: &SettingsArgs,
-    invocation: &Invocation,
-) -> Result<(), Failure> {
-    let client = invocation.connect().await?;
-    let space = client.describe_settings(name, Default::default()).await?;
-    let (found, history) = (space.info.settings, space.history);
+pub(in crate::commands) fn warn(space: &Description, wanted: &Configure, invocation: &Invocation) {
+    let (name, differences) = (wanted.name(), differences(space, wanted));
+    let (program, options) = (&invocation.program, &differences.options);
+    let advice = format!("to change them: {program} ns set {}{options}", word(name));
+    differences.warn(&format!("namespace {name:?}"), &advice, &invocation.output);
+}
+
+/// Returns the named settings that the namespace does not have.
+pub(in crate::commands) fn differences(space: &Description, wanted: &Configure) -> Differences {
+    let (found, history) = (space.info.settings, space.history.as_ref());
     let (age, bytes) = history.map(|it| (it.max_age, it.max_bytes)).unzip();
+    let quotas = &wanted.limits;
     let number = |number: u64| number.to_string();
     let duration = |duration| exact(duration).replace(' ', "");
     let limits = [
         (
             "max-keys",
-            typed(found.max_keys, args.max_keys, number, "none"),
+            typed(found.max_keys, quotas.max_keys, number, "none"),
         ),
         (
             "max-bytes",
-            typed(found.max_bytes, args.max_bytes, exact_size, "none"),
+            typed(found.max_bytes, quotas.max_bytes, exact_size, "none"),
         ),
         (
             "max-value",
-            typed(found.max_value_bytes, args.max_value, exact_size, "none"),
+            typed(
+                found.max_value_bytes,
+                quotas.max_value_bytes,
+                exact_size,
+                "none",
+            ),
         ),
         (
             "default-ttl",
-            typed(found.default_ttl, args.default_ttl, duration, "none"),
+            typed(found.default_ttl, quotas.default_ttl, duration, "none"),
         ),
-        ("history", typed(age, args.history.history, duration, "off")),
+        ("history", typed(age, wanted.history_age, duration, "off")),
         (
             "history-bytes",
-            typed(
-                bytes.flatten(),
-                args.history.history_bytes,
-                exact_size,
-                "default",
-            ),
+            typed(bytes.flatten(), wanted.history_bytes, exact_size, "default"),
         ),
     ];
     let mut differences = Differences::default();
@@ -60,34 +65,34 @@ pub(super) async fn warn(
         }
     }
     let switch = |is_on| if is_on { "on" } else { "off" };
-    if let Some(wanted) = args.large_hashes {
+    if let Some(wanted) = wanted.large_hashes {
         differences.compare("large-hashes", switch(space.large_hashes), switch(wanted));
     }
-    if let Some(wanted) = args.evict {
+    if let Some(wanted) = wanted.evict {
         differences.compare("evict", switch(space.cache.is_some()), switch(wanted));
     }
-    if let Some(wanted) = args.evict_policy {
+    if let Some(wanted) = wanted.evict_policy {
         differences.compare(
             "evict-policy",
             super::policy(space.cache).unwrap_or("none"),
             wanted.as_str(),
         );
     }
-    let (program, options) = (&invocation.program, &differences.options);
-    let advice = format!("to change them: {program} ns set {}{options}", word(name));
-    differences.warn(&format!("namespace {name:?}"), &advice, &invocation.output);
-    Ok(())
+    differences
 }
 
 /// Returns a limit and the requested one as they are typed, if one is requested.
 fn typed<T>(
     found: Option<T>,
-    wanted: Option<Change<T>>,
+    wanted: Change<T>,
     text: impl Fn(T) -> String,
     none: &str,
 ) -> Option<(String, String)> {
-    let mut limit = None;
-    wanted?.apply(&mut limit);
+    let limit = match wanted {
+        Change::Keep => return None,
+        Change::Clear => None,
+        Change::Set(limit) => Some(limit),
+    };
     let text = |limit: Option<T>| limit.map_or_else(|| none.to_owned(), &text);
     Some((text(found), text(limit)))
 }

@@ -1,7 +1,8 @@
 //! `raftctl ns`: manages namespaces.
 
-mod change;
-mod compare;
+pub(super) mod change;
+pub(super) mod compare;
+mod delete;
 mod history;
 
 use std::{collections::HashMap, time::Duration};
@@ -10,8 +11,8 @@ use bytesize::ByteSize;
 use common::{
     Error,
     json::time::parse_ttl,
-    protocol::{CacheInfo, Description, EvictionPolicy},
-    types::{Change, DeleteNamespace, DescribeNamespace, ListNamespaces, NamespaceInfo},
+    protocol::{CacheInfo, Description, EvictionPolicy, Recipient},
+    types::{Change, ListNamespaces, NamespaceInfo},
 };
 
 use super::{
@@ -21,10 +22,7 @@ use super::{
 use crate::{
     cli::args::ReadArgs,
     cluster::quota,
-    output::{
-        Failure, Record, Tone, Value,
-        text::{counted, escape},
-    },
+    output::{Failure, Record, Tone, Value},
 };
 use history::HistoryArgs;
 
@@ -114,7 +112,8 @@ pub(crate) enum Command {
     /// Delete a namespace and all its keys
     ///
     /// This cannot be undone: the history is deleted, too. If the namespace has keys, you must type its
-    /// name to confirm. Plain output: KEYS, REVISION.
+    /// name to confirm. The command says whether a scheduled backup has the namespace, and prints the way back on
+    /// stderr. Plain output: KEYS, REVISION.
     #[command(visible_aliases = ["del", "rm"])]
     Delete {
         /// Namespace
@@ -206,7 +205,13 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             existing,
         } => {
             let result = change::create(name, settings, *etcd, invocation).await;
-            let compare = async || compare::warn(name, settings, invocation).await;
+            let compare = async || {
+                let client = invocation.connect().await?;
+                let space = client.describe_settings(name, Default::default()).await?;
+                let wanted = settings.configure(name, Recipient::Existing);
+                compare::warn(&space, &wanted, invocation);
+                Ok(())
+            };
             existing.apply(result, output, compare).await
         }
         Command::Ls { read } => list(read, invocation).await,
@@ -221,7 +226,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             settings,
             dry_run,
         } => change::set(name, settings, *dry_run, invocation).await,
-        Command::Delete { name, missing } => missing.apply(delete(name, invocation).await, output),
+        Command::Delete { name, missing } => {
+            missing.apply(delete::run(name, invocation).await, output)
+        }
     }
 }
 
@@ -249,48 +256,6 @@ async fn list(read: &ReadArgs, invocation: &Invocation) -> Result<(), Failure> {
         let history = history::record(by_name.get(&info.name).copied(), histories.is_some());
         namespace(info, history, caches.get(&info.name).copied())
     }))
-}
-
-async fn delete(name: &str, invocation: &Invocation) -> Result<(), Failure> {
-    let (client, output) = (invocation.connect().await?, &invocation.output);
-    let describe = DescribeNamespace {
-        name: name.to_owned(),
-    };
-    let mut only_if_empty = false;
-    if !invocation.prompt.assumes_yes() {
-        let keys = client.read(describe, Default::default()).await?.keys;
-        // Without keys, there is nothing to confirm, unless somebody writes one now.
-        only_if_empty = keys == 0;
-        if keys > 0 {
-            let keys = counted(keys, "key");
-            let effect =
-                format!("this deletes namespace {name:?} and the {keys} in it (there is no undo)");
-            invocation.prompt.confirm_by_name(effect, name).await?;
-        }
-    } else if !output.is_quiet() {
-        match client.read(describe, Default::default()).await {
-            Ok(info) if info.keys > 0 => output.caution(&format!(
-                "deleting namespace {name:?} and the {} in it cannot be undone",
-                counted(info.keys, "key")
-            )),
-            Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
-                return Err(error.into());
-            }
-            _ => {}
-        }
-    }
-    let delete = DeleteNamespace {
-        name: name.to_owned(),
-        only_if_empty,
-    };
-    let reply = client.write(delete).await?;
-    let record = Record::new()
-        .json("name", name)
-        .field("keys", Value::Count(reply.deleted))
-        .field("revision", Value::Id(reply.revision));
-    let (keys, revision) = (counted(reply.deleted, "key"), reply.revision);
-    let text = format!("deleted {} with {keys}  revision {revision}", escape(name));
-    output.done_as(&record, text)
 }
 
 /// Returns a setting if it is on. Plain output keeps its columns.

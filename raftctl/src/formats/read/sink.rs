@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::types::{Lifetime, Revision};
+use common::{
+    json::export::Settings,
+    types::{Lifetime, Revision},
+};
 
 use super::{
     excerpt,
@@ -38,6 +41,8 @@ pub(crate) struct Target {
 pub(crate) enum Event {
     /// The whole input, for a format that needs it before the first key.
     Document(Bytes),
+    /// The settings of the namespace of an export. They come before its keys.
+    Settings(Box<Settings>),
     /// Keys that fit into a transaction. No key comes twice.
     Batch(Vec<Item>),
     /// An assumption that the user may want to correct.
@@ -128,6 +133,15 @@ impl<'a> Sink<'a> {
         }
         self.target.prefix.clear();
         Ok(())
+    }
+
+    /// Passes on the settings of an export.
+    pub(in crate::formats) fn settings(&mut self, settings: Settings) {
+        // The import creates such a namespace, or fails.
+        if settings.etcd {
+            self.target.etcd.get_or_insert_default();
+        }
+        (self.send)(Event::Settings(Box::new(settings)));
     }
 
     /// Leaves a key out.

@@ -87,6 +87,7 @@ async fn write(selection: &Selection, path: &Path) -> Result<String, Failure> {
         namespace: &selection.namespace,
         targets: &selection.targets,
         moment: None,
+        settings: None,
         // It is quiet, because a note on stderr would garble the screen.
         output: &Output::new(Format::Plain, ColorChoice::Never, true, false),
         progress: &|keys| selection.done.set(keys),

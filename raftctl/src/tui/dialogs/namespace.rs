@@ -8,12 +8,13 @@ use std::{
 use bytesize::ByteSize;
 use common::{
     protocol::{Configure, Recipient, SettingsPreview},
-    types::{Change, NamespaceInfo, NamespaceSettings, SetNamespace},
+    types::{Change, NamespaceInfo, NamespaceSettings, Revision, SetNamespace},
 };
 
 use super::{Preview, field, name_field, open, optional_ttl};
 use crate::{
     cluster::losses,
+    operations::cover::Cover,
     tui::{
         Dashboard,
         screens::View,
@@ -123,25 +124,47 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
     });
 }
 
+/// The subject of the dialog for a delete.
+struct Doomed {
+    name: String,
+    /// The place for the reply. The delete does not wait for it.
+    cover: Arc<OnceLock<Cover>>,
+}
+
 pub(crate) fn delete_namespace(it: &mut Dashboard) {
     let Some(name) = it.namespaces.selected(&it.shared).map(|row| row.name) else {
         return it.shared.show_error("no namespace is selected");
     };
-    let effect = |it: &Dashboard, _: &Dialog, name: &String| {
+    let cover = Arc::new(OnceLock::new());
+    if let Some(info) = it.namespaces.find(&name) {
+        let (client, place) = (it.shared.requests.client.clone(), cover.clone());
+        let life = info.create_revision..Revision::MAX;
+        let request = async move { Cover::find(&client, life).await };
+        it.shared.requests.run(request, move |_, found| {
+            place.get_or_init(|| found);
+        });
+    }
+    let effect = |it: &Dashboard, _: &Dialog, Doomed { name, cover }: &Doomed| {
         let effect = match it.namespaces.find(name) {
             Some(it) => format!("Deletes {} ({}).", counted(it.keys, "key"), size(it.bytes)),
             None => "The namespace no longer exists.".to_owned(),
         };
+        let backups = cover.get().map(|cover| cover.describe(name, None));
+        let backups = backups.unwrap_or_else(|| "looking".to_owned());
+        let effect = format!("{effect}\nBackups: {backups}.");
         (effect, "This cannot be undone.".to_owned())
     };
     let title = format!("Delete namespace {name}");
     let dialog = Dialog::new(title, "Delete", vec![name_field(&name)]);
-    open(it, dialog, name, effect, |it, _, name| {
-        let name = name.clone();
+    let doomed = Doomed { name, cover };
+    open(it, dialog, doomed, effect, |it, _, doomed| {
+        let name = doomed.name.clone();
         Ok(Some(it.shared.requests.change(|client| async move {
             let reply = client.delete_namespace(&name).await?;
-            let keys = counted(reply.deleted, "key");
-            Ok(format!("deleted namespace {name} with {keys}"))
+            let (keys, revision) = (counted(reply.deleted, "key"), reply.revision);
+            Ok(format!(
+                "deleted namespace {name} with {keys} at revision {revision}"
+            ))
         })))
     });
 }

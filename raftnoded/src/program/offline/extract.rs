@@ -10,8 +10,8 @@ use std::{
 };
 
 use common::{
-    json::export::Line,
-    protocol::{ReadGroups, Rows},
+    json::export::{Line, Settings},
+    protocol::{Feature, Notified, ReadGroups, Rows},
     types::{ElementPage, List, ReadBlocks, ReadElements},
 };
 use serde::Serialize;
@@ -24,12 +24,20 @@ use crate::{
     state_machine::{self, StoreError},
 };
 
+/// The part of a state that is printed.
+#[derive(Clone, Copy)]
+pub(crate) struct Wanted<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) has_settings: bool,
+}
+
 /// Writes the keys of a namespace.
 pub(crate) fn extract(
     source: &Source,
-    namespace: &str,
+    wanted: Wanted<'_>,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
+    let namespace = wanted.namespace;
     let scratch = Scratch::load(source, namespace)?;
     let state = &*scratch.engine;
     if !state_machine::exists(state, namespace)? {
@@ -46,7 +54,35 @@ pub(crate) fn extract(
         );
         return Err(Failure::new(DATA, message));
     }
-    print(state, source, namespace, None, output).map(drop)
+    print(state, source, wanted, None, output)?;
+    if !wanted.has_settings {
+        let settings = settings(state, namespace).map_err(|error| rejected(error, source))?;
+        warn_of_omitted(&settings, namespace);
+    }
+    Ok(())
+}
+
+/// Returns the settings of a namespace.
+pub(super) fn settings(state: &dyn Reader, namespace: &str) -> Result<Settings, StoreError> {
+    let mut settings = Settings::from(&state_machine::describe_settings(state, namespace)?);
+    let notified = state_machine::notified(state, namespace)?;
+    settings.notify_keyspace_events = (notified != Notified::default()).then_some(notified);
+    if !Feature::Histories.at_level(state_machine::level(state)?) {
+        settings.assume_history();
+    }
+    Ok(settings)
+}
+
+/// Names the settings that an import of only the keys would lose.
+pub(super) fn warn_of_omitted(settings: &Settings, namespace: &str) {
+    let omitted = settings.unusual().join(", ");
+    if !omitted.is_empty() {
+        let _ = writeln!(
+            io::stderr(),
+            "warning: the output lacks the settings of namespace {namespace:?}: {omitted}; with --settings, \
+             `raftctl import` creates the namespace with them"
+        );
+    }
 }
 
 /// Notes what the reads of a damaged state have missed since its last call, and returns whether there was anything. It
@@ -57,13 +93,19 @@ type NoteLosses<'a> = &'a dyn Fn(Option<&[u8]>) -> bool;
 pub(super) fn print(
     state: &dyn Reader,
     source: &dyn Display,
-    namespace: &str,
+    wanted: Wanted<'_>,
     note_losses: Option<NoteLosses<'_>>,
     output: &mut impl Write,
 ) -> Result<u64, Failure> {
     let has_losses = |key: Option<&[u8]>| note_losses.is_some_and(|note| note(key));
+    let namespace = wanted.namespace;
     let revision = state_machine::applied(state)?.map_or(0, |applied| applied.index);
-    write_sorted(output, &Line::header(namespace, None, revision)).map_err(unwritable)?;
+    let settings = wanted.has_settings.then(|| settings(state, namespace));
+    let settings = settings
+        .transpose()
+        .map_err(|error| rejected(error, source))?;
+    let header = Line::header(namespace, None, revision).with_settings(settings.as_ref());
+    write_sorted(output, &header).map_err(unwritable)?;
     let mut list = List {
         namespace: namespace.to_owned(),
         ..List::default()

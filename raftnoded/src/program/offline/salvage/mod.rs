@@ -21,7 +21,11 @@ use std::{
     path::Path,
 };
 
-use super::{Source, extract::print, scratch::Scratch};
+use super::{
+    Source,
+    extract::{Wanted, print, settings, warn_of_omitted},
+    scratch::Scratch,
+};
 use crate::{
     config::Store,
     data_dir::{
@@ -48,7 +52,7 @@ use snapshot::{LenientFile, SoundRecords};
 /// Writes the readable keys of a namespace in a data directory. Blocks.
 pub(crate) fn salvage(
     data_dir: &Path,
-    namespace: &str,
+    wanted: Wanted<'_>,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
     let report = Report::default();
@@ -81,7 +85,7 @@ pub(crate) fn salvage(
         &remains,
         state,
         &data_dir.display(),
-        namespace,
+        wanted,
         &report,
         output,
     )
@@ -90,7 +94,7 @@ pub(crate) fn salvage(
 /// Writes the readable keys of a namespace in a backup. Blocks.
 pub(crate) fn salvage_backup(
     source: &Source,
-    namespace: &str,
+    wanted: Wanted<'_>,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
     let stream = match source {
@@ -109,7 +113,7 @@ pub(crate) fn salvage_backup(
         &remains,
         Batch::new(&remains),
         source,
-        namespace,
+        wanted,
         &report,
         output,
     )
@@ -120,10 +124,11 @@ fn print_remains(
     remains: &Remains,
     mut state: Batch<'_>,
     place: &dyn Display,
-    namespace: &str,
+    wanted: Wanted<'_>,
     report: &Report,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
+    let namespace = wanted.namespace;
     let namespaces = name_namespaces(remains, &mut state, report)?;
     let Some(had) = namespaces.get(namespace) else {
         let names = Vec::from_iter(namespaces.into_keys()).join(", ");
@@ -149,7 +154,14 @@ fn print_remains(
         }
         !losses.is_empty()
     };
-    let printed = print(&state, place, namespace, Some(&note), output)?;
+    let printed = print(&state, place, wanted, Some(&note), output)?;
+    // Damage in settings that are not printed takes nothing from the output.
+    if !wanted.has_settings
+        && let Ok(settings) = settings(&state, namespace)
+        && remains.take_losses().is_empty()
+    {
+        warn_of_omitted(&settings, namespace);
+    }
     let lines = report.lines();
     if lines.is_empty() {
         return Ok(());

@@ -1,0 +1,191 @@
+//! Creates a namespace with the settings of an export. A namespace that exists keeps its own, with a warning.
+//!
+//! The quotas are set after the last key. A namespace may exceed them, because they can be lowered at any time, and a
+//! collection takes more room while it is loaded.
+
+use common::{
+    Client, Error, ErrorCode,
+    json::export::Settings,
+    protocol::{Configure, Description, EvictionPolicy, SetNotifications},
+    types::{Change, SetNamespace},
+};
+
+use super::Invocation;
+use crate::{
+    cluster,
+    commands::ns::{change::is_over_limits, compare},
+    output::{Exit, Failure, shell::word},
+};
+
+/// A namespace that an import has created, and that lacks its quotas yet.
+pub(super) struct Created {
+    settings: Settings,
+    space: Description,
+}
+
+/// Creates the namespace, unless it exists.
+pub(super) async fn create(
+    name: &str,
+    settings: Settings,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<Option<Created>, Failure> {
+    while !exists(name, &settings, client, invocation).await? {
+        match client.configure(&without_quotas(name, &settings)).await {
+            Ok(configured) => {
+                let space = configured.space;
+                return Ok(Some(Created { settings, space }));
+            }
+            // A write of another client has just created it.
+            Err(error) if error.cause.code() == ErrorCode::NamespaceExists => {}
+            Err(error) if error.is_partial => {
+                let done = format!("namespace {name:?} was created without some of its settings");
+                return Err(Failure::from(error.cause).after(&done, "run the command again"));
+            }
+            Err(error) => return Err(refused(error.cause)),
+        }
+    }
+    Ok(None)
+}
+
+/// Says what [`create`] would do, or fails as it would.
+pub(super) async fn preview(
+    name: &str,
+    settings: &Settings,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    if exists(name, settings, client, invocation).await? {
+        return Ok(());
+    }
+    let creation = without_quotas(name, settings);
+    match client.preview_settings(&creation).await {
+        // An older cluster has no dry run.
+        Ok(_) | Err(Error::UpgradeRequired { .. }) => {}
+        Err(error) => return Err(refused(error)),
+    }
+    let settings = listed(settings);
+    let text = format!("the import would create namespace {name:?} with {settings}");
+    invocation.output.note(&text);
+    Ok(())
+}
+
+/// Returns whether the namespace exists, and then warns of the settings that it does not have.
+async fn exists(
+    name: &str,
+    settings: &Settings,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<bool, Failure> {
+    let space = match client.describe_settings(name, Default::default()).await {
+        Err(error) if error.code() == ErrorCode::NamespaceNotFound => return Ok(false),
+        space => space.map_err(refused)?,
+    };
+    if space.is_etcd != settings.etcd {
+        let message = match settings.etcd {
+            true => format!("the export is of an etcd namespace, and {name:?} is not one"),
+            false => format!("{name:?} is an etcd namespace, and the export is not of one"),
+        };
+        let code = ErrorCode::NamespaceExists.as_str();
+        let hint = "import it under a new name, or make the export without --settings";
+        return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
+    }
+    compare::warn(&space, &settings.creation(name), invocation);
+    // Only Redis clients can read this setting.
+    if let Some(events) = settings.notify_keyspace_events {
+        invocation.output.remark(&format!(
+            "namespace {name:?} keeps its notify-keyspace-events; the export has {events}"
+        ));
+    }
+    Ok(true)
+}
+
+impl Created {
+    /// Completes the settings after the last key.
+    pub(super) async fn finish(
+        &self,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let (name, output) = (&self.space.info.name, &invocation.output);
+        let wanted = self.settings.creation(name).limits;
+        if [wanted.max_keys, wanted.max_bytes, wanted.max_value_bytes] != [Change::Clear; 3] {
+            let quotas = Configure {
+                limits: SetNamespace {
+                    default_ttl: Change::Keep,
+                    ..wanted
+                },
+                ..Configure::default()
+            };
+            client.configure(&quotas).await.map_err(|it| it.cause)?;
+        }
+        if let Some(notified) = self.settings.notify_keyspace_events {
+            let namespaces = vec![name.clone()];
+            let set = SetNotifications {
+                namespaces,
+                notified,
+            };
+            client.request(set).await?;
+        }
+        let space = client.describe_settings(name, Default::default()).await?;
+        output.remark(&format!(
+            "namespace {name:?} has {}",
+            listed(&self.settings)
+        ));
+        if is_over_limits(&space) {
+            output.shortfall(&format!(
+                "{name} exceeds its limits: only deletes are accepted"
+            ));
+        }
+        if let Some(cache) = space.cache.filter(|cache| cache.evicted > 0) {
+            output.shortfall(&cluster::evictions(name, cache.evicted));
+        }
+        Ok(())
+    }
+
+    /// Names the settings that are missing because the import has ended early.
+    pub(super) fn abandon(&self, invocation: &Invocation) {
+        let (name, output) = (&self.space.info.name, &invocation.output);
+        let options = compare::differences(&self.space, &self.settings.creation(name)).options;
+        if !options.is_empty() {
+            let set = format!("{} ns set {}{options}", invocation.program, word(name));
+            output.shortfall(&format!(
+                "namespace {name:?} lacks its quotas; after the last key, set them: {set}"
+            ));
+        }
+        if let Some(events) = self.settings.notify_keyspace_events {
+            output.shortfall(&format!(
+                "namespace {name:?} may lack its notify-keyspace-events {events}"
+            ));
+        }
+    }
+}
+
+fn without_quotas(name: &str, settings: &Settings) -> Configure {
+    let all = settings.creation(name);
+    Configure {
+        limits: SetNamespace {
+            name: name.to_owned(),
+            default_ttl: all.limits.default_ttl,
+            ..SetNamespace::default()
+        },
+        // A cluster without policies refuses even this one.
+        evict_policy: all.evict_policy.filter(|it| *it != EvictionPolicy::AllKeys),
+        ..all
+    }
+}
+
+fn listed(settings: &Settings) -> String {
+    match &settings.unusual()[..] {
+        [] => "the default settings".to_owned(),
+        all => format!("the settings of the export: {}", all.join(", ")),
+    }
+}
+
+fn refused(error: Error) -> Failure {
+    let failure = Failure::from(error);
+    let hint = failure.hint().map(|it| it + "\n").unwrap_or_default();
+    failure
+        .retold(format!("its settings cannot be applied: {failure}"))
+        .with_hint(hint + "an export without --settings has only the keys")
+}

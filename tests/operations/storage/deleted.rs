@@ -1,0 +1,111 @@
+//! `ns delete` says whether a backup has the namespace, and prints the way back.
+
+use std::{env, fs, process::Command};
+
+use common::types::Consistency;
+
+use super::{ok, schedule, start};
+use crate::harness::cluster::{
+    Cluster, Kind, Run, Screen, Terminal, contents, finish, program, wait_for,
+};
+
+/// Runs the command that a delete has printed.
+fn follow(deleted: &Run, cluster: &Cluster) -> Run {
+    let printed = deleted.stderr.split_once("to bring it back: ");
+    let (_, command) = printed.unwrap_or_else(|| panic!("{deleted:?}"));
+    let programs = program("raftctl").with_file_name("");
+    let path = format!("{}:{}", programs.display(), env::var("PATH").expect("PATH"));
+    let mut shell = Command::new("bash");
+    shell.args(["-o", "pipefail", "-c", command]).env_clear();
+    shell.env("PATH", path);
+    finish(shell.env("RAFTCTL_ENDPOINTS", cluster.address(0)), None)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delete_names_only_a_backup_that_has_the_namespace() {
+    let directory = tempfile::tempdir().expect("directory");
+    let shared = directory.path().join("it's shared");
+    fs::create_dir(&shared).expect("folder");
+    let cluster = start(1, &["--backup-dir", shared.to_str().unwrap()], &[]).await;
+    cluster.settled().await;
+    let raftctl = cluster.raftctl(0);
+    let delete = || ok(&raftctl, &["ns", "delete", "my shop", "--yes"]);
+    let url = format!("file://{}", shared.display());
+    let set = ["backup", "schedule", "set", "nightly", &url];
+    ok(&raftctl, &[&set[..], &["--every", "366d"]].concat());
+    ok(&raftctl, &["ns", "create", "my shop", "--max-keys", "7"]);
+    ok(&raftctl, &["put", "my shop", "k", "saved"]);
+    ok(&raftctl, &["backup", "run", "nightly"]);
+    ok(&raftctl, &["put", "my shop", "k", "later"]);
+
+    let mut terminal = Terminal::raftctl(cluster.address(0), &["ns", "delete", "my shop"]);
+    terminal.expect("to confirm");
+    terminal.expect("backup schedule nightly has namespace");
+    terminal.expect("del 'my shop' --prefix ''");
+    terminal.press("no\r");
+    assert_eq!(terminal.finish().1, 10);
+    let mut screen = Screen::open(&cluster.endpoints(), &[], &Kind::default());
+    screen.press("4");
+    screen.expect("my shop");
+    screen.press("\x04");
+    screen.expect("Backups: backup schedule nightly has");
+    drop(screen);
+
+    let deleted = delete();
+    assert!(
+        deleted.stderr.contains("without later writes"),
+        "{deleted:?}"
+    );
+    let restored = follow(&deleted, &cluster);
+    assert_eq!(restored.code, 0, "{restored:?}");
+    assert_eq!(
+        ok(&raftctl, &["get", "my shop", "k"]).text().trim(),
+        "saved"
+    );
+    let described = ok(&raftctl, &["ns", "describe", "my shop", "-o", "json"]);
+    assert_eq!(described.objects()[0]["max_keys"], 7);
+
+    // The backup has only an earlier namespace with this name.
+    let said = delete().stderr;
+    assert!(said.contains("no scheduled backup has"), "{said}");
+    assert!(!said.contains("extract"), "{said}");
+
+    ok(&raftctl, &["put", "my shop", "k", "v"]);
+    ok(&raftctl, &["backup", "run", "nightly"]);
+    fs::remove_dir_all(&shared).expect("folder");
+    let said = delete().stderr;
+    assert!(!said.contains("nightly has"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_log_brings_a_namespace_back_with_its_last_write() {
+    let shared = tempfile::tempdir().expect("directory");
+    let place = shared.path().to_str().unwrap();
+    let cluster = start(1, &["--backup-dir", place], &[]).await;
+    cluster.settled().await;
+    let (raftctl, client) = (cluster.raftctl(0), cluster.client().await);
+    let url = format!("file://{place}");
+    let set = ["backup", "schedule", "set", "nightly", &url];
+    let rest = ["--every", "366d", "--keep-log", "1d"];
+    ok(&raftctl, &[&set[..], &rest].concat());
+    wait_for("the first backup is made", async || {
+        schedule(&client).await?.schedule.last
+    })
+    .await;
+    ok(&raftctl, &["ns", "create", "shop", "--default-ttl", "1h"]);
+    ok(&raftctl, &["put", "shop", "old", "1"]);
+    ok(&raftctl, &["put", "shop", "last", "2"]);
+    let direct = cluster.direct(0).await;
+    let before = contents(&direct, "shop", Consistency::default()).await;
+
+    let deleted = ok(&raftctl, &["ns", "delete", "shop", "--yes"]);
+    // Until the upload, the command must fail rather than bring back an earlier state.
+    wait_for("the log is stored", async || {
+        (follow(&deleted, &cluster).code == 0).then_some(())
+    })
+    .await;
+    let after = contents(&direct, "shop", Consistency::default()).await;
+    assert_eq!(after, before);
+    let described = ok(&raftctl, &["ns", "describe", "shop", "-o", "json"]);
+    assert_eq!(described.objects()[0]["default_ttl_ms"], 3_600_000);
+}
