@@ -22,13 +22,13 @@ pub(crate) static VIEW: Kind = Kind {
         Column::name("schedule", 10).grows(),
         Column::text("state", 7).sorts(),
         Column::text("when", 11).spare(2),
-        Column::number("last", 14).spare(1).sorts(),
-        Column::number("reach", 14).sorts(),
+        Column::number("last", 14).sorts(),
+        Column::number("reach", 14).spare(4).sorts(),
         Column::number("size", 9).spare(3).sorts(),
         Column::number("next", 14).spare(1).sorts(),
-        Column::text("keep", 18).spare(5),
-        Column::text("url", 30).spare(6),
-        Column::text("message", 34).spare(4),
+        Column::text("keep", 18).spare(6),
+        Column::text("url", 30).spare(7),
+        Column::text("message", 34).spare(5),
     ],
     keys: keys! {
         "Enter" "files"   ""               "list the backups of the schedule" Run::View(list_files);
