@@ -522,9 +522,16 @@ impl Cluster {
         Raftctl::new(address).with_token(credentials.as_ref().and_then(Credentials::token))
     }
 
-    /// Returns all entries that one member has applied in a namespace.
+    /// Returns all entries that one member has applied in a namespace. It waits for a member that restarts to repair
+    /// itself.
     pub(crate) async fn replica(&self, index: usize, namespace: &str) -> BTreeMap<Bytes, Bytes> {
-        contents(&self.direct(index).await, namespace, Consistency::STALE).await
+        wait_for("a member lists its keys", async || {
+            let direct = self.direct(index).await;
+            try_contents(&direct, namespace, Consistency::STALE)
+                .await
+                .ok()
+        })
+        .await
     }
 
     /// Waits until all entries are applied, and asserts that all running members have the same data.
@@ -574,6 +581,15 @@ pub(crate) async fn contents(
     namespace: &str,
     consistency: Consistency,
 ) -> BTreeMap<Bytes, Bytes> {
+    let found = try_contents(direct, namespace, consistency).await;
+    found.expect("listing")
+}
+
+async fn try_contents(
+    direct: &Direct,
+    namespace: &str,
+    consistency: Consistency,
+) -> Result<BTreeMap<Bytes, Bytes>, Error> {
     let mut found = BTreeMap::new();
     let mut request = List {
         namespace: namespace.to_owned(),
@@ -581,8 +597,8 @@ pub(crate) async fn contents(
     };
     loop {
         let page = match direct.read(request.clone(), consistency).await {
-            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => return found,
-            page => page.expect("listing"),
+            Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => return Ok(found),
+            page => page?,
         };
         found.extend(
             page.entries
@@ -591,7 +607,7 @@ pub(crate) async fn contents(
         );
         match page.next {
             Some(next) => request.page = Some(next),
-            None => return found,
+            None => return Ok(found),
         }
     }
 }
