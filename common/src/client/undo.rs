@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use super::{Client, Namespace};
 use crate::{
     error::Error,
-    protocol::{FindJob, JobOutcome, Outcome, PreviewDelete, Revert, Reverted},
+    protocol::{FindJob, JobOutcome, Newer, Outcome, PreviewDelete, Revert, Reverted},
     types::{
         Consistency::Linearizable, Delete, DeletePrefix, DeletePreview, LargeChange, Moment,
         Revision, UndoPreview, UndoReply, WatchTarget,
@@ -93,8 +93,8 @@ impl Client {
 
 /// An undo that is sent when it is awaited. It is a new revision, so it can be undone.
 ///
-/// It fails with [`Error::UndoConflict`], and changes nothing, if one of its keys has a later change. Only
-/// [`to`](Self::to) discards later changes.
+/// It fails with [`Error::UndoConflict`], and changes nothing, if one of its keys has a later change.
+/// [`keep_newer`](Self::keep_newer) skips such keys instead. Only [`to`](Self::to) discards later changes.
 ///
 /// A large undo may take longer than the timeout of the client, as long as the cluster answers.
 ///
@@ -112,6 +112,7 @@ impl Client {
 pub struct UndoRequest {
     client: Client,
     revert: Revert,
+    newer: Option<Newer>,
     is_dry_run: bool,
 }
 
@@ -125,6 +126,7 @@ impl UndoRequest {
                 changes: Reverted::Latest,
                 unchanged_since: None,
             },
+            newer: None,
             is_dry_run: false,
         }
     }
@@ -138,6 +140,19 @@ impl UndoRequest {
     /// Reverts all changes after a moment instead of the latest one. It succeeds also if there are none.
     pub fn to(mut self, moment: impl Into<Moment>) -> Self {
         self.revert.changes = Reverted::After(moment.into());
+        self
+    }
+
+    /// Restores what it can, and skips the keys that have changed since the [`revision`](Self::revision). With
+    /// [`to`](Self::to), it only brings back the keys that are missing now.
+    pub fn keep_newer(mut self) -> Self {
+        self.newer = self.newer.or(Some(Newer::Keep));
+        self
+    }
+
+    /// Like [`keep_newer`](Self::keep_newer), but a collection that was created again also gets its old elements back.
+    pub fn merge(mut self) -> Self {
+        self.newer = Some(Newer::Merge);
         self
     }
 
@@ -159,9 +174,15 @@ impl UndoRequest {
     /// # Errors
     /// Those that the undo would have.
     pub async fn preview(&self) -> Result<UndoPreview, Error> {
-        self.client
-            .ask_history(self.revert.clone(), Linearizable)
-            .await
+        self.client.ask_history(self.payload(), Linearizable).await
+    }
+
+    fn payload(&self) -> Revert {
+        let mut revert = self.revert.clone();
+        if let Some(newer) = self.newer {
+            revert.changes = revert.changes.beside(newer);
+        }
+        revert
     }
 }
 
@@ -171,11 +192,12 @@ impl IntoFuture for UndoRequest {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            match (self.revert.to_undo(), self.is_dry_run) {
+            let revert = self.payload();
+            match (revert.to_undo(), self.is_dry_run) {
                 (Some(undo), true) => self.client.ask_history(undo, Linearizable).await,
                 (Some(undo), false) => Ok(*self.client.request(undo).await?),
                 (None, true) => Ok(self.preview().await?.effects),
-                (None, false) => Ok(*self.client.request(self.revert).await?),
+                (None, false) => Ok(*self.client.request(revert).await?),
             }
         })
     }

@@ -182,7 +182,7 @@ pub struct UndoneKey<'a> {
     /// The key.
     #[serde(flatten)]
     pub key: Key<'a>,
-    /// `recreate`, `revert`, `delete`, `skip_expired`, `skip_not_kept` or `skip_lock`.
+    /// `recreate`, `revert`, `delete`, `merge`, `skip_expired`, `skip_not_kept`, `skip_lock` or `skip_newer`.
     pub effect: &'static str,
 }
 
@@ -195,7 +195,7 @@ pub struct DeletePreview<'a> {
     /// Why it could restore none: `no_history`, or `no_room` if memory or disk space is low.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub irreversible: Option<&'static str>,
-    /// The number of collections and Bloom filters among the keys. No history keeps their contents.
+    /// The number of collections and Bloom filters among the keys whose contents the history would not keep.
     pub not_kept: u64,
     /// The first 100 of those.
     pub not_kept_keys: Vec<Key<'a>>,

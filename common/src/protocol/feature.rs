@@ -129,6 +129,8 @@ features! {
         BitmapValues,
         /// An undo of one key reverts its value if the key keeps its lease.
         LeasedUndo,
+        /// A history keeps deleted and overwritten collections and Bloom filters. An undo can keep or merge newer keys.
+        KeptParts,
         /// A member that refuses a snapshot sends the code of its problem.
         RefusalCodes,
     }

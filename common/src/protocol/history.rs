@@ -59,9 +59,8 @@ impl HistoryQuery {
             }),
             Self::At(_, query) => query.since().and(Feature::Histories),
             Self::Changes(_) | Self::PlanUndo(_) | Self::Describe(_) => Feature::Histories.into(),
-            Self::PreviewUndo(_) | Self::PreviewDelete(_) | Self::Diff(_) => {
-                Feature::SafeUndo.into()
-            }
+            Self::PreviewUndo(revert) => revert.feature().into(),
+            Self::PreviewDelete(_) | Self::Diff(_) => Feature::SafeUndo.into(),
             Self::FindJob(_) | Self::JobOutcome(_) => Feature::Jobs.into(),
             Self::Scrub(_) => Feature::Erasure.into(),
         }
@@ -138,6 +137,38 @@ pub enum Reverted {
     Latest,
     Revision(Revision),
     After(Moment),
+    /// Like `Revision`, but a key with a later change is no conflict.
+    RevisionBeside(Revision, Newer),
+    /// Like `After`, but it discards nothing: a key that exists now counts as newer.
+    AfterBeside(Moment, Newer),
+}
+
+/// What an undo does with a newer key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Newer {
+    Keep,
+    /// A collection also gets the elements of the one that the undo would restore. Other keys stay as they are.
+    Merge,
+}
+
+impl Reverted {
+    /// Returns the same changes, with a rule for newer keys. The latest change has none.
+    #[must_use]
+    pub fn beside(self, newer: Newer) -> Self {
+        match self {
+            Self::Latest => Self::Latest,
+            Self::Revision(it) | Self::RevisionBeside(it, _) => Self::RevisionBeside(it, newer),
+            Self::After(it) | Self::AfterBeside(it, _) => Self::AfterBeside(it, newer),
+        }
+    }
+
+    /// Returns the rule for newer keys, if there is one.
+    pub fn newer(self) -> Option<Newer> {
+        match self {
+            Self::RevisionBeside(_, newer) | Self::AfterBeside(_, newer) => Some(newer),
+            Self::Latest | Self::Revision(_) | Self::After(_) => None,
+        }
+    }
 }
 
 impl From<Undo> for Revert {
@@ -152,12 +183,21 @@ impl From<Undo> for Revert {
 }
 
 impl Revert {
+    pub fn feature(&self) -> Feature {
+        match self.changes.newer() {
+            Some(_) => Feature::KeptParts,
+            None => Feature::SafeUndo,
+        }
+    }
+
     /// Returns the same request in the form that earlier releases know, if it has one.
     pub fn to_undo(&self) -> Option<Undo> {
         let revision = match self.changes {
             Reverted::Latest => None,
             Reverted::Revision(revision) => Some(revision),
-            Reverted::After(_) => return None,
+            Reverted::After(_) | Reverted::RevisionBeside(..) | Reverted::AfterBeside(..) => {
+                return None;
+            }
         };
         self.unchanged_since.is_none().then(|| Undo {
             namespace: self.namespace.clone(),

@@ -70,7 +70,7 @@ requests! {
         SetHistory(SetHistory)           -> History(Option<HistoryInfo>), Histories, NeedsTag;
         PurgeHistory(PurgeHistory)       -> Purged(Revision),             Histories, NeedsTag;
         SetLargeHashes(SetLargeHashes)   -> Done,                         Collections, NeedsTag;
-        Revert(Revert)                   -> Undone(Box<UndoReply>),       SafeUndo, NeedsTag;
+        Revert(Revert)                   -> Undone(Box<UndoReply>),       it.feature(), NeedsTag;
         Scrub(Scrub)                     -> Purged(Revision),             Erasure, Idempotent;
         PutTyped(TypedPut)               -> Put(PutReply),                ValueTypes, NeedsTag;
         CreateEtcdNamespace(etcd::CreateNamespace) -> Namespace(NamespaceInfo), Etcd, NeedsTag;

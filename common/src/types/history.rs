@@ -151,10 +151,15 @@ pub enum UndoEffect {
     Delete,
     /// The key is skipped, because its previous entry would have expired.
     SkipExpired,
-    /// The key is skipped, because its previous value was purged, or because it is or was a sketch or a collection.
+    /// The key is skipped, because the history lacks its previous contents, or because it has a collection now that the
+    /// undo must not remove.
     SkipNotKept,
     /// The key is skipped, because it has or had a lease that still lives. It may be a lock.
     SkipLock,
+    /// The key is skipped, because it has changed again. See [`keep_newer`](crate::client::UndoRequest::keep_newer).
+    SkipNewer,
+    /// The newer collection gets the old elements back. See [`merge`](crate::client::UndoRequest::merge).
+    Merge,
 }
 
 impl UndoEffect {
@@ -167,11 +172,16 @@ impl UndoEffect {
             Self::SkipExpired => "skip_expired",
             Self::SkipNotKept => "skip_not_kept",
             Self::SkipLock => "skip_lock",
+            Self::SkipNewer => "skip_newer",
+            Self::Merge => "merge",
         }
     }
 
     /// Whether the key is left as it is.
     pub fn is_skip(self) -> bool {
-        matches!(self, Self::SkipExpired | Self::SkipNotKept | Self::SkipLock)
+        !matches!(
+            self,
+            Self::Recreate | Self::Revert | Self::Delete | Self::Merge
+        )
     }
 }

@@ -33,7 +33,7 @@ pub struct DeletePreview {
     pub keys: u64,
     /// Why none of them could be restored, if that is so.
     pub irreversible: Option<Irreversible>,
-    /// The number of collections and Bloom filters among them. No history keeps their contents.
+    /// The number of collections and Bloom filters among them whose contents the history would not keep.
     pub not_kept: u64,
     /// The first of those: at most [`MAX_UNDO_KEYS`](super::MAX_UNDO_KEYS).
     pub not_kept_keys: Vec<Bytes>,

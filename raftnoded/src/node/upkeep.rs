@@ -173,7 +173,8 @@ impl Relief {
         let shortage = raft.voter_space().memory_shortage()?;
         let mut steps = state_machine::plan_relief(state, shortage)?;
         // A cache is meant to fill the memory.
-        if steps.iter().any(|it| matches!(it, Upkeep::Trim { .. })) && self.warnings.is_due() {
+        let shortens = |step: &Upkeep| matches!(step, Upkeep::Trim { .. } | Upkeep::Release { .. });
+        if steps.iter().any(shortens) && self.warnings.is_due() {
             tracing::warn!(bytes = shortage.bytes, "memory is short: histories shrink");
         }
         if steps.is_empty()

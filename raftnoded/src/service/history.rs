@@ -52,7 +52,7 @@ impl Read for HistoryQuery {
         }
         // They predict what only that level does.
         if let Self::PreviewUndo(_) | Self::PreviewDelete(_) = self {
-            reading.service.check_level(Feature::SafeUndo.level())?;
+            reading.service.check_level(self.since().level)?;
         }
         Ok(reading.on_thread(self, || reading.view()).await?)
     }

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use common::{
     BloomFilter,
     protocol::{
-        Command, Configure, EvictionPolicy, NoteReads, Notified, PurgeHistory, Recipient, Revert,
-        Reverted, Run, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetLargeHashes,
+        Command, Configure, EvictionPolicy, Newer, NoteReads, Notified, PurgeHistory, Recipient,
+        Revert, Reverted, Run, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetLargeHashes,
         SetNotifications, Step, TypedPut, Undo, etcd,
     },
     types::*,
@@ -206,7 +206,9 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
     let steps = vec![Step::Delete(delete.clone()), Step::Edit(edit.clone()), Step::Put(put.clone())];
     let role = SetGrants { to: Grantee::Role("reader".to_owned()), grants: vec![Grant::Operate], mode: GrantMode::Create };
     let max_keys = Change::Set(rng.random_range(1..1000));
-    let changes = Reverted::After(Moment::Ago(Duration::from_millis(rng.random_range(0..200))));
+    let ago = rng.random_range(0..200);
+    let rollback = Reverted::After(Moment::Ago(Duration::from_millis(ago)));
+    let changes = if ago % 3 == 0 { rollback.beside(Newer::Merge) } else { rollback };
     let token = CreateToken { hash: rng.random(), user: Some("app".to_owned()), label: String::new(), ttl: None };
     let tenant = || grpc::NAMESPACE.to_owned();
     let write = etcd::Put { key: text.clone(), value: Some(value(rng).into()), lease: Some(0), previous: true };

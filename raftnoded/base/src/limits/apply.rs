@@ -237,7 +237,19 @@ pub const TRIM_CHUNKS: usize = 500;
 /// The size after which a trim stops, from the feature level of large changes on. Their chunks are larger than others.
 pub const TRIM_BYTES: u64 = 4 << 20;
 
+/// The size of a record of a kept collection in an engine, without its element.
+pub const KEPT_RECORD_BYTES: u64 = 64;
+
+/// The maximum number of kept collections and Bloom filters that one log entry releases.
+pub const RELEASED_PARTS: usize = 500;
+
 // Large changes and undos
+
+/// The maximum length and size of a newer collection that an undo merges. It copies the elements in one log entry.
+pub const MAX_MERGED: (u64, u64) = (100_000, 8 << 20);
+
+/// A merge adds this many elements as one step, which stays within [`MAX_WORK`].
+pub const MERGE_STEP: usize = 10_000;
 
 /// The overhead of a record in the piece of a delete.
 pub const PIECE_RECORD_BYTES: usize = 32;

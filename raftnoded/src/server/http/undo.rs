@@ -42,6 +42,12 @@ pub(super) struct Options {
     /// Fail if one of the keys was changed after this revision: `revision` of the dry run.
     #[param(value_type = Option<json::Id>)]
     unless_changed_since: Option<Revision>,
+    /// Skip the keys that have changed again, instead of failing. With `to`, bring back only the keys that are missing.
+    #[serde(default)]
+    keep_newer: bool,
+    /// Like `keep_newer`, but a collection that was created again also gets its old elements back.
+    #[serde(default)]
+    merge: bool,
     /// Change nothing, and return what the undo would do.
     #[serde(default)]
     dry_run: bool,
@@ -80,8 +86,8 @@ enum Reply {
 /// Undo a change, or go back to a moment
 ///
 /// Writes the previous entries back atomically, as a new revision. It fails if one of the keys has a
-/// later change, except with `to`, which discards later changes. Unless it is a dry run, it needs `key`,
-/// `revision`, `to`, `unless_changed_since`, or a `prefix` that is not empty. A large undo may outlast `timeout`.
+/// later change, except with `keep_newer`, `merge`, or `to`, which discards later changes. Unless it is a dry run, it
+/// needs `key`, `revision`, `to`, `unless_changed_since`, or a `prefix` that is not empty. A large undo may outlast `timeout`.
 #[utoipa::path(
     post,
     path = "/v1/undo/{namespace}",
@@ -106,6 +112,12 @@ pub(super) async fn undo(
     }
     if let Some(revision) = options.unless_changed_since {
         request = request.unless_changed_since(revision);
+    }
+    if options.keep_newer {
+        request = request.keep_newer();
+    }
+    if options.merge {
+        request = request.merge();
     }
     let _result = reserve(&account, Purpose::Results, MAX_REPLY).await?;
     let reply = match dry_run {

@@ -256,7 +256,9 @@ fn line(entry: EntryInfo) -> LogLine {
             Ok(Action::Write { command, .. }) => Ok(command),
             Ok(Action::Upkeep(Upkeep::Reclaim { .. })) => Err("reclaim"),
             Ok(Action::Upkeep(Upkeep::Expire { .. })) => Err("expire"),
-            Ok(Action::Upkeep(Upkeep::Trim { .. } | Upkeep::Unspare { .. })) => Err("trim history"),
+            Ok(Action::Upkeep(
+                Upkeep::Trim { .. } | Upkeep::Release { .. } | Upkeep::Unspare { .. },
+            )) => Err("trim history"),
             Ok(Action::Upkeep(Upkeep::Advance { .. } | Upkeep::Decide { .. })) => {
                 Err("large change")
             }

@@ -29,7 +29,7 @@ use crate::state_machine::layout::keys::Key;
 use crate::state_machine::reads::filter::{Blocks, Hash};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-use crate::state_machine::store::write::{self, Content};
+use crate::state_machine::store::write::{self, Content, Fate};
 
 pub(crate) fn add(store: &mut Store<'_>, add: &AddItems) -> Result<AddItemsReply, StoreError> {
     let (name, key) = (&add.namespace, &add.key);
@@ -133,6 +133,7 @@ fn save(
         class: Class::Data,
         value_size: None,
         overwritten: &[],
+        former: Fate::Kept,
     };
     let reply = write::put(store, &put, content, None)?;
     if reply.version == 1 {

@@ -24,7 +24,8 @@ use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{NamespaceRecord, scan};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
-use crate::state_machine::store::{Store, write};
+use crate::state_machine::store::Store;
+use crate::state_machine::store::write::{self, Fate};
 
 pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteReply, StoreError> {
     let name = &delete.namespace;
@@ -68,7 +69,7 @@ pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteRep
                 store.clock,
             )?);
         }
-        write::remove(store, name, &mut space, key, &found)?;
+        write::remove(store, name, &mut space, key, &found, Fate::Kept)?;
     }
     if !doomed.is_empty() {
         store.store_namespace(name, &space);
@@ -169,7 +170,7 @@ pub(crate) fn first_keys(
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(&store.batch, Key::Entry(space.id, key), stored)?;
         deleted += u64::from(found.is_live(store.clock));
-        write::remove(store, name, &mut space, key, &found)?;
+        write::remove(store, name, &mut space, key, &found, Fate::Kept)?;
     }
     // Redis does not announce the keys of a flush, either.
     if range.prefix().is_empty() {

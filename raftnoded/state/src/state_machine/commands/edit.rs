@@ -17,7 +17,7 @@ use crate::state_machine::context::lookup;
 use crate::state_machine::layout::{entry, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-use crate::state_machine::store::write::{self, Content};
+use crate::state_machine::store::write::{self, Content, Fate};
 
 /// A new value, unless it stays the same, and the result of the edit.
 type Edited = (Option<(Vec<u8>, Content<'static>)>, i64);
@@ -184,7 +184,7 @@ pub(crate) fn rename(store: &mut Store<'_>, rename: &Rename) -> Result<RenameRep
         entry::check(*condition, namespace, to, target.as_ref())?;
         if from != to {
             store.atomically(|store| {
-                write::remove_without_parts(store, namespace, from, source.parts_id())?;
+                write::remove_key(store, namespace, from, Fate::Spared)?;
                 put::moved(store, namespace, to, source)
             })?;
         }

@@ -12,7 +12,8 @@ use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{CacheRecord, NamespaceRecord};
-use crate::state_machine::store::{Store, write};
+use crate::state_machine::store::Store;
+use crate::state_machine::store::write::{self, Fate};
 
 /// The keys that a log entry evicts.
 #[derive(Default)]
@@ -130,7 +131,7 @@ pub(crate) fn evict(
             break;
         }
         evicted += u64::from(found.is_live(store.clock));
-        write::remove(store, &name, &mut space, &key, &found)?;
+        write::remove(store, &name, &mut space, &key, &found, Fate::Dropped)?;
     }
     store.notifications.call_evicted(notifications);
     if let Some(cache) = &mut space.cache {

@@ -18,7 +18,7 @@ use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::Life;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-use crate::state_machine::store::write::{self, Content, ONLY_PLAIN};
+use crate::state_machine::store::write::{self, Content, Fate, ONLY_PLAIN};
 
 pub(crate) fn put(store: &mut Store<'_>, put: &Put) -> Result<PutReply, StoreError> {
     write::put(store, put, Content::Value(None), None)
@@ -74,6 +74,7 @@ pub(crate) fn moved(
             class: Class::Data,
             value_size: from.collection().and_then(|it| it.value_size()),
             overwritten: &[],
+            former: Fate::Kept,
         });
     write::put(store, &put, content, Some(from.head.life))
 }

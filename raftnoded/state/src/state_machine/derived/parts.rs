@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! - An id is never reused, and never 0.
-//! - Each record belongs to an entry, a group or a cache, or to a dropped id.
+//! - Each record belongs to an entry, a group, a cache or a [history](super::history::kept), or to a dropped id.
 
 use bytes::Bytes;
 use common::types::CollectionKind;

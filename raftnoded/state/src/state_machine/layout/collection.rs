@@ -18,7 +18,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use common::{
-    protocol::StreamCounters,
+    protocol::{End, StreamCounters},
     types::{CollectionKind, Element, Score, StreamId},
 };
 use serde::{Deserialize, Serialize};
@@ -39,6 +39,9 @@ const HASH_BYTES: usize = 14;
 
 /// The part of a member that decides its order. The record of a longer one has the whole element.
 pub(crate) const ORDERED_BYTES: usize = 1024;
+
+/// The first position of a new list. It can grow in both directions.
+const LIST_START: u128 = 1 << 48;
 
 /// The content of a collection's entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,8 +75,11 @@ impl Record {
             kind,
             length: 0,
             bytes: 0,
-            // A list grows in both directions.
-            low: u128::from(kind == CollectionKind::List) << 48,
+            low: if kind == CollectionKind::List {
+                LIST_START
+            } else {
+                0
+            },
             high: 0,
             counters: StreamCounters::default(),
             groups: None,
@@ -107,6 +113,16 @@ impl Record {
     pub(crate) fn value_size(&self) -> Option<u64> {
         let size = self.counters.added;
         (self.kind == CollectionKind::Bitmap && size <= self.short_limit()).then_some(size)
+    }
+
+    /// Returns the end at which producers push, if this is a list.
+    pub(crate) fn grown_end(&self) -> Option<End> {
+        let end = if self.low < LIST_START {
+            End::Front
+        } else {
+            End::Back
+        };
+        (self.kind == CollectionKind::List).then_some(end)
     }
 
     pub(crate) fn has_names(&self) -> bool {

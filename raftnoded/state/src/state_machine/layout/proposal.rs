@@ -152,6 +152,13 @@ pub enum Upkeep {
         /// The memory to free.
         bytes: u64,
     },
+    /// Gives up the oldest collections that a history keeps: some that are beyond its limits, and others to free space.
+    Release {
+        /// The id of the namespace.
+        namespace: u32,
+        /// The size that may stay.
+        left: u64,
+    },
 }
 
 impl Upkeep {
@@ -164,6 +171,7 @@ impl Upkeep {
             Self::Advance { .. } | Self::Decide { .. } | Self::Unspare { .. } => Feature::Jobs,
             Self::Jump { .. } => Feature::Dates,
             Self::Evict { .. } => Feature::Caches,
+            Self::Release { .. } => Feature::KeptParts,
         };
         encode_head(feature.level(), &Head::Upkeep(self.clone()), 0)
     }

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use common::{
-    protocol::PreviewDelete,
+    protocol::{Feature, PreviewDelete},
     types::{DeletePreview, Irreversible, MAX_UNDO_KEYS},
 };
 
 use crate::engine::{Reader, Scan};
-use crate::limits::PIECE_KEYS;
-use crate::state_machine::derived::history::{self, limits::Shortage, recorder};
+use crate::limits::{PIECE_KEYS, RESERVED_HISTORY_BYTES};
+use crate::state_machine::derived::history::{self, kept::Kept, limits::Shortage, recorder};
 use crate::state_machine::layout::entry::Found;
-use crate::state_machine::layout::globals::{clock, revision};
+use crate::state_machine::layout::globals::{clock, level, revision};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::scan;
@@ -47,7 +47,7 @@ pub fn preview_delete(
         }
     };
     let (mut preview, clock) = (DeletePreview::default(), clock(view)?);
-    let (mut stored_keys, mut bytes) = (0, 0);
+    let (mut stored_keys, mut bytes, mut parts_bytes) = (0, 0, 0);
     for record in records {
         let (place, stored) = record?;
         (stored_keys, bytes) = (
@@ -58,6 +58,7 @@ pub fn preview_delete(
         let found = Found::read(view, Key::Entry(id, key), stored)?;
         preview.keys += u64::from(found.is_live(clock));
         if found.is_live(clock) && !found.is_restorable() {
+            parts_bytes += Kept::of(&found, 0, false).map_or(0, |it| it.bytes);
             preview.not_kept += 1;
             if preview.not_kept_keys.len() < MAX_UNDO_KEYS {
                 preview.not_kept_keys.push(Bytes::copy_from_slice(key));
@@ -76,6 +77,13 @@ pub fn preview_delete(
         None => Some(Irreversible::NoHistory),
         Some(_) => (!is_kept).then_some(Irreversible::NoRoom),
     };
+    let is_short = shortage.bytes > 0 || recorder::is_short(room);
+    if Feature::KeptParts.at_level(level(view)?)
+        && preview.irreversible.is_none()
+        && (!is_short || parts_bytes <= RESERVED_HISTORY_BYTES)
+    {
+        (preview.not_kept, preview.not_kept_keys) = (0, Vec::new());
+    }
     preview.revision = revision(view)?;
     Ok(preview)
 }

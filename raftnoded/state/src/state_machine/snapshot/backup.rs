@@ -1,8 +1,8 @@
 //! Keeps deleted values out of a backup, from [`Feature::Erasure`] on. Before that, members of all releases make the same
 //! backup.
 //!
-//! The backup has the state that upkeep would leave: without the entries of dropped namespaces, and without dropped
-//! parts. Its kept replies are [`blank`], so it needs no marks.
+//! The backup has the state that upkeep would leave: without the entries of dropped namespaces, and without the parts
+//! that are dropped or that a history keeps. Its kept replies are [`blank`], so it needs no marks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,6 +11,7 @@ use common::protocol::Feature;
 use crate::engine::{EngineError, RawKey, Reader, Slice};
 use crate::state_machine::apply::retry::blank;
 use crate::state_machine::commands::collections::group;
+use crate::state_machine::derived::history::{self, kept};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, LeaseRecord, scan};
@@ -48,6 +49,12 @@ impl Filter {
             Key::Erasure | Key::Erased(_) => {}
             Key::Dropped(id) => self.namespaces.extend([id]),
             Key::DroppedParts(id) => self.omit_parts(state, id)?,
+            Key::History(id) => {
+                if let Some(history) = history::find(state, id)? {
+                    self.omit_parts(state, history.kept.index)?;
+                }
+                return Ok(Some(stored));
+            }
             Key::Entry(id, _) if self.namespaces.contains(&id) => {
                 if let Some(id) = Found::read(state, key, stored)?.parts_id() {
                     self.omit_parts(state, id)?;
@@ -70,10 +77,15 @@ impl Filter {
         Ok(None)
     }
 
-    /// Omits the parts with an id, and those of their consumer groups.
+    /// Omits the parts with an id, and those that they own: consumer groups, or what a history keeps.
     fn omit_parts(&mut self, state: &dyn Reader, id: u64) -> Result<(), EngineError> {
         self.parts.insert(id);
         self.parts.extend(group::ids(state, id)?);
+        for kept in kept::listed(state, id, (0, 0)) {
+            let id = kept?.id;
+            self.parts.insert(id);
+            self.parts.extend(group::ids(state, id)?);
+        }
         Ok(())
     }
 

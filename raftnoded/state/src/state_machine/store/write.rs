@@ -9,7 +9,8 @@ use common::{
 use super::state::Store;
 use crate::engine::{EngineError, RawKey, Slice};
 use crate::state_machine::context::{Context, bits, lookup};
-use crate::state_machine::derived::{class::Class, expiry, history, parts, quota};
+use crate::state_machine::derived::history::{self, kept::Kept};
+use crate::state_machine::derived::{class::Class, expiry, parts, quota};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EntryHead, Life, NamespaceRecord};
@@ -40,7 +41,30 @@ pub enum Content<'a> {
         value_size: Option<u64>,
         /// The former bytes of a bitmap that has changed, as [spans](history::patch).
         overwritten: &'a [u8],
+        /// What happens to other parts that it replaces.
+        former: Fate,
     },
+    /// The record of parts that a history has kept. Its undo has passed the quotas as a whole.
+    RestoredParts {
+        id: u64,
+        size: u64,
+        /// The key gets this one back, unless it exists.
+        create_revision: u64,
+        former: Fate,
+    },
+}
+
+/// What happens to the parts of an entry that is removed or replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Fate {
+    /// The history keeps them, if it can.
+    Kept,
+    /// The same, but the new entry has a copy of their elements.
+    Merged,
+    /// They are of no use to an undo.
+    Dropped,
+    /// They are gone already, or another entry takes them.
+    Spared,
 }
 
 /// Writes an entry, after all checks. A `life` replaces the lifetime in the command.
@@ -74,7 +98,8 @@ pub(crate) fn put(
     };
     let is_plain = matches!(
         (content, life),
-        (Content::Value(_), Life::Forever | Life::EtcdLease { .. }) | (Content::Restored(_), _)
+        (Content::Value(_), Life::Forever | Life::EtcdLease { .. })
+            | (Content::Restored(_) | Content::RestoredParts { .. }, _)
     );
     if !is_plain && !namespace_created {
         store.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
@@ -84,18 +109,25 @@ pub(crate) fn put(
         Content::Parts {
             id, size, largest, ..
         } => (Some(size), Some(id), largest),
+        Content::RestoredParts { id, size, .. } => (Some(size), Some(id), 0),
         Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => (None, None, length),
     };
     let value_type = match content {
         Content::Value(it) | Content::Restored(it) => it.filter(|_| store.has(Feature::ValueTypes)),
-        Content::HyperLogLog | Content::Parts { .. } => None,
+        Content::HyperLogLog | Content::Parts { .. } | Content::RestoredParts { .. } => None,
     };
     let size = sketch.unwrap_or(length);
     let class = || match content {
         Content::Parts { class, .. } => class.max(Class::of(put)),
-        Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => Class::of(put),
+        Content::Value(_)
+        | Content::Restored(_)
+        | Content::HyperLogLog
+        | Content::RestoredParts { .. } => Class::of(put),
     };
-    if !matches!(content, Content::Restored(_)) {
+    if !matches!(
+        content,
+        Content::Restored(_) | Content::RestoredParts { .. }
+    ) {
         let (quotas, found) = (&store.quotas, found.as_ref());
         quotas.check(store, put, (size, largest), &space, found, class)?;
     }
@@ -103,8 +135,19 @@ pub(crate) fn put(
     if let Some(found) = live.filter(|_| put.previous) {
         previous = Some(bits::returned(&store.batch, found, (name, key), clock)?);
     }
+    let (created, former) = match content {
+        Content::RestoredParts {
+            create_revision,
+            former,
+            ..
+        } => (create_revision, former),
+        Content::Parts { former, .. } => (store.index, former),
+        Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => {
+            (store.index, Fate::Kept)
+        }
+    };
     let head = EntryHead {
-        create_revision: live.map_or(store.index, |found| found.head.create_revision),
+        create_revision: live.map_or(created, |found| found.head.create_revision),
         revision: store.index,
         version: live.map_or(0, |found| found.head.version) + 1,
         life,
@@ -128,7 +171,7 @@ pub(crate) fn put(
             patch = patch_for(store, space.id, found, overwritten, value_size.is_some())?;
         } else {
             patch = patch_for(store, space.id, found, &[], false)?;
-            parts::abandon(store, found)?;
+            dispose(store, space.id, found, former)?;
         }
     }
     store.put_value(encoded.clone(), Slice::clone(&stored));
@@ -168,7 +211,9 @@ pub(crate) fn put(
             record::patch(&head, size, false, &[]),
             replaced,
         ),
-        Content::Parts { .. } => (EventKind::Change, stored, replaced),
+        Content::Parts { .. } | Content::RestoredParts { .. } => {
+            (EventKind::Change, stored, replaced)
+        }
     };
     announce(store, owner, kind, encoded, [Some(new), old])?;
     Ok(PutReply {
@@ -177,6 +222,30 @@ pub(crate) fn put(
         namespace_created,
         previous,
     })
+}
+
+/// Gives the parts of a removed or replaced entry to the history, or drops them.
+fn dispose(
+    store: &mut Store<'_>,
+    id: NamespaceId,
+    found: &Found,
+    fate: Fate,
+) -> Result<(), EngineError> {
+    // The history has a patch of a short bitmap, and no undo reverts an expiry.
+    let is_wanted = !found.is_restorable() && !found.has_ended(store.clock);
+    let kept = match fate {
+        Fate::Spared => return Ok(()),
+        Fate::Kept | Fate::Merged if is_wanted => {
+            Kept::of(found, store.index, fate == Fate::Merged)
+        }
+        Fate::Kept | Fate::Merged | Fate::Dropped => None,
+    };
+    if let Some(kept) = kept
+        && store.recorder.keep(&store.cx, id, kept)?
+    {
+        return Ok(());
+    }
+    parts::abandon(store, found)
 }
 
 /// Returns the [patch](history::patch) that stands for a replaced entry in the history and in its event, if that is a
@@ -286,29 +355,18 @@ fn set_life(
     Ok(())
 }
 
-/// Removes an entry. The caller stores the record of the namespace.
-pub(crate) fn remove(
-    store: &mut Store<'_>,
-    name: &str,
-    space: &mut NamespaceRecord,
-    key: &[u8],
-    found: &Found,
-) -> Result<(), EngineError> {
-    unlink(store, name, space, key, found, None)
-}
-
-/// Deletes a key if it exists. The parts with this id are gone already, or another entry takes them.
-pub(crate) fn remove_without_parts(
+/// Deletes a key if it exists.
+pub(crate) fn remove_key(
     store: &mut Store<'_>,
     name: &str,
     key: &Bytes,
-    id: Option<u64>,
+    fate: Fate,
 ) -> Result<(), StoreError> {
     let Some(mut space) = namespace::find(&store.batch, name)? else {
         return Ok(());
     };
     if let Some(found) = lookup::find_live(store, Key::Entry(space.id, key))? {
-        unlink(store, name, &mut space, key, &found, id)?;
+        remove(store, name, &mut space, key, &found, fate)?;
         store.store_namespace(name, &space);
     }
     Ok(())
@@ -324,7 +382,7 @@ pub(crate) fn remove_ended(
     let found = lookup::require(store, place)?;
     match namespace::by_id(&store.batch, id)? {
         Some((name, mut space)) => {
-            remove(store, &name, &mut space, key, &found)?;
+            remove(store, &name, &mut space, key, &found, Fate::Dropped)?;
             store.store_namespace(&name, &space);
         }
         None => {
@@ -335,18 +393,17 @@ pub(crate) fn remove_ended(
     Ok(())
 }
 
-fn unlink(
+/// Removes an entry. The caller stores the record of the namespace.
+pub(crate) fn remove(
     store: &mut Store<'_>,
     name: &str,
     space: &mut NamespaceRecord,
     key: &[u8],
     found: &Found,
-    spared_parts: Option<u64>,
+    fate: Fate,
 ) -> Result<(), EngineError> {
     let patch = patch_for(store, space.id, found, &[], false)?;
-    if found.parts_id() != spared_parts {
-        parts::abandon(store, found)?;
-    }
+    dispose(store, space.id, found, fate)?;
     update_indexes(store, space, key, Some(found), None)?;
     let place = Key::Entry(space.id, key).encode();
     store.batch.delete(place.clone());

@@ -6,7 +6,13 @@ use std::ops::Bound;
 use super::{
     super::{
         commands::collections::group::{self, GroupRecord},
-        derived::{cache, history::HistoryRecord},
+        derived::{
+            cache,
+            history::{
+                HistoryRecord,
+                kept::{self, Kept},
+            },
+        },
         layout::{
             collection::{self, Record},
             entry::decode_filter,
@@ -66,6 +72,8 @@ struct Walk {
     elements: BTreeMap<(u64, u8), Vec<Element>>,
     /// The groups of each stream.
     groups: BTreeMap<u64, Vec<GroupRecord>>,
+    /// The records in each index of a history.
+    kept: BTreeMap<u64, Vec<Kept>>,
     /// The places of the other records of each group or cache, by section.
     rows: BTreeMap<(u64, u8), Vec<Vec<u8>>>,
     caches: Vec<String>,
@@ -191,6 +199,10 @@ fn read(reader: &dyn Reader) -> Walk {
             Key::Element(id, group::GROUPS, _) => {
                 let record = record::decode(key, &value).unwrap();
                 walk.groups.entry(id).or_default().push(record);
+            }
+            Key::Element(id, kept::SECTION, _) => {
+                let kept = Kept::decode(&place, &value).unwrap();
+                walk.kept.entry(id).or_default().push(kept);
             }
             Key::Element(id, section @ group::CONSUMERS.., _) => {
                 walk.rows
@@ -320,6 +332,8 @@ fn check_histories(walk: &Walk) {
         let numbers = Vec::from_iter(chunks.iter().map(|it| it.0));
         let (changes, replaced) = numbers.split_at(numbers.len() / 2);
         assert_eq!(changes, replaced);
+        let kept = walk.kept.get(&history.kept.index).into_iter().flatten();
+        assert_eq!(kept.map(|it| it.bytes).sum::<u64>(), history.kept.bytes);
         let known = history.first..history.end;
         assert!(changes.iter().all(|it| known.contains(it)), "{history:?}");
         // Only a large change leaves a gap, and a wide one.
@@ -422,12 +436,20 @@ fn check_tenants(walk: &Walk) {
     }
 }
 
-/// Checks that each block and element belongs to an entry, or will be removed.
+/// Checks that each block and element has exactly one owner, or will be removed.
 fn check_parts(walk: &Walk) {
     let entries = walk.entries.iter();
-    let with_parts = entries.filter(|(_, (head, _))| head.sketch.is_some());
-    let owners = with_parts.map(|((id, key), (head, value))| {
-        let key = Key::Entry(*id, key);
+    let entries =
+        entries.map(|((id, key), (head, value))| (Key::Entry(*id, key), *head, &value[..]));
+    let kept = walk.kept.values().flatten().map(|kept| {
+        let key = Key::Entry(0, &[]);
+        let (head, value) = record::decode_entry(key, &kept.entry).unwrap();
+        (key, head, value)
+    });
+    let with_parts = entries
+        .chain(kept)
+        .filter(|(_, head, _)| head.sketch.is_some());
+    let owners = with_parts.map(|(key, head, value)| {
         if let Some(record) = Record::decode(key, value).unwrap() {
             check_collection(walk, &record);
             return record.id;
@@ -441,6 +463,8 @@ fn check_parts(walk: &Walk) {
         .namespaces
         .values()
         .filter_map(|it| Some(it.cache.as_ref()?.index));
+    let of_histories = walk.histories.values().map(|it| it.kept.index);
+    let indexes = indexes.chain(of_histories.filter(|id| *id != 0));
     let owners: Vec<u64> = owners.chain(groups).chain(indexes).collect();
     let live: BTreeSet<u64> = owners.iter().copied().collect();
     assert_eq!(live.len(), owners.len(), "two entries share their parts");
@@ -451,6 +475,7 @@ fn check_parts(walk: &Walk) {
         "blocks of no Bloom filter"
     );
     assert!(walk.groups.keys().all(|id| known.contains(id)));
+    assert!(walk.kept.keys().all(|id| known.contains(id)));
     let mut sections = walk.elements.keys().chain(walk.rows.keys());
     let orphan = sections.find(|(id, _)| !known.contains(id));
     assert_eq!(orphan, None, "elements of no collection");

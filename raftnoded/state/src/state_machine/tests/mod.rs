@@ -15,6 +15,7 @@ mod folders;
 mod groups;
 mod history;
 mod invariants;
+mod kept;
 mod large_change;
 mod level;
 mod live;

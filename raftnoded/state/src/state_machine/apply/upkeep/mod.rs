@@ -25,7 +25,7 @@ mod sweep;
 use super::retry::session::Sessions;
 use crate::engine::EngineError;
 use crate::state_machine::context::{date, meter::Meter};
-use crate::state_machine::derived::history::{large, limits};
+use crate::state_machine::derived::history::{kept, large, limits};
 use crate::state_machine::layout::proposal::Upkeep;
 use crate::state_machine::store::Store;
 
@@ -56,5 +56,6 @@ pub(super) fn run(
             revision,
         } => large::unspare(recorder, cx, namespace, revision),
         Upkeep::Trim { namespace, bytes } => limits::trim(recorder, cx, namespace, bytes),
+        Upkeep::Release { namespace, left } => kept::release(recorder, cx, namespace, left),
     }
 }

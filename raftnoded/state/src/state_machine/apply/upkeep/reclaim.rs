@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::engine::{EngineError, Reader};
 use crate::state_machine::apply::retry::recent;
 use crate::state_machine::commands::collections;
-use crate::state_machine::derived::parts;
+use crate::state_machine::derived::{history::kept, parts};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::namespace;
@@ -108,7 +108,8 @@ pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), E
             .take(left)
             .map(|found| {
                 let (place, stored) = found?;
-                Ok((collections::group::id_in(&place, &stored)?, place))
+                let group = collections::group::id_in(&place, &stored)?;
+                Ok((group.or(kept::id_in(&place)?), place))
             })
             .collect::<Result<Vec<_>, EngineError>>()?;
         match doomed.last() {
@@ -120,8 +121,8 @@ pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), E
         }
         // The mark counts, too.
         left -= (doomed.len() + 1).min(left);
-        for (group, place) in doomed {
-            if let Some(id) = group {
+        for (owned, place) in doomed {
+            if let Some(id) = owned {
                 parts::store_dropped(store, id, None);
             }
             store.batch.delete(place);

@@ -4,15 +4,16 @@
 //! and among histories, the largest shrinks to the size of the next, and from there on they shrink together. So no
 //! namespace loses anything while another one has more.
 //!
-//! A history that spares a large change owes its share until writes are about to fail. Others do not pay for it.
+//! A history that spares a large change owes its share until writes are about to fail. Others do not pay for it. The
+//! changes of a history and the collections that it keeps divide its share in the same way.
 
 use super::{evict::unlocked_caches, reclaim::has_dropped};
 use crate::engine::{EngineError, Reader};
 use crate::limits::RESERVED_HISTORY_BYTES;
 use crate::state_machine::derived::cache::{self, Amount};
 use crate::state_machine::derived::history::{
-    self, HistoryRecord,
-    large::is_recorded_delete,
+    self, HistoryRecord, kept,
+    large::{Spared, is_recorded_delete},
     limits::{SLACK_BYTES, Shortage, trimmable},
 };
 use crate::state_machine::layout::keys::{self, NamespaceId};
@@ -84,8 +85,9 @@ fn take_from_histories(
             false => None,
         };
         // A running undo needs its history, however urgent the shortage is.
-        if is_free || unspared.is_some() || !is_urgent {
-            histories.push((history.bytes, (id, is_free, unspared)));
+        let has_parts = history.kept.bytes > 0 && !kept::is_pinned(reader, id)?;
+        if is_free || unspared.is_some() || has_parts || !is_urgent {
+            histories.push((history.size(), (id, history, is_free, unspared)));
         }
     }
     let total = histories.iter().map(|(size, _)| size).sum::<u64>();
@@ -95,13 +97,45 @@ fn take_from_histories(
     let taken = needed
         .saturating_add(SLACK_BYTES.min(total / 16))
         .min(total - RESERVED_HISTORY_BYTES);
-    for (bytes, (namespace, is_free, unspared)) in shares(histories, taken) {
-        steps.extend(unspared.map(|revision| Upkeep::Unspare {
+    for (bytes, (namespace, history, is_free, unspared)) in shares(histories, taken) {
+        let holders = vec![(history.kept.bytes, true), (history.bytes, false)];
+        for (bytes, is_parts) in shares(holders, bytes) {
+            if is_parts {
+                take_parts(reader, (namespace, &history), bytes, is_urgent, steps)?;
+                continue;
+            }
+            steps.extend(unspared.map(|revision| Upkeep::Unspare {
+                namespace,
+                revision,
+            }));
+            let can_trim = is_free || unspared.is_some();
+            steps.extend(can_trim.then_some(Upkeep::Trim { namespace, bytes }));
+        }
+    }
+    Ok(())
+}
+
+/// Adds the steps for the collections that a history keeps.
+fn take_parts(
+    reader: &dyn Reader,
+    (namespace, history): (NamespaceId, &HistoryRecord),
+    bytes: u64,
+    is_urgent: bool,
+    steps: &mut Vec<Upkeep>,
+) -> Result<(), EngineError> {
+    let left = history.kept.bytes - bytes;
+    let must_unspare = is_urgent && history.kept.spared_bytes() > left;
+    if let Some(&Spared { revision, .. }) = history.kept.spared.first().filter(|_| must_unspare)
+        && !kept::is_pinned(reader, namespace)?
+    {
+        steps.push(Upkeep::Unspare {
             namespace,
             revision,
-        }));
-        steps.extend((is_free || is_urgent).then_some(Upkeep::Trim { namespace, bytes }));
+        });
+    } else if !kept::is_due(reader, (namespace, history), left)? {
+        return Ok(());
     }
+    steps.push(Upkeep::Release { namespace, left });
     Ok(())
 }
 
@@ -111,8 +145,8 @@ fn first_spared(
     id: NamespaceId,
     history: &HistoryRecord,
 ) -> Result<Option<u64>, EngineError> {
-    if let Some(spared) = history.large.spared.first() {
-        return Ok(Some(spared.revision));
+    if let Some(revision) = history.spared().map(|it| it.revision).min() {
+        return Ok(Some(revision));
     }
     match large_changes(reader)?.iter().find(|large| large.id == id) {
         Some(large) => Ok(is_recorded_delete(reader, large)?.then_some(large.revision)),
@@ -156,7 +190,7 @@ pub fn holdings(reader: &dyn Reader) -> Result<Holdings, EngineError> {
         let space: NamespaceRecord = found?;
         let evictable = Amount::evictable(&space);
         sum.spare_bytes +=
-            evictable.bytes + history::find(reader, space.id)?.map_or(0, |it| it.bytes);
+            evictable.bytes + history::find(reader, space.id)?.map_or(0, |it| it.size());
         sum.kept_keys += space.keys - evictable.keys;
         sum.kept_bytes += space.bytes - evictable.bytes;
     }

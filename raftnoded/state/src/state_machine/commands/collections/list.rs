@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, End, Fault},
+    protocol::{Answer, End, Fault, Feature},
     types::Element,
 };
 
@@ -28,6 +28,8 @@ pub(super) fn push(
             new.reverse();
             0
         }
+        // The positions then show at which end a queue grows, which a merge needs.
+        End::Back if list.has(Feature::KeptParts) => return list.append(&new),
         End::Back => list.len(),
     };
     list.splice(rank..rank, &new).map(drop)

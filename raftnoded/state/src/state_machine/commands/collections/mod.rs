@@ -10,6 +10,7 @@
 //! | [`list`], [`set`], [`stream`], [`hash`], [`bitmap`] | The operations of each type. [`set`] also has sorted sets. |
 //! | [`group`] | The consumer groups of streams. |
 //! | [`series`] | Takes consecutive steps on one collection as one change. |
+//! | [`merge`] | Adds a newer collection to one that an undo brings back. |
 //! | [`shrink`] | Does a part of a large removal. |
 //! | [`combine`], [`sample`], [`page`] | Unions, random elements, and listings. |
 //!
@@ -28,6 +29,7 @@ mod combine;
 pub(crate) mod group;
 pub(crate) mod hash;
 mod list;
+pub(super) mod merge;
 pub(crate) mod page;
 pub(crate) mod sample;
 pub(super) mod series;

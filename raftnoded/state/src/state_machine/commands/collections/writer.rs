@@ -16,7 +16,7 @@ use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::{self, Record};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-use crate::state_machine::store::write::{self, Content};
+use crate::state_machine::store::write::{self, Content, Fate};
 
 /// The key that a step changes.
 #[derive(Clone, Copy)]
@@ -83,6 +83,8 @@ pub(crate) struct Writer<'a, 'b> {
     pub class: Class,
     /// See [`Content::Parts`].
     pub overwritten: Vec<u8>,
+    /// What happens to the parts that the key had.
+    former: Fate,
 }
 
 impl<'a, 'b> Writer<'a, 'b> {
@@ -91,7 +93,7 @@ impl<'a, 'b> Writer<'a, 'b> {
         let record = target.read(store)?.record;
         let mut writer = Self::new(store, target, record);
         if record.id == 0 {
-            writer.restart()?;
+            writer.start(Fate::Dropped)?;
             writer.is_changed = false;
         }
         Ok(writer)
@@ -103,11 +105,12 @@ impl<'a, 'b> Writer<'a, 'b> {
         target: Target<'a>,
     ) -> Result<Self, StoreError> {
         let mut writer = Self::new(store, target, Record::new(0, target.kind));
-        writer.restart()?;
+        writer.start(Fate::Kept)?;
         Ok(writer)
     }
 
-    fn new(store: &'a mut Store<'b>, target: Target<'a>, record: Record) -> Self {
+    /// Opens the parts of a record, which need not be in the entry of the key.
+    pub(super) fn new(store: &'a mut Store<'b>, target: Target<'a>, record: Record) -> Self {
         Self {
             store,
             target,
@@ -119,6 +122,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             has_id: false,
             class: Class::Data,
             overwritten: Vec::new(),
+            former: Fate::Spared,
         }
     }
 
@@ -126,6 +130,11 @@ impl<'a, 'b> Writer<'a, 'b> {
     ///
     /// Only a long collection may have changed before. The entry of a short one must name all its records.
     pub(super) fn restart(&mut self) -> Result<(), StoreError> {
+        self.start(Fate::Dropped)
+    }
+
+    fn start(&mut self, former: Fate) -> Result<(), StoreError> {
+        self.former = former;
         self.record = Record {
             counters: self.record.counters,
             ..Record::new(parts::next_id(&self.store.batch)?, self.record.kind)
@@ -150,6 +159,11 @@ impl<'a, 'b> Writer<'a, 'b> {
     /// Returns whether it is a bitmap that clients see as a value.
     pub(super) fn is_value(&self) -> bool {
         self.record.value_size().is_some() && self.store.has(Feature::BitmapValues)
+    }
+
+    /// Returns whether the feature level of the cluster has a feature.
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.store.has(feature)
     }
 
     /// Returns the date of the log entry.
@@ -291,6 +305,15 @@ impl<'a, 'b> Writer<'a, 'b> {
         Ok(old.is_none())
     }
 
+    /// Adds values at the back of a list. Unlike [`splice`](Self::splice), it never moves the front of an empty one.
+    pub(super) fn append(&mut self, values: &[Element]) -> Result<(), StoreError> {
+        for value in values {
+            self.put(self.record.ranked(self.len()), collection::encode(value))?;
+            self.count_added(value);
+        }
+        Ok(())
+    }
+
     /// Replaces values of a list, and returns them. It moves the shorter side to make or close a gap.
     pub(super) fn splice(
         &mut self,
@@ -363,6 +386,12 @@ impl<'a, 'b> Writer<'a, 'b> {
         Ok(())
     }
 
+    /// Returns the record instead of storing it.
+    pub(super) fn into_record(mut self) -> Result<Record, StoreError> {
+        self.find_edges()?;
+        Ok(self.record)
+    }
+
     /// Stores the entry, or deletes it if no elements are left.
     pub(super) fn finish(mut self, lifetime: Lifetime) -> Result<(), StoreError> {
         let Target { namespace, key, .. } = self.target;
@@ -370,7 +399,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             return Ok(());
         }
         if self.len() == 0 && self.kind() != CollectionKind::Stream {
-            return write::remove_without_parts(self.store, namespace, key, Some(self.record.id));
+            return write::remove_key(self.store, namespace, key, self.former);
         }
         self.find_edges()?;
         self.take_id();
@@ -392,6 +421,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             class: self.class,
             value_size: self.record.value_size(),
             overwritten: &self.overwritten,
+            former: self.former,
         };
         write::put(self.store, &put, content, None).map(drop)
     }

@@ -6,6 +6,7 @@
 //! | --- | --- |
 //! | [`scope`] | Finds the changes to revert, and conflicts. |
 //! | [`plan`](mod@plan) | Decides the effect on each key. |
+//! | [`parts`] | The rules for collections and Bloom filters. |
 //! | [`restore`] | Applies a piece of a plan. |
 //! | [`compat`] | The undo of a cluster whose upgrade is not finished. |
 //!
@@ -16,6 +17,7 @@
 //! - Expiry is nobody's decision. So it is never the latest change, and never a conflict.
 
 pub(crate) mod compat;
+mod parts;
 pub(crate) mod plan;
 pub(crate) mod restore;
 mod scope;
@@ -51,7 +53,7 @@ pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome,
     store.locks.require_none(log.space.id)?;
     let mut revert = request.clone();
     // A large undo is planned later, when a duration would name another moment.
-    if let Reverted::After(moment) = &mut revert.changes {
+    if let Reverted::After(moment) | Reverted::AfterBeside(moment, _) = &mut revert.changes {
         *moment = revision_at(&log, *moment, store.date)?.into();
     }
     let space = log.space;

@@ -5,19 +5,21 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use bytes::Bytes;
 use common::{
     Error,
-    protocol::{Feature, Revert},
+    protocol::{Feature, Newer, Revert},
     types::{MAX_UNDO_AUTHORS, MAX_UNDO_KEYS, UndoEffect, UndoPreview, WatchTarget},
 };
 
 use super::{
+    parts,
     restore::Pieces,
     scope::{self, KeyHash, Role, Scope},
 };
 use crate::engine::EngineError;
-use crate::limits::{MAX_PLAN_BYTES, MAX_PLAN_WORK};
+use crate::limits::{HELD_BYTES, MAX_PLAN_BYTES, MAX_PLAN_WORK};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::class::{Class, is_contender};
 use crate::state_machine::derived::history::{
+    kept::Kept,
     log::{Change, Head, Log, Replaced},
     recorder,
 };
@@ -91,18 +93,22 @@ pub(super) fn plan(
     piece_keys: u32,
 ) -> Result<Plan, StoreError> {
     let scope = Scope::of(log, revert, state.date)?;
+    let (range, newer) = (KeyRange::from(&revert.target), revert.changes.newer());
     let mut planner = Planner {
         state,
         log,
         scope,
+        range,
+        newer,
         names_key: matches!(revert.target, WatchTarget::Key(_)),
+        may_have_moved_elements: None,
         pieces: Pieces::new(piece_keys),
         moved: BTreeMap::new(),
         tally: Tally::default(),
         plan: Plan::default(),
     };
     let mut replaced = Replaced::new(log.space.id);
-    scope.visit(log, KeyRange::from(&revert.target), |change, role| {
+    scope.visit(log, range, newer.is_some(), |change, role| {
         planner.pieces.pass(change);
         planner.visit(change, role, &mut replaced)
     })?;
@@ -114,8 +120,12 @@ struct Planner<'a> {
     state: &'a Context<'a>,
     log: &'a Log<'a>,
     scope: Scope,
+    range: KeyRange<'a>,
+    newer: Option<Newer>,
     /// Whether the undo is for one key, and not for a prefix.
     names_key: bool,
+    /// See [`parts::may_have_moved_elements`]. It is found when it is first needed.
+    may_have_moved_elements: Option<bool>,
     pieces: Pieces,
     /// The keys whose value is in a later change: the revision that it replaced, and the life to restore. See
     /// [`values`](crate::state_machine::reads::past::values).
@@ -137,6 +147,8 @@ struct Tally {
     /// The bytes that it loses.
     removed: u64,
     largest: u64,
+    /// Whether it deletes a key, or replaces its contents.
+    overwrites: bool,
     /// A key whose contents are not kept and may have moved to another one, and the revision that wrote it.
     lost: Option<(Bytes, u64)>,
 }
@@ -149,6 +161,26 @@ enum Before<'a> {
     Expired,
     /// A short bitmap has no value here, because only the restore puts it together.
     Entry(EntryHead, Option<&'a [u8]>),
+    /// A collection or Bloom filter whose contents are kept.
+    Parts(EntryHead, &'a Kept),
+}
+
+impl Before<'_> {
+    /// Returns whether an entry has the same value, type and life.
+    fn is_same(self, current: &Found) -> bool {
+        matches!(self, Self::Entry(head, value)
+            if head.sketch.or(current.head.sketch).is_none()
+                && current.head.life == head.life
+                && current.head.value_type == head.value_type
+                && Some(current.stored_value()) == value)
+    }
+
+    fn life(self) -> Option<Life> {
+        match self {
+            Self::Entry(head, _) | Self::Parts(head, _) => Some(head.life),
+            Self::Missing | Self::Expired => None,
+        }
+    }
 }
 
 impl Planner<'_> {
@@ -173,8 +205,8 @@ impl Planner<'_> {
         if !head.is_expiry() {
             *self.tally.authors.entry(head.user).or_default() += 1;
         }
-        if role == Role::First {
-            return self.revert(change, None, replaced);
+        if role != Role::Later {
+            return self.revert(change, role, None, replaced);
         }
         if !self.moved.is_empty()
             && let hash = scope::hash(change.key)
@@ -182,7 +214,7 @@ impl Planner<'_> {
             && revision == head.old_revision
         {
             self.moved.remove(&hash);
-            return self.revert(change, Some(life), replaced);
+            return self.revert(change, role, Some(life), replaced);
         }
         Ok(())
     }
@@ -191,6 +223,7 @@ impl Planner<'_> {
     fn revert(
         &mut self,
         change: &Change<'_>,
+        role: Role,
         life: Option<Life>,
         replaced: &mut Replaced,
     ) -> Result<(), EngineError> {
@@ -198,7 +231,10 @@ impl Planner<'_> {
         let place = Key::Entry(self.log.space.id, key);
         let encoded = place.encode();
         let found = Found::get(reader, place)?;
-        let mut other_life = None;
+        let current = found.as_ref().filter(|it| it.is_live(self.state.clock));
+        let is_newer = role == Role::Outdated
+            || (self.is_to_moment() && self.newer.is_some() && current.is_some());
+        let (mut other_life, kept) = (None, self.kept(change, replaced)?);
         let before = match change.old {
             None => Before::Missing,
             Some(_) if change.head.is_expiry() && life.is_none() => Before::Expired,
@@ -208,14 +244,20 @@ impl Planner<'_> {
                 other_life = life.filter(|it| *it != head.life || change.head.is_expiry());
                 head.life = life.unwrap_or(head.life);
                 match (record::referred(place, old)?, &found) {
-                    (None, _) => Before::Entry(
-                        head,
-                        record::as_patch(place, old)?.is_none().then_some(value),
-                    ),
+                    (None, _) => match &kept {
+                        Some(kept) => {
+                            Before::Parts(record::decode_entry(place, &kept.entry)?.0, kept)
+                        }
+                        None => Before::Entry(
+                            head,
+                            record::as_patch(place, old)?.is_none().then_some(value),
+                        ),
+                    },
                     (Some(revision), Some(found)) if found.head.revision == revision => {
                         (head.sketch, head.value_type) = (None, found.head.value_type);
                         Before::Entry(head, Some(found.stored_value()))
                     }
+                    (Some(_), _) if is_newer => Before::Entry(head, None),
                     (Some(revision), _) => {
                         self.moved.insert(scope::hash(key), (revision, head.life));
                         return Ok(());
@@ -223,22 +265,38 @@ impl Planner<'_> {
                 }
             }
         };
-        let current = found.as_ref().filter(|it| it.is_live(self.state.clock));
-        let Some(effect) = self.effect(key, before, current)? else {
+        let effect = match is_newer {
+            true => self.effect_on_newer(key, before, current)?,
+            false => self.effect(key, before, current)?,
+        };
+        let Some(effect) = effect else {
             return Ok(());
         };
         self.count(key, effect);
         if effect.is_skip() {
+            self.plan.needs.is_partial |= is_newer && change.old.is_some();
             return Ok(());
         }
         let mut restored = 0;
-        if let Before::Entry(head, value) = before {
-            restored = head.size(value.unwrap_or_default());
-            self.plan.needs.copied += value.map_or(restored, |_| 0);
-            self.tally.added += key.len() as u64 + restored;
-            self.tally.largest = self.tally.largest.max(restored);
+        match before {
+            Before::Entry(head, value) => {
+                restored = head.size(value.unwrap_or_default());
+                self.plan.needs.copied += value.map_or(restored, |_| 0);
+                self.tally.added += key.len() as u64 + restored;
+                self.tally.largest = self.tally.largest.max(restored);
+            }
+            // The parts stay where they are, so they only count in the quotas.
+            Before::Parts(head, _) => self.tally.added += key.len() as u64 + head.size(&[]),
+            Before::Missing | Before::Expired => {}
         }
         self.tally.removed += current.map_or(0, |it| entry::size(key, it));
+        if effect == UndoEffect::Merge
+            && let Some(newer) = current.and_then(Found::collection)
+        {
+            restored = newer.bytes + newer.length * HELD_BYTES;
+            self.plan.needs.copied += restored;
+            self.tally.added += newer.bytes;
+        }
         let mut recorded = recorder::memory_of(&encoded, found.as_ref().map(|it| &it.stored));
         // The removal of an expired entry is recorded as a separate change.
         if found.is_some() && current.is_none() {
@@ -253,6 +311,83 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Returns the parts of the entry that a change replaced, if they are kept and the undo may restore them.
+    fn kept(
+        &mut self,
+        change: &Change<'_>,
+        replaced: &mut Replaced,
+    ) -> Result<Option<Kept>, EngineError> {
+        let (reader, all) = (self.log.reader, &self.log.history.kept);
+        let Some(old) = change.old.filter(|_| all.bytes > 0) else {
+            return Ok(None);
+        };
+        let old = replaced.read(reader, old)?;
+        let kept = all.find(reader, change.head.revision, old)?;
+        if kept.as_ref().is_none_or(|it| *it.entry == *old) {
+            return Ok(kept);
+        }
+        // The revision changed the elements before it removed them. So they are not those of any moment.
+        self.note_lost(change.key, change.head.old_revision);
+        Ok(kept.filter(|_| !self.is_to_moment()))
+    }
+
+    fn note_lost(&mut self, key: &[u8], revision: u64) {
+        let lost = &mut self.tally.lost;
+        lost.get_or_insert_with(|| (Bytes::copy_from_slice(key), revision));
+    }
+
+    fn has_ended(&self, life: Life) -> Result<bool, EngineError> {
+        let end = entry::end_of(self.log.reader, life)?;
+        Ok(end.is_some_and(|end| end <= self.state.clock))
+    }
+
+    /// Returns whether the undo may remove the collection or Bloom filter that a key has now. It does so only to bring
+    /// back what that has replaced, or to revert an undo.
+    fn may_remove(&mut self, current: &Found, effect: UndoEffect) -> Result<bool, EngineError> {
+        let is_wanted = effect == UndoEffect::Revert || parts::was_restored(current);
+        if !is_wanted || self.is_to_moment() || !self.state.has(Feature::KeptParts) {
+            return Ok(false);
+        }
+        let may_have_moved = match self.may_have_moved_elements {
+            Some(known) => known,
+            None => parts::may_have_moved_elements(self.log, self.scope, self.range)?,
+        };
+        self.may_have_moved_elements = Some(may_have_moved);
+        Ok(!may_have_moved)
+    }
+
+    /// Returns the effect on a key that has changed again, unless it is as it was. Nothing newer is removed.
+    fn effect_on_newer(
+        &mut self,
+        key: &[u8],
+        before: Before<'_>,
+        current: Option<&Found>,
+    ) -> Result<Option<UndoEffect>, EngineError> {
+        let effect = match (before, current) {
+            (Before::Missing | Before::Expired, None) => return Ok(None),
+            (_, Some(current)) if before.is_same(current) => return Ok(None),
+            (Before::Parts(head, _), _) if self.has_ended(head.life)? => UndoEffect::SkipExpired,
+            (Before::Parts(head, kept), _) if kept.is_merged || head.life.lease().is_some() => {
+                UndoEffect::SkipNewer
+            }
+            // Unlike a value, a queue vanishes without anybody's decision, when its last job is taken.
+            (Before::Parts(..), None) => UndoEffect::Recreate,
+            (Before::Parts(_, kept), Some(current))
+                if self.newer == Some(Newer::Merge)
+                    && current.head.life.lease().is_none()
+                    && parts::mergeable(self.log.reader, kept, current)?.is_some() =>
+            {
+                UndoEffect::Merge
+            }
+            (Before::Entry(head, Some(_)), _) if head.sketch.is_some() => {
+                self.note_lost(key, head.revision);
+                UndoEffect::SkipNewer
+            }
+            _ => UndoEffect::SkipNewer,
+        };
+        Ok(Some(effect))
+    }
+
     /// Returns the effect on a key, unless it already is as it was.
     fn effect(
         &mut self,
@@ -264,7 +399,7 @@ impl Planner<'_> {
         let skips_all_leases = self.state.has(Feature::Owners);
         let keeps_holder = self.names_key
             && self.state.has(Feature::LeasedUndo)
-            && matches!((before, current), (Before::Entry(old, _), Some(new)) if old.life == new.head.life);
+            && current.is_some_and(|it| before.life() == Some(it.head.life));
         // Two clients could hold a lock if its keys went back. Any key with a lease can be one, as Patroni's is.
         let is_lock = |life| match life {
             _ if keeps_holder => false,
@@ -280,38 +415,25 @@ impl Planner<'_> {
             (Before::Missing, None) => return Ok(None),
             (Before::Expired, _) if is_to_moment || current.is_none() => UndoEffect::SkipExpired,
             (Before::Missing | Before::Expired, _) => UndoEffect::Delete,
-            (Before::Entry(head, value), _) => {
-                let is_same = |it: &Found| {
-                    head.sketch.or(it.head.sketch).is_none()
-                        && it.head.life == head.life
-                        && it.head.value_type == head.value_type
-                        && Some(it.stored_value()) == value
-                };
-                if is_to_moment && current.is_some_and(is_same) {
-                    return Ok(None);
-                }
-                if entry::end_of(self.log.reader, head.life)?
-                    .is_some_and(|end| end <= self.state.clock)
-                {
-                    UndoEffect::SkipExpired
-                } else if let Some(value) = head.sketch.and(value) {
-                    if current.is_none()
-                        || Record::decode(Key::Entry(self.log.space.id, key), value)?.is_some()
-                    {
-                        self.tally
-                            .lost
-                            .get_or_insert_with(|| (Bytes::copy_from_slice(key), head.revision));
-                    }
-                    UndoEffect::SkipNotKept
-                } else if is_lock(head.life) {
-                    UndoEffect::SkipLock
-                } else {
-                    current.map_or(UndoEffect::Recreate, |_| UndoEffect::Revert)
-                }
+            (_, Some(current)) if is_to_moment && before.is_same(current) => return Ok(None),
+            (Before::Entry(head, _) | Before::Parts(head, _), _)
+                if self.has_ended(head.life)? =>
+            {
+                UndoEffect::SkipExpired
             }
+            (Before::Entry(head, Some(value)), _) if head.sketch.is_some() => {
+                let place = Key::Entry(self.log.space.id, key);
+                if current.is_none() || Record::decode(place, value)?.is_some() {
+                    self.note_lost(key, head.revision);
+                }
+                UndoEffect::SkipNotKept
+            }
+            _ if before.life().is_some_and(is_lock) => UndoEffect::SkipLock,
+            (_, Some(_)) => UndoEffect::Revert,
+            (_, None) => UndoEffect::Recreate,
         };
         Ok(Some(match current.filter(|_| !effect.is_skip()) {
-            Some(current) if !current.is_restorable() => {
+            Some(current) if !current.is_restorable() && !self.may_remove(current, effect)? => {
                 self.plan.spares_parts = true;
                 UndoEffect::SkipNotKept
             }
@@ -325,6 +447,7 @@ impl Planner<'_> {
         needs.keys += u64::from(!effect.is_skip());
         needs.recreated += u64::from(effect == UndoEffect::Recreate);
         needs.deleted += u64::from(effect == UndoEffect::Delete);
+        self.tally.overwrites |= matches!(effect, UndoEffect::Revert | UndoEffect::Delete);
         self.plan.preview.effects.skipped += u64::from(effect.is_skip());
         let named = &mut self.tally.named[usize::from(effect.is_skip())];
         if named.len() == MAX_UNDO_KEYS {
@@ -345,7 +468,7 @@ impl Planner<'_> {
             }
             // Half of a rename or a move would be worse than none of it.
             if let Some((key, revision)) = tally.lost.clone()
-                && (needs.keys > needs.recreated || self.plan.spares_parts)
+                && (tally.overwrites || self.plan.spares_parts)
             {
                 let namespace = (*name).to_owned();
                 return Err(Error::ValueNotKept {

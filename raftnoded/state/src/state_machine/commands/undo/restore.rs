@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use common::{protocol::Feature, types::Put};
 
+use super::parts;
 use crate::engine::{EngineError, Slice};
 use crate::limits::{PIECE_BYTES, PIECE_CHANGE_BYTES};
 use crate::state_machine::commands::{delete, large_change::postpone};
@@ -77,6 +78,7 @@ impl Pieces {
 /// The change of one key.
 struct Step {
     place: Place,
+    revision: u64,
     key: Bytes,
     /// The entry to restore, or `None` to delete the key.
     entry: Option<Slice>,
@@ -95,7 +97,7 @@ fn steps(log: &Log<'_>, piece: &Piece) -> Result<Vec<Step>, EngineError> {
                 .old
                 .filter(|_| !change.head.is_expiry() || span.life.is_some());
             found.push((
-                change.place,
+                (change.place, change.head.revision),
                 Bytes::copy_from_slice(change.key),
                 old,
                 span.life,
@@ -113,15 +115,18 @@ fn steps(log: &Log<'_>, piece: &Piece) -> Result<Vec<Step>, EngineError> {
         .iter()
         .filter_map(|(_, key, old, _)| Some((&key[..], (*old)?)));
     let mut values = Values::new(log, wanted)?;
-    let steps = found.into_iter().map(|(place, key, old, life)| {
-        let entry = old.map(|old| values.read(&key, old)).transpose()?;
-        Ok(Step {
-            place,
-            key,
-            entry,
-            life,
-        })
-    });
+    let steps = found
+        .into_iter()
+        .map(|((place, revision), key, old, life)| {
+            let entry = old.map(|old| values.read(&key, old)).transpose()?;
+            Ok(Step {
+                place,
+                revision,
+                key,
+                entry,
+                life,
+            })
+        });
     steps.collect()
 }
 
@@ -133,8 +138,13 @@ pub(crate) fn apply(
 ) -> Result<Vec<Place>, StoreError> {
     let log = Log::open(&store.batch, name, store.index)?;
     let (id, steps) = (log.space.id, steps(&log, piece)?);
+    let all_kept = log.history.kept;
     for Step {
-        key, entry, life, ..
+        revision,
+        key,
+        entry,
+        life,
+        ..
     } in &steps
     {
         postpone::before_change(store, id, key)?;
@@ -142,9 +152,11 @@ pub(crate) fn apply(
             delete::one(store, name, key)?;
             continue;
         };
+        let kept = all_kept.find(&store.batch, *revision, stored)?;
+        let stored = kept.as_ref().map_or(stored, |it| &it.entry);
         let (head, value) = record::decode_entry(Key::Entry(id, key), stored)?;
         // The entry that held the value has expired during a large change that is not recorded.
-        if head.sketch.is_some() {
+        if head.sketch.is_some() && kept.is_none() {
             continue;
         }
         let mut life = life.unwrap_or(head.life);
@@ -153,6 +165,10 @@ pub(crate) fn apply(
         // As a TTL, a date would be postponed.
         if has_ended && !(matches!(life, Life::Date(_)) && store.has(Feature::Owners)) {
             life = Life::Until(store.clock);
+        }
+        if let Some(kept) = &kept {
+            parts::restore(store, (name, key), (id, all_kept.index), kept, life)?;
+            continue;
         }
         let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));
         write::put(store, &put, Content::Restored(head.value_type), Some(life))?;

@@ -4,7 +4,7 @@
 //! keeps no table of them all. A change is the first if it replaced an entry from before the scope. Only a key that
 //! was created since needs a mark.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::{
@@ -39,6 +39,8 @@ pub(super) enum Scope {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     First,
+    /// It is the first, but its key has changed again after the scope.
+    Outdated,
     /// Its key has an earlier change in the scope.
     Later,
     /// The undo does not name its key.
@@ -52,8 +54,10 @@ impl Scope {
             require_unchanged(log, range, previewed)?;
         }
         match revert.changes {
-            Reverted::After(moment) => Ok(Self::After(revision_at(log, moment, now_ms)?)),
-            Reverted::Revision(revision) => log
+            Reverted::After(moment) | Reverted::AfterBeside(moment, _) => {
+                Ok(Self::After(revision_at(log, moment, now_ms)?))
+            }
+            Reverted::Revision(revision) | Reverted::RevisionBeside(revision, _) => log
                 .check_changes(revision)
                 .map(|()| Self::Revision(revision)),
             Reverted::Latest => Self::latest(log, range)?.ok_or_else(|| not_found(log, None)),
@@ -87,11 +91,12 @@ impl Scope {
     /// Visits the changes in the scope, oldest first.
     ///
     /// # Errors
-    /// [`Error::UndoConflict`]
+    /// [`Error::UndoConflict`], unless it `keeps_newer`.
     pub(super) fn visit(
         self,
         log: &Log<'_>,
         range: KeyRange<'_>,
+        keeps_newer: bool,
         mut visit: impl FnMut(&Change<'_>, Role) -> Result<(), EngineError>,
     ) -> Result<(), StoreError> {
         let (before, last) = match self {
@@ -108,9 +113,14 @@ impl Scope {
         };
         // Whether each created key was visited.
         let mut created = BTreeMap::new();
+        let mut newer = BTreeSet::new();
         log.after(before, |change| {
             if change.old.is_none() && range.contains(change.key) {
                 created.insert(hash(change.key), false);
+            }
+            let is_later = change.head.revision > last && !change.head.is_expiry();
+            if keeps_newer && is_later && range.contains(change.key) {
+                newer.insert(hash(change.key));
             }
             CONTINUE
         })?;
@@ -122,6 +132,9 @@ impl Scope {
                 false => None,
             };
             if head.revision > last {
+                if keeps_newer {
+                    return STOP;
+                }
                 if is_named && !head.is_expiry() && mark.map_or(head.old_revision == last, |it| *it)
                 {
                     conflict = Some((Bytes::copy_from_slice(change.key), head.revision));
@@ -129,12 +142,14 @@ impl Scope {
                 }
                 return CONTINUE;
             }
-            let role =
-                match mark.map_or(head.old_revision > before, |it| std::mem::replace(it, true)) {
-                    _ if !is_named => Role::OtherKey,
-                    true => Role::Later,
-                    false => Role::First,
-                };
+            let role = match mark
+                .map_or(head.old_revision > before, |it| std::mem::replace(it, true))
+            {
+                _ if !is_named => Role::OtherKey,
+                true => Role::Later,
+                false if !newer.is_empty() && newer.contains(&hash(change.key)) => Role::Outdated,
+                false => Role::First,
+            };
             visit(change, role).and(CONTINUE)
         })?;
         conflict.map_or(Ok(()), |(key, later)| {

@@ -54,14 +54,15 @@ pub(crate) struct Spared {
     pub bytes: u64,
 }
 
-impl LargeChangeState {
-    fn spare(&mut self, spared: Spared) {
-        self.spared.retain(|it| it.revision != spared.revision);
-        self.spared.sort_by_key(|it| std::cmp::Reverse(it.bytes));
-        self.spared.truncate(MAX_SPARED - 1);
-        self.spared.push(spared);
-        self.spared.sort_by_key(|it| it.revision);
-    }
+/// Adds a revision to those that are spared. Returns the smallest other one, if that had to make room.
+pub(super) fn spare(all: &mut Vec<Spared>, new: Spared) -> Option<Spared> {
+    all.retain(|it| it.revision != new.revision);
+    all.sort_by_key(|it| std::cmp::Reverse(it.bytes));
+    let displaced = all.get(MAX_SPARED - 1).copied();
+    all.truncate(MAX_SPARED - 1);
+    all.push(new);
+    all.sort_by_key(|it| it.revision);
+    displaced
 }
 
 /// Changes the history of a namespace, if it has one.
@@ -125,11 +126,12 @@ pub(crate) fn renew(
     change(recorder, cx, large.id, |_, history| {
         let bytes = history.sizes_of(revision).next().copied();
         if let Some(bytes) = bytes {
-            history.large.spare(Spared {
+            let renewed = Spared {
                 revision,
                 date: large.date,
                 bytes,
-            });
+            };
+            spare(&mut history.large.spared, renewed);
         }
         Ok(())
     })
@@ -227,11 +229,12 @@ pub(crate) fn end(
         let (revision, date) = (large.revision, cx.date);
         let bytes = history.large.running.take().map_or(0, |it| it.bytes);
         if history.floor < revision && bytes > 0 {
-            history.large.spare(Spared {
+            let new = Spared {
                 revision,
                 date,
                 bytes,
-            });
+            };
+            spare(&mut history.large.spared, new);
             history.largest.push((revision, bytes));
             history.order_large();
         }
@@ -255,6 +258,7 @@ pub(crate) fn unspare(
 ) -> Result<(), EngineError> {
     change(recorder, cx, id, |cx, history| {
         history.large.spared.retain(|it| it.revision != revision);
+        history.kept.unspare(revision);
         let mut holders = cx.locks.holders().iter();
         if let Some(large) = holders.find(|it| it.revision == revision && it.is_delete())
             && let Some(running) = &mut history.large.running

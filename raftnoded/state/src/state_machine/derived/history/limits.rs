@@ -4,13 +4,15 @@
 //! age, and the size that histories share. It also trims to [relieve](crate::state_machine::apply::upkeep::relief) a
 //! shortage.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use common::{
     protocol::Feature,
     types::{DEFAULT_HISTORY_AGE, SHARED_HISTORY_BYTES},
 };
 
 use super::{
-    HistoryRecord,
+    HistoryRecord, kept,
     large::SPARED_FOR,
     log::{self, Chunk, Head, Replaced},
     recorder::Recorder,
@@ -114,6 +116,7 @@ pub(crate) fn clear(
     for number in numbers.collect::<Result<Vec<_>, _>>()? {
         delete_chunk(&mut cx.batch, id, number);
     }
+    kept::discard_all(cx, &history.kept);
     match namespace::by_id(&cx.batch, id)? {
         Some(_) => store(&mut cx.batch, id, &history.emptied(cx.index, cx.date)),
         None => cx.batch.delete(Key::History(id).encode()),
@@ -143,7 +146,7 @@ pub(crate) fn remove_first(
     first.bytes
 }
 
-/// Makes each replaced entry of a key brief, also below the floor.
+/// Makes each replaced entry of a key brief, also below the floor, and gives up its parts.
 pub(crate) fn purge_key(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
@@ -153,13 +156,23 @@ pub(crate) fn purge_key(
     let Some(mut history) = current(recorder, cx, id)? else {
         return Ok(());
     };
-    let (batch, mut chunks) = (&mut cx.batch, Vec::new());
+    // The changes that name the key of these parts may be trimmed already.
+    kept::discard_due(cx, &mut history, u64::MAX, usize::MAX)?;
+    let (batch, mut replaced) = (&cx.batch, Replaced::new(id));
+    let (mut chunks, mut parts) = (BTreeSet::new(), BTreeMap::new());
     log::visit(batch, id, history.first..history.end, false, |change| {
-        if change.key == key && change.old.is_some() && chunks.last() != Some(&change.place.0) {
-            chunks.push(change.place.0);
+        if let Some(old) = change.old.filter(|_| change.key == key) {
+            chunks.insert(change.place.0);
+            let old = replaced.read(batch, old)?;
+            let kept = history.kept.find(batch, change.head.revision, old)?;
+            parts.extend(kept.map(|it| (it.id, it)));
         }
         log::CONTINUE
     })?;
+    for kept in parts.values() {
+        kept::discard(cx, &mut history.kept, kept)?;
+    }
+    let batch = &mut cx.batch;
     for chunk in chunks {
         rewrite(batch, (id, chunk), &mut history, |change, stored| {
             (change.key == key)
@@ -301,7 +314,7 @@ pub(crate) fn is_at_risk(
     if shortage.bytes == 0 || (log.history.spares(revision) && !shortage.is_urgent) {
         return Ok(false);
     }
-    let sizes = history::all(log.reader).map(|found| found.map(|(_, history)| history.bytes));
+    let sizes = history::all(log.reader).map(|found| found.map(|(_, history)| history.size()));
     Ok(sizes.sum::<Result<u64, _>>()? > 2 * RESERVED_HISTORY_BYTES)
 }
 
@@ -309,18 +322,27 @@ pub(crate) fn is_at_risk(
 /// histories.
 pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, EngineError> {
     let trim = |namespace, bytes| Upkeep::Trim { namespace, bytes };
+    let release = |namespace, left| Upkeep::Release { namespace, left };
     let today = Today::new(reader, now_ms)?;
     let mut due = Vec::new();
     let (mut shared, mut largest_shared) = (0, None);
+    let (mut shared_parts, mut largest_parts) = (0, None);
     for found in history::all(reader) {
         let (id, history) = found?;
+        if kept::is_due(reader, (id, &history), u64::MAX)? {
+            due.push(release(id, u64::MAX));
+        } else if history.max_bytes.is_none() && kept::is_due(reader, (id, &history), 0)? {
+            let counted = history.kept.counted();
+            shared_parts += counted;
+            largest_parts = largest_parts.max(Some((counted, history.kept.bytes, id)));
+        }
         let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
             continue;
         };
         if is_due(reader, (id, &history), &first.last, &today)? {
             due.push(trim(id, 0));
         }
-        for spared in &history.large.spared {
+        for spared in history.spared() {
             if today.is_older(spared.date, SPARED_FOR) {
                 due.push(Upkeep::Unspare {
                     namespace: id,
@@ -338,6 +360,12 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
     }
     if let Some((_, id)) = largest_shared.filter(|_| shared > SHARED_HISTORY_BYTES) {
         due.push(trim(id, shared - SHARED_HISTORY_BYTES + SLACK_BYTES));
+    }
+    if let Some((counted, bytes, id)) = largest_parts
+        && shared_parts > SHARED_HISTORY_BYTES
+    {
+        let excess = shared_parts - SHARED_HISTORY_BYTES + SLACK_BYTES;
+        due.push(release(id, bytes - excess.min(counted)));
     }
     Ok(due)
 }

@@ -9,6 +9,7 @@
 //! | [`log`] | The format, and scans. |
 //! | [`recorder`] | Appends the changes of each log entry. |
 //! | [`patch`] | The past contents of short bitmaps. |
+//! | [`kept`] | The contents of deleted collections and Bloom filters. |
 //! | [`large`] | Appends the pieces of large changes. |
 //! | [`limits`] | Settings, trimming and purging. |
 //!
@@ -26,8 +27,9 @@
 //! # Caveats
 //!
 //! - A change of a TTL is not recorded. A past state shows an expired key until the revision that removed it.
-//! - Past contents of sketches, collections and long bitmaps are not kept.
+//! - A sketch, a collection or a long bitmap is kept only as it was when it was deleted or overwritten.
 
+pub(crate) mod kept;
 pub(crate) mod large;
 pub(crate) mod limits;
 pub(crate) mod log;
@@ -77,6 +79,9 @@ pub(crate) struct HistoryRecord {
     /// It follows `breaks` unless it is empty.
     #[serde(skip)]
     pub dropped: Dropped,
+    /// It follows `dropped` unless it is empty.
+    #[serde(skip)]
+    pub kept: kept::KeptParts,
 }
 
 /// A summary of the changes below the floor, with [`Feature::LastingHistories`].
@@ -111,10 +116,8 @@ impl HistoryRecord {
             let is_stored = tail.is_some() || *part != T::default();
             is_stored.then(|| record::encode_with_tail(part, tail.as_deref().unwrap_or_default()))
         }
-        let tail = prepend(
-            &self.large,
-            prepend(&self.breaks, prepend(&self.dropped, None)),
-        );
+        let tail = prepend(&self.dropped, prepend(&self.kept, None));
+        let tail = prepend(&self.large, prepend(&self.breaks, tail));
         record::encode_with_tail(self, tail.as_deref().unwrap_or_default())
     }
 
@@ -127,7 +130,10 @@ impl HistoryRecord {
             (history.breaks, tail) = record::split(key, tail)?;
         }
         if !tail.is_empty() {
-            history.dropped = record::decode(key, tail)?;
+            (history.dropped, tail) = record::split(key, tail)?;
+        }
+        if !tail.is_empty() {
+            history.kept = record::decode(key, tail)?;
         }
         Ok(history)
     }
@@ -146,12 +152,19 @@ impl HistoryRecord {
         exempt.fold(self.bytes, u64::saturating_sub)
     }
 
+    /// Returns the size of the chunks and of the kept parts.
+    pub(crate) fn size(&self) -> u64 {
+        self.bytes + self.kept.bytes
+    }
+
+    /// Returns the revisions that are spared for their values or for their parts.
+    pub(crate) fn spared(&self) -> impl Iterator<Item = &large::Spared> {
+        self.large.spared.iter().chain(&self.kept.spared)
+    }
+
     /// Whether dropping a revision would drop one that is spared.
     fn spares(&self, revision: u64) -> bool {
-        self.large
-            .spared
-            .first()
-            .is_some_and(|it| it.revision <= revision)
+        self.spared().any(|it| it.revision <= revision)
     }
 
     /// Returns the numbers of the chunks that no large change needs.
@@ -191,6 +204,7 @@ impl HistoryRecord {
             (self.floor, self.floor_ms) = (floor, date);
             self.largest.retain(|(revision, _)| *revision > floor);
             self.large.spared.retain(|it| it.revision > floor);
+            self.kept.raise_floor(floor);
             self.breaks.retain(|it| it.resumed > floor);
             self.dropped.trimmed_after = None;
         }

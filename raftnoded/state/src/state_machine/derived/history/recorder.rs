@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, btree_map};
 use common::{protocol::Feature, types::EventKind};
 
 use super::{
-    HistoryRecord, large, limits,
+    HistoryRecord,
+    kept::{self, Handover, Kept},
+    large, limits,
     log::{self, Head},
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
@@ -84,6 +86,8 @@ pub(crate) struct Recorder {
     waiting: Vec<Waiting>,
     /// The changes of locked keys. Only upkeep makes them, and it never rolls back.
     pub(super) locked: Vec<Waiting>,
+    /// The parts that the current log entry gives to a history, or takes from one.
+    pub(super) handovers: Vec<(NamespaceId, Handover)>,
     /// The namespaces that miss changes of the current log entry.
     gaps: Vec<NamespaceId>,
     /// The memory of the changes of the current log entry, including those that were not kept.
@@ -94,7 +98,12 @@ pub(crate) struct Recorder {
 }
 
 /// A state of the recorder within a log entry.
-pub(crate) struct Savepoint(usize, usize, u64);
+pub(crate) struct Savepoint {
+    waiting: usize,
+    handovers: usize,
+    gaps: usize,
+    bytes: u64,
+}
 
 impl Recorder {
     /// Starts a log entry.
@@ -123,14 +132,20 @@ impl Recorder {
     }
 
     pub(crate) fn savepoint(&self) -> Savepoint {
-        Savepoint(self.waiting.len(), self.gaps.len(), self.bytes)
+        Savepoint {
+            waiting: self.waiting.len(),
+            handovers: self.handovers.len(),
+            gaps: self.gaps.len(),
+            bytes: self.bytes,
+        }
     }
 
-    pub(crate) fn roll_back(&mut self, Savepoint(waiting, gaps, bytes): Savepoint) {
-        debug_assert!(waiting <= self.waiting.len() && gaps <= self.gaps.len());
-        self.waiting.truncate(waiting);
-        self.gaps.truncate(gaps);
-        self.bytes = bytes;
+    pub(crate) fn roll_back(&mut self, to: Savepoint) {
+        debug_assert!(to.waiting <= self.waiting.len() && to.gaps <= self.gaps.len());
+        self.waiting.truncate(to.waiting);
+        self.handovers.truncate(to.handovers);
+        self.gaps.truncate(to.gaps);
+        self.bytes = to.bytes;
         // The id of a namespace that was just created is free again.
         self.open
             .retain(|_, open| open.as_ref().is_some_and(|it| it.is_changed));
@@ -163,6 +178,18 @@ impl Recorder {
         Ok(open.as_mut())
     }
 
+    /// Returns the record of a history to change it, at the end of a log entry.
+    pub(super) fn change(
+        &mut self,
+        batch: &Batch<'_>,
+        id: NamespaceId,
+    ) -> Result<Option<&mut HistoryRecord>, EngineError> {
+        Ok(self.open(batch, id)?.map(|open| {
+            open.is_changed = true;
+            &mut open.history
+        }))
+    }
+
     /// Writes everything to the batch, so that histories can be read or changed there. No savepoint may be set.
     pub fn flush(&mut self, batch: &mut Batch<'_>) {
         for (id, open) in std::mem::take(&mut self.open) {
@@ -180,6 +207,20 @@ impl Recorder {
         // Without room, the change leaves a gap, unless a large change runs.
         Ok(self.open(&cx.batch, id)?.is_some()
             && (self.has_room(0) || !cx.locks.holders().is_empty()))
+    }
+
+    /// Offers the parts of a removed entry to the history of its namespace. Returns whether it takes them.
+    pub(crate) fn keep(
+        &mut self,
+        cx: &Context<'_>,
+        id: NamespaceId,
+        kept: Kept,
+    ) -> Result<bool, EngineError> {
+        let takes = cx.has(Feature::KeptParts) && self.is_recording(cx, id)?;
+        if takes {
+            self.handovers.push((id, Handover::ToHistory(kept)));
+        }
+        Ok(takes)
     }
 
     /// Notes a change of an entry, with the record that it replaced.
@@ -245,7 +286,7 @@ impl Recorder {
             let head = change.head(cx.index, cx.date, user)?;
             let completed = open.append(cx, &change, head)?;
             // Writes could fill the memory before the leader trims.
-            if is_short && open.history.large.spared.is_empty() {
+            if is_short && open.history.spared().next().is_none() {
                 let most = if cx.has(Feature::LastingHistories) {
                     completed
                 } else {
@@ -261,7 +302,7 @@ impl Recorder {
             }
         }
         self.waiting = waiting;
-        Ok(())
+        kept::settle(self, cx)
     }
 }
 

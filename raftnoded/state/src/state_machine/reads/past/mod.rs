@@ -28,14 +28,14 @@ use common::{
 };
 
 use super::{filter, kv};
-use crate::engine::{EngineError, Reader, Slice};
+use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::limits::MAX_PAGE;
 use crate::state_machine::context::{bits, locks::require_unlocked};
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Old, STOP};
 use crate::state_machine::layout::entry::{Found, not_a_filter};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
-use crate::state_machine::layout::record::{self, scan};
+use crate::state_machine::layout::record::{self, EntryHead, Life, scan};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 use values::Values;
@@ -108,24 +108,53 @@ impl<'a> Past<'a> {
         Ok(record::decode_entry(self.place(key), stored)?.0.revision <= self.revision)
     }
 
-    /// Returns the record of a key, and whether it is still current.
-    fn find(&self, key: &[u8]) -> Result<Option<(Slice, bool)>, EngineError> {
+    /// Returns the record of a key, and the revision that has replaced it unless it is still current.
+    fn find(&self, key: &[u8]) -> Result<Option<(Slice, Option<u64>)>, EngineError> {
         let reader = self.log.reader;
         if let Some(stored) = reader.get(&self.place(key).encode())?
             && self.has(key, &stored)?
         {
-            return Ok(Some((stored, true)));
+            return Ok(Some((stored, None)));
         }
         let mut old = None;
         self.log.after(self.revision, |change| {
             if change.key != key {
                 return CONTINUE;
             }
-            old = change.old;
+            old = change.old.map(|old| (old, change.head.revision));
             STOP
         })?;
-        old.map(|old| Ok((Values::new(&self.log, [(key, old)])?.read(key, old)?, false)))
-            .transpose()
+        let Some((old, revision)) = old else {
+            return Ok(None);
+        };
+        let stored = Values::new(&self.log, [(key, old)])?.read(key, old)?;
+        Ok(Some((stored, Some(revision))))
+    }
+
+    /// Calls `read` with a state in which a key has the collection or Bloom filter of this one. Returns `None` if the key
+    /// did not exist.
+    fn read_parts<T>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce(&dyn Reader) -> Result<T, StoreError>,
+    ) -> Result<Option<T>, StoreError> {
+        let reader = self.log.reader;
+        let (stored, revision) = match self.find(key)? {
+            None => return Ok(None),
+            Some((_, None)) => return read(reader).map(Some),
+            Some((stored, Some(revision))) => (stored, revision),
+        };
+        let kept = self.log.history.kept.find(reader, revision, &stored)?;
+        if kept.is_none_or(|it| it.entry != stored) {
+            return Err(self.not_kept(key, &stored));
+        }
+        let (head, value) = record::decode_entry(self.place(key), &stored)?;
+        // A past state also shows a key that would have expired by now.
+        let life = Life::Forever;
+        let entry = record::encode_entry(&EntryHead { life, ..head }, value);
+        let mut state = Batch::new(reader);
+        state.put(self.place(key).encode(), entry);
+        read(&state).map(Some)
     }
 
     fn not_kept(&self, key: &[u8], stored: &[u8]) -> StoreError {
@@ -175,7 +204,7 @@ impl<'a> Past<'a> {
         Ok(Some(found.entry(get.key.clone(), false, now)))
     }
 
-    /// Returns blocks of a Bloom filter that has not changed since.
+    /// Returns blocks of a Bloom filter that has not changed since, except by a delete or an overwrite.
     ///
     /// # Errors
     /// [`Error::ValueNotKept`], or the key is no Bloom filter.
@@ -184,14 +213,13 @@ impl<'a> Past<'a> {
         read: &ReadBlocks,
         max_bytes: usize,
     ) -> Result<Vec<BloomBlock>, StoreError> {
-        match self.find(&read.key)? {
-            Some((_, true)) => filter::read_blocks(self.log.reader, read, max_bytes),
-            Some((stored, false)) => Err(self.not_kept(&read.key, &stored)),
-            None => Err(not_a_filter(&read.namespace, &read.key).into()),
-        }
+        let blocks = self.read_parts(&read.key, |state| {
+            filter::read_blocks(state, read, max_bytes)
+        })?;
+        blocks.ok_or_else(|| not_a_filter(&read.namespace, &read.key).into())
     }
 
-    /// Returns a page of a collection that has not changed since. `read` gets the current state.
+    /// Returns a page of a collection that has not changed since, except by a delete or an overwrite.
     ///
     /// # Errors
     /// [`Error::ValueNotKept`], or the token is from another collection.
@@ -200,11 +228,7 @@ impl<'a> Past<'a> {
         key: &Bytes,
         read: impl FnOnce(&dyn Reader) -> Result<ElementPage, StoreError>,
     ) -> Result<ElementPage, StoreError> {
-        match self.find(key)? {
-            Some((_, true)) => read(self.log.reader),
-            Some((stored, false)) => Err(self.not_kept(key, &stored)),
-            None => Ok(ElementPage::default()),
-        }
+        Ok(self.read_parts(key, read)?.unwrap_or_default())
     }
 
     /// Counts keys.

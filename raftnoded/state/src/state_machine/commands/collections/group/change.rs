@@ -20,7 +20,7 @@ use crate::state_machine::commands::collections::{
     group, number,
     writer::{Target, Writer},
 };
-use crate::state_machine::context::elements::to_usize;
+use crate::state_machine::context::elements::{Elements, to_usize};
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::layout::{collection, record};
 use crate::state_machine::refusal::StoreError;
@@ -429,7 +429,12 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
 }
 
 /// Adds a group, unless the stream has one with the name. Returns whether it is new.
-fn create(stream: &mut Writer<'_, '_>, name: &Bytes, start: Start) -> Result<bool, StoreError> {
+/// Returns whether the group is new.
+pub(crate) fn create(
+    stream: &mut Writer<'_, '_>,
+    name: &Bytes,
+    start: Start,
+) -> Result<bool, StoreError> {
     if find(&stream.read(), name)?.is_some() {
         return Ok(false);
     }
@@ -606,6 +611,20 @@ pub(crate) fn load(stream: &mut Writer<'_, '_>, row: &GroupRow) -> Result<(), St
             group.assign(it.id, group.pending(it.id)?.as_ref(), &new)
         }),
     }
+}
+
+/// Returns the groups of a stream, each with a start from which it would get all items that it has not acknowledged.
+pub(crate) fn starts(stream: &Elements<'_>) -> Result<Vec<(Bytes, Start)>, StoreError> {
+    let all = groups(stream, &[]).map(|found| {
+        let (name, group) = found?;
+        let after = match group.pending {
+            0 => group.last,
+            _ => group.low.previous().unwrap_or_default().min(group.last),
+        };
+        let (after, read) = (Some(after), None);
+        Ok((name, Start { after, read }))
+    });
+    all.collect()
 }
 
 /// Removes all items of a stream in constant time, and keeps its groups. See [`Writer::restart`].

@@ -1,0 +1,97 @@
+//! The rules of an undo for collections and Bloom filters, whose [parts](kept) the history keeps.
+
+use bytes::Bytes;
+use common::types::Put;
+
+use super::scope::Scope;
+use crate::engine::{EngineError, Reader};
+use crate::state_machine::commands::collections::merge;
+use crate::state_machine::context::lookup;
+use crate::state_machine::derived::history::kept::{self, Kept};
+use crate::state_machine::derived::history::log::{CONTINUE, Log, Replaced, STOP};
+use crate::state_machine::layout::collection::Record;
+use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::keys::{Key, NamespaceId};
+use crate::state_machine::layout::record::{self, Life};
+use crate::state_machine::range::KeyRange;
+use crate::state_machine::refusal::StoreError;
+use crate::state_machine::store::Store;
+use crate::state_machine::store::write::{self, Content, Fate};
+
+/// Returns whether a revision has changed a collection in a way that no undo can revert. Its elements may then have moved
+/// to another key, which has the only copy.
+pub(super) fn may_have_moved_elements(
+    log: &Log<'_>,
+    scope: Scope,
+    range: KeyRange<'_>,
+) -> Result<bool, EngineError> {
+    let (revision, reader) = (scope.named(), log.reader);
+    let (mut replaced, mut has_source) = (Replaced::new(log.space.id), false);
+    log.after(revision - 1, |change| {
+        let head = change.head;
+        if head.revision > revision {
+            return STOP;
+        }
+        // The undo takes this key back to before its first change, so only that one counts.
+        let is_covered = matches!(scope, Scope::Revision(_))
+            && head.old_revision == revision
+            && range.contains(change.key);
+        let Some(old) = change.old.filter(|_| !is_covered && !head.is_expiry()) else {
+            return CONTINUE;
+        };
+        let old = replaced.read(reader, old)?;
+        let place = Key::Entry(log.space.id, change.key);
+        if record::is_brief(old) || entry::parts_id(place, old)?.is_some() {
+            let kept = log.history.kept.find(reader, revision, old)?;
+            has_source = kept.is_none_or(|it| *it.entry != *old);
+        }
+        if has_source { STOP } else { CONTINUE }
+    })?;
+    Ok(has_source)
+}
+
+/// Returns whether an undo has written this entry. Only that gives a new key an earlier revision of creation.
+pub(super) fn was_restored(current: &Found) -> bool {
+    current.head.version == 1 && current.head.create_revision < current.head.revision
+}
+
+/// Returns the kept collection and the current one, if that is newer and the two can be merged.
+pub(super) fn mergeable(
+    reader: &dyn Reader,
+    kept: &Kept,
+    current: &Found,
+) -> Result<Option<(Record, Record)>, EngineError> {
+    let old = kept.read(reader)?.collection().copied();
+    let both = old.zip(current.collection().copied());
+    let is_newer = current.head.revision > kept.revision;
+    Ok(both.filter(|(old, newer)| is_newer && merge::is_possible(old, newer)))
+}
+
+/// Gives kept parts back to a key, with a life. The plan has decided that a newer collection there is merged.
+pub(super) fn restore(
+    store: &mut Store<'_>,
+    (name, key): (&str, &Bytes),
+    (id, index): (NamespaceId, u64),
+    kept: &Kept,
+    mut life: Life,
+) -> Result<(), StoreError> {
+    let old = kept.read(&store.batch)?;
+    let (mut value, mut size) = (Bytes::copy_from_slice(old.stored_value()), old.size());
+    let mut former = Fate::Kept;
+    if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?
+        && let Some((old, newer)) = mergeable(&store.batch, kept, &current)?
+    {
+        let merged = merge::merge(store, (name, key), old, newer)?;
+        (value, size) = (merged.encode(), merged.bytes);
+        (life, former) = (current.head.life, Fate::Merged);
+    }
+    kept::take(&mut store.recorder, &mut store.cx, (id, index), kept);
+    let content = Content::RestoredParts {
+        id: kept.id,
+        size,
+        create_revision: old.head.create_revision,
+        former,
+    };
+    let put = Put::new(name, key.clone(), value);
+    write::put(store, &put, content, Some(life)).map(drop)
+}

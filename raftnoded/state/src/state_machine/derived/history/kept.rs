@@ -1,0 +1,392 @@
+//! The [`parts`] of deleted and overwritten entries, which a history keeps for an undo.
+//!
+//! Nothing is copied: the records stay under their id, and an index of the history becomes their owner. That index
+//! consists of parts, too, so clearing a history takes constant time.
+//!
+//! ```text
+//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, and then their last entry
+//! ```
+//!
+//! Kept parts have the size limit of their history once more. So they never push other changes out, however large they
+//! are. The leader proposes [`Upkeep::Release`](crate::state_machine::Upkeep::Release) for those beyond the limit or
+//! below the floor, oldest first.
+//!
+//! # Invariants
+//!
+//! - Each id has exactly one owner: something live, a record of such an index, or a mark of dropped parts.
+//! - No parts are released while a large undo runs in their namespace, because its plan counts on them.
+
+use std::ops::Bound;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    HistoryRecord,
+    large::{Spared, spare},
+    limits,
+    recorder::Recorder,
+};
+use crate::engine::{EngineError, RawKey, Reader, Slice};
+use crate::limits::{KEPT_RECORD_BYTES, LARGE_FRACTION, RELEASED_PARTS};
+use crate::state_machine::context::Context;
+use crate::state_machine::derived::parts;
+use crate::state_machine::layout::entry::{self, Found};
+use crate::state_machine::layout::keys::{Key, NamespaceId};
+use crate::state_machine::layout::large_change::large_changes;
+use crate::state_machine::layout::record::{self, scan};
+
+pub(crate) const SECTION: u8 = 9;
+
+/// The order of the index: the revision that removed some parts, and their id.
+type Position = (u64, u64);
+
+/// The part of a history's record that concerns kept parts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeptParts {
+    /// The id of the index, or 0 before the first use.
+    pub index: u64,
+    /// The size of all kept parts.
+    pub bytes: u64,
+    /// The recent revisions with large parts, in order. They do not count against the limit, and outlast a mild shortage.
+    pub spared: Vec<Spared>,
+    /// The largest revision that is no longer spared. It does not count against the limit, either.
+    largest: Option<Spared>,
+    /// No record that counts is before this one. Scans start there, because an LSM tree would otherwise walk over its own
+    /// tombstones.
+    from: Position,
+}
+
+/// The parts of one entry.
+#[derive(Clone)]
+pub(crate) struct Kept {
+    /// The revision that removed them.
+    pub revision: u64,
+    pub id: u64,
+    pub bytes: u64,
+    /// Whether an undo has copied the elements into another collection. They must not be added to that again.
+    pub is_merged: bool,
+    /// The last record of their entry. The history has earlier ones with the same id, but their elements are gone.
+    pub entry: Slice,
+}
+
+/// A change of ownership in the current log entry. It waits in the [`Recorder`], because a transaction may roll back.
+pub(super) enum Handover {
+    ToHistory(Kept),
+    FromHistory(Kept),
+}
+
+impl Kept {
+    /// Returns the parts of an entry that a revision removes, if it has any.
+    pub(crate) fn of(found: &Found, revision: u64, is_merged: bool) -> Option<Self> {
+        let records = found.collection().map_or(0, |it| it.length) + 1;
+        Some(Self {
+            revision,
+            id: found.parts_id()?,
+            bytes: found.size() + records * KEPT_RECORD_BYTES,
+            is_merged,
+            entry: Slice::clone(&found.stored),
+        })
+    }
+
+    pub(crate) fn decode(place: &[u8], stored: &[u8]) -> Result<Self, EngineError> {
+        let key = Key::decode(place)?;
+        let (revision, id) =
+            position(key).ok_or_else(|| record::corrupt(key, "it is among the kept parts"))?;
+        let ((bytes, is_merged), entry) = record::split(key, stored)?;
+        Ok(Self {
+            revision,
+            id,
+            bytes,
+            is_merged,
+            entry: entry.into(),
+        })
+    }
+
+    /// Reads their entry.
+    pub(crate) fn read(&self, reader: &dyn Reader) -> Result<Found, EngineError> {
+        Found::read(reader, Key::Entry(0, &[]), Slice::clone(&self.entry))
+    }
+
+    fn position(&self) -> Position {
+        (self.revision, self.id)
+    }
+}
+
+fn place(index: u64, (revision, id): Position) -> RawKey {
+    let rest = u128::from(revision) << 64 | u128::from(id);
+    Key::Element(index, SECTION, &rest.to_be_bytes()).encode()
+}
+
+fn position(key: Key<'_>) -> Option<Position> {
+    let Key::Element(_, SECTION, rest) = key else {
+        return None;
+    };
+    let rest = u128::from_be_bytes(rest.try_into().ok()?);
+    Some(((rest >> 64) as u64, rest as u64))
+}
+
+/// Returns the id of kept parts, if this is the place of their record in an index.
+pub(crate) fn id_in(place: &[u8]) -> Result<Option<u64>, EngineError> {
+    Ok(position(Key::decode(place)?).map(|(_, id)| id))
+}
+
+/// Returns the records of an index from a position on.
+pub(crate) fn listed(
+    reader: &dyn Reader,
+    index: u64,
+    from: Position,
+) -> impl Iterator<Item = Result<Kept, EngineError>> {
+    let [start, end] = [from, (u64::MAX, u64::MAX)].map(|it| Bound::Included(place(index, it)));
+    scan(reader, (start, end), false).map(|found| {
+        let (place, stored) = found?;
+        Kept::decode(&place, &stored)
+    })
+}
+
+impl KeptParts {
+    /// Returns the parts of an entry that a revision has replaced, if that revision has removed them and they are kept.
+    pub(crate) fn find(
+        &self,
+        reader: &dyn Reader,
+        revision: u64,
+        replaced: &[u8],
+    ) -> Result<Option<Kept>, EngineError> {
+        if self.bytes == 0 {
+            return Ok(None);
+        }
+        let Some(id) = entry::parts_id(Key::Entry(0, &[]), replaced)? else {
+            return Ok(None);
+        };
+        let place = place(self.index, (revision, id));
+        let stored = reader.get(&place)?;
+        stored.map(|it| Kept::decode(&place, &it)).transpose()
+    }
+
+    /// Returns the revisions that do not count against the limit.
+    fn exempt(&self) -> impl Iterator<Item = &Spared> {
+        self.spared.iter().chain(&self.largest)
+    }
+
+    /// Returns the size that counts against the limit.
+    pub(crate) fn counted(&self) -> u64 {
+        let exempt = self.exempt().map(|it| it.bytes);
+        exempt.fold(self.bytes, u64::saturating_sub)
+    }
+
+    /// Returns the size of the revisions that are spared.
+    pub(crate) fn spared_bytes(&self) -> u64 {
+        self.spared.iter().map(|it| it.bytes).sum()
+    }
+
+    /// Ends the exemption of the revisions that `is_over` accepts.
+    fn count(&mut self, is_over: impl Fn(&Spared) -> bool) {
+        let first = self.exempt().filter(|it| is_over(it));
+        if let Some(revision) = first.map(|it| it.revision).min() {
+            self.from = self.from.min((revision, 0));
+            self.spared.retain(|it| !is_over(it));
+            self.largest.take_if(|it| is_over(it));
+        }
+    }
+
+    pub(super) fn raise_floor(&mut self, floor: u64) {
+        self.count(|it| it.revision <= floor);
+    }
+
+    /// Stops sparing a revision. It stays exempt if it is the largest.
+    pub(super) fn unspare(&mut self, revision: u64) {
+        let Some(&ended) = self.spared.iter().find(|it| it.revision == revision) else {
+            return;
+        };
+        self.count(|it| it.revision == revision);
+        if self.largest.is_none_or(|it| it.bytes <= ended.bytes) {
+            let former = self.largest;
+            self.count(|it| Some(*it) == former);
+            self.largest = Some(ended);
+        }
+    }
+
+    /// Counts the parts that one log entry has removed. It spares them if it has a date for that.
+    fn add(&mut self, revision: u64, bytes: u64, spared_since: Option<u64>) {
+        self.bytes += bytes;
+        if let Some(known) = self.spared.iter_mut().find(|it| it.revision == revision) {
+            known.bytes += bytes;
+            return;
+        }
+        self.from = self.from.min((revision, 0));
+        if let Some(date) = spared_since {
+            let new = Spared {
+                revision,
+                date,
+                bytes,
+            };
+            if let Some(displaced) = spare(&mut self.spared, new) {
+                self.from = self.from.min((displaced.revision, 0));
+            }
+        }
+    }
+
+    fn subtract(&mut self, kept: &Kept) {
+        self.bytes = self.bytes.saturating_sub(kept.bytes);
+        let exempt = self.spared.iter_mut().chain(&mut self.largest);
+        for own in exempt.filter(|it| it.revision == kept.revision) {
+            own.bytes = own.bytes.saturating_sub(kept.bytes);
+        }
+        self.count(|it| it.bytes == 0);
+    }
+
+    /// Returns the oldest parts that count against the limit.
+    fn first_counted(&self, reader: &dyn Reader) -> Result<Option<Kept>, EngineError> {
+        let mut from = self.from;
+        while self.bytes > 0
+            && let Some(kept) = listed(reader, self.index, from).next().transpose()?
+        {
+            if self.exempt().all(|it| it.revision != kept.revision) {
+                return Ok(Some(kept));
+            }
+            from = (kept.revision + 1, 0);
+        }
+        Ok(None)
+    }
+}
+
+/// Takes parts out of the index. The caller gives them to an entry.
+pub(crate) fn take(
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
+    (id, index): (NamespaceId, u64),
+    kept: &Kept,
+) {
+    cx.batch.delete(place(index, kept.position()));
+    let handover = Handover::FromHistory(kept.clone());
+    recorder.handovers.push((id, handover));
+}
+
+/// Completes the handovers of the current log entry, after its changes were appended.
+pub(super) fn settle(recorder: &mut Recorder, cx: &mut Context<'_>) -> Result<(), EngineError> {
+    if recorder.handovers.is_empty() {
+        return Ok(());
+    }
+    let mut handovers = std::mem::take(&mut recorder.handovers);
+    handovers.sort_by_key(|(id, _)| *id);
+    // A delete must free space if that is short.
+    let may_spare = !recorder.is_short();
+    for own in handovers.chunk_by(|a, b| a.0 == b.0) {
+        let mut history = recorder.change(&cx.batch, own[0].0)?;
+        let (mut revision, mut bytes) = (0, 0);
+        for (_, handover) in own {
+            match (handover, &mut history) {
+                (Handover::ToHistory(kept), Some(history)) if history.floor < kept.revision => {
+                    store(cx, &mut history.kept, kept)?;
+                    (revision, bytes) = (kept.revision, bytes + kept.bytes);
+                }
+                (Handover::ToHistory(kept), _) => parts::store_dropped(cx, kept.id, None),
+                (Handover::FromHistory(kept), Some(history)) => history.kept.subtract(kept),
+                (Handover::FromHistory(_), None) => {}
+            }
+        }
+        if let Some(history) = history.filter(|_| bytes > 0) {
+            let is_piece = revision != cx.index;
+            let is_large = is_piece || bytes >= history.limit() / LARGE_FRACTION;
+            let spared_since = (is_large && may_spare).then_some(cx.date);
+            history.kept.add(revision, bytes, spared_since);
+        }
+    }
+    Ok(())
+}
+
+fn store(cx: &mut Context<'_>, all: &mut KeptParts, kept: &Kept) -> Result<(), EngineError> {
+    if all.index == 0 {
+        all.index = parts::next_id(&cx.batch)?;
+        parts::take_id(cx, all.index);
+    }
+    let stored = record::encode_with_tail(&(kept.bytes, kept.is_merged), &kept.entry);
+    cx.batch.put(place(all.index, kept.position()), stored);
+    Ok(())
+}
+
+/// Gives up some parts for good.
+pub(super) fn discard(
+    cx: &mut Context<'_>,
+    all: &mut KeptParts,
+    kept: &Kept,
+) -> Result<(), EngineError> {
+    cx.batch.delete(place(all.index, kept.position()));
+    all.subtract(kept);
+    let found = kept.read(&cx.batch)?;
+    parts::abandon(cx, &found)
+}
+
+/// Gives up all parts of a history, whose record the caller empties or removes.
+pub(super) fn discard_all(cx: &mut Context<'_>, all: &KeptParts) {
+    if all.index != 0 {
+        parts::store_dropped(cx, all.index, None);
+    }
+}
+
+/// Returns the next parts that must go, if at most `left` bytes may stay.
+fn next_due(
+    reader: &dyn Reader,
+    history: &HistoryRecord,
+    left: u64,
+) -> Result<Option<Kept>, EngineError> {
+    let all = &history.kept;
+    let Some(first) = all.first_counted(reader)? else {
+        return match all.largest.filter(|_| all.bytes > left) {
+            Some(it) => listed(reader, all.index, (it.revision, 0))
+                .next()
+                .transpose(),
+            None => Ok(None),
+        };
+    };
+    let is_over = all.bytes > left || all.counted() > history.limit();
+    Ok((is_over || first.revision <= history.floor).then_some(first))
+}
+
+/// Gives up the parts that are due, at most `limit` of them.
+pub(super) fn discard_due(
+    cx: &mut Context<'_>,
+    history: &mut HistoryRecord,
+    left: u64,
+    limit: usize,
+) -> Result<(), EngineError> {
+    for _ in 0..limit {
+        let Some(kept) = next_due(&cx.batch, history, left)? else {
+            break;
+        };
+        history.kept.count(|it| it.revision == kept.revision);
+        history.kept.from = kept.position();
+        discard(cx, &mut history.kept, &kept)?;
+    }
+    Ok(())
+}
+
+/// Returns whether a large undo runs in a namespace.
+pub(crate) fn is_pinned(reader: &dyn Reader, id: NamespaceId) -> Result<bool, EngineError> {
+    let running = large_changes(reader)?;
+    Ok(running.iter().any(|it| it.id == id && !it.is_delete()))
+}
+
+/// Returns whether [`release`] would give up anything.
+pub(crate) fn is_due(
+    reader: &dyn Reader,
+    (id, history): (NamespaceId, &HistoryRecord),
+    left: u64,
+) -> Result<bool, EngineError> {
+    Ok(next_due(reader, history, left)?.is_some() && !is_pinned(reader, id)?)
+}
+
+/// Gives up the parts that are beyond the limits of a history, and others until at most `left` bytes stay.
+pub(crate) fn release(
+    recorder: &mut Recorder,
+    cx: &mut Context<'_>,
+    id: NamespaceId,
+    left: u64,
+) -> Result<(), EngineError> {
+    if let Some(mut history) = limits::current(recorder, cx, id)?
+        && !is_pinned(&cx.batch, id)?
+    {
+        discard_due(cx, &mut history, left, RELEASED_PARTS)?;
+        limits::store(&mut cx.batch, id, &history);
+    }
+    Ok(())
+}
