@@ -4,7 +4,10 @@ use std::{ffi::OsStr, fs, os::unix::fs::PermissionsExt};
 
 use common::types::{Change, Consistency, Operation, Put, Txn};
 
-use crate::harness::cluster::{Cluster, Kind, Screen, wait_for};
+use crate::harness::{
+    cluster::{Cluster, Kind, Screen, wait_for},
+    resp,
+};
 
 fn open(cluster: &Cluster, arguments: &[&str]) -> Screen {
     Screen::open(&cluster.endpoints(), arguments, &Kind::default())
@@ -242,6 +245,23 @@ async fn a_key_is_put_in_a_dialog_unless_read_only() {
     assert!(!screen.text().contains("transfer"), "{}", screen.text());
     assert!(!screen.text().contains("Cancel"), "{}", screen.text());
     close(&mut screen);
+    quit(screen);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_list_comes_back() {
+    let cluster = Cluster::single(&[]).await;
+    let mut redis = resp::Client::connect(cluster.address(0));
+    redis.run("RPUSH queue first second; FLUSHDB");
+    let mut screen = open(&cluster, &[]);
+    screen.expect("leader");
+    screen.press(":ns default\rD");
+    screen.expect("queue");
+    screen.press("U");
+    screen.expect("+ recreate  queue");
+    answer(&mut screen, "\t\r");
+    screen.expect("The history has no deleted keys.");
+    assert_eq!(redis.run("LLEN queue"), "2");
     quit(screen);
 }
 

@@ -40,7 +40,7 @@ macro_rules! scripts {
         $(
             #[tokio::test]
             async fn $name() {
-                run(Path::new(FOLDER), stringify!($name)).await;
+                run(Path::new(FOLDER), stringify!($name), &[]).await;
             }
         )*
     };
@@ -58,6 +58,7 @@ scripts! {
     import: Open, 1, [];
     keys: Open, 1, [];
     namespaces: Open, 1, [];
+    queues: Open, 1, [];
     redis: Open, 3, ["--redis-databases", "default,sessions"];
     undo: Open, 1, [];
     users: Closed, 1, [];
@@ -72,7 +73,8 @@ fn names(folder: &Path) -> Vec<String> {
         .collect()
 }
 
-async fn run(folder: &Path, name: &str) {
+/// Runs a script. It does not compare a result if one of its lines has a text of `outdated`.
+async fn run(folder: &Path, name: &str, outdated: &[&str]) {
     let Some(&(_, access, count, settings)) = SCRIPTS.iter().find(|row| row.0 == name) else {
         panic!("add {name} to `scripts!`");
     };
@@ -101,6 +103,11 @@ async fn run(folder: &Path, name: &str) {
         let (place, command) = (&step.place, &step.command);
         // The comment names the place if the command never ends.
         let result = shell.transcript(&format!("# {place}\n{command}"));
+        let is_outdated = |line: &String| outdated.iter().any(|it| line.contains(it));
+        if step.expected.iter().any(is_outdated) {
+            println!("SKIPPED: {place}: the result of `{command}` is outdated");
+            continue;
+        }
         let expected = shell.expand(&step.expected);
         assert!(
             matches(&expected, &result),
@@ -114,6 +121,14 @@ async fn run(folder: &Path, name: &str) {
 mod on_request {
     use std::{env, path::PathBuf};
 
+    /// The results of 0.4 which say that the delete of a collection cannot be undone. That would be false from feature level
+    /// 4 on. Their formats remain, for a delete that the history cannot keep.
+    const OUTDATED: [&str; 3] = [
+        r#""a/jobs", so there is no undo for those"#,
+        r#"{"warning":"...\"a/jobs\"..."}"#,
+        r#""undoable":false "key":"seen""#,
+    ];
+
     /// Each script gets the cluster of today's script with the same name.
     #[tokio::test]
     #[ignore = "needs the previous release: make test-upgrade"]
@@ -123,7 +138,7 @@ mod on_request {
         let names = super::names(&folder);
         assert!(!names.is_empty(), "no scripts in {}", folder.display());
         for name in names {
-            super::run(&folder, &name).await;
+            super::run(&folder, &name, &OUTDATED).await;
         }
     }
 }

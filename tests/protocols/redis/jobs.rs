@@ -1,4 +1,4 @@
-//! Real job queues lose no job when leaders are killed, or when the cluster is full.
+//! Real job queues lose no job when leaders are killed, when the cluster is full, or when a flush is undone.
 
 use std::{collections::BTreeSet, process::Stdio, time::Duration};
 
@@ -106,6 +106,29 @@ async fn drain(name: &str, url: &str, mode: &str, jobs: usize) -> BTreeSet<usize
         .lines()
         .map(|line| line.parse().expect("number"))
         .collect()
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs Node.js, Ruby and PHP"]
+async fn workers_finish_every_job_after_a_flush_and_its_undo() {
+    const JOBS: usize = 50;
+    let mut cluster = Cluster::start(&[]).await;
+    let client = cluster.client().await;
+    for (database, name) in (1..).zip(["drain.mjs", "drain.rb", "drain.php"]) {
+        let leader = cluster.leader().await;
+        let address = cluster.address(cluster.follower().await).to_owned();
+        let url = format!("redis://{address}/{database}");
+        drain(name, &url, "add", JOBS).await;
+        let space = client.namespace(&database.to_string());
+        Client::connect(&address).run(&format!("SELECT {database}; FLUSHDB"));
+        assert_eq!(space.count("").await, Ok(0));
+        cluster.member(leader).kill();
+        cluster.leader().await;
+        assert_eq!(space.undo_prefix("").await.expect("undo").skipped, 0);
+        assert_eq!(drain(name, &url, "work", JOBS).await, (0..JOBS).collect());
+        cluster.member(leader).start();
+        cluster.settled().await;
+    }
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@
 
 pub(super) mod backup;
 pub(super) mod loss;
+mod newer;
 pub(super) mod offer;
 mod report;
 
@@ -12,6 +13,7 @@ use common::{
     Client, Error,
     client::UndoRequest,
     json::Undone,
+    protocol::Newer,
     types::{Moment, Revision, UndoPreview, UndoReply, WatchTarget},
 };
 
@@ -41,7 +43,13 @@ names another change, as `raftctl history` prints it. All keys of that revision 
 once, after confirmation. The undo is a new revision, so a second undo reverts the first. With --yes, \
 name a key, a revision, or a prefix that is not empty.
 
-If one of the keys has changed again, nothing is written and the exit code is 4.
+If one of the keys has changed again, nothing is written and the exit code is 4. --keep-newer skips such \
+keys instead, and restores the others. --merge does the same, but a list, set, sorted set, stream or \
+large hash that was created again also gets its old elements back. With --to, both options discard \
+nothing, and bring back only the keys that are missing now.
+
+A deleted or overwritten collection comes back as it was at that moment. An undo reverts no change \
+of its elements, and no rename.
 
 --to discards all changes after a moment: a duration before now, a date in UTC, or a revision. It \
 shows their number, their authors and a sample, and asks. If a key changes after that preview, \
@@ -51,13 +59,12 @@ gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-cha
 If a duration reaches back further than the namespace, the namespace counts as empty then, so the \
 undo deletes the keys. That needs the preview: with --yes, the exit code is 4.
 
-A key is skipped if its previous value would have expired or was purged. So are collections, \
-Bloom filters, and keys with a lease, which may be locks. But a KEY that you name is reverted if it \
-keeps its lease.
+A key is skipped if its previous value would have expired or was purged. So is a key with a \
+lease, which may be a lock. But a KEY that you name is reverted if it keeps its lease.
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
-changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, \
-skip_expired, skip_not_kept or skip_lock.";
+changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, merge, \
+skip_expired, skip_not_kept, skip_lock or skip_newer.";
 
 /// The arguments of `raftctl undo`.
 #[derive(clap::Args, Debug)]
@@ -78,6 +85,12 @@ pub(crate) struct Args {
     /// Revert all changes after this moment, such as 10m, '2026-11-24 17:32' or 1207
     #[arg(long, value_name = "WHEN", conflicts_with = "revision", value_parser = parse_state)]
     to: Option<Moment>,
+    /// Restore what is possible, and skip the keys that have changed again
+    #[arg(long)]
+    keep_newer: bool,
+    /// Like --keep-newer, but add the old elements to a collection that was created again
+    #[arg(long)]
+    merge: bool,
     /// Fail if a key has changed after this revision, such as that of a dry run
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     unless_changed_since: Option<Revision>,
@@ -94,6 +107,11 @@ impl Args {
             (None, None) if self.key.is_some() => Changes::Latest(None),
             (None, revision) => Changes::Revision(revision),
         }
+    }
+
+    fn newer(&self) -> Option<Newer> {
+        let keep = self.keep_newer.then_some(Newer::Keep);
+        self.merge.then_some(Newer::Merge).or(keep)
     }
 
     /// Rejects what an empty variable makes of a command. A script must not revert the writes of other clients.
@@ -135,6 +153,10 @@ impl<'a> Scope<'a> {
         Self { namespace, target }
     }
 
+    fn is_key(&self) -> bool {
+        matches!(self.target, WatchTarget::Key(_))
+    }
+
     /// Notes that the key is a folder, after a command has found no change of it.
     pub(super) async fn note_folder(&self, client: &Client, output: &Output) {
         if let WatchTarget::Key(key) = &self.target {
@@ -160,6 +182,7 @@ impl<'a> Scope<'a> {
 struct Undo<'a> {
     scope: Scope<'a>,
     changes: Changes,
+    newer: Option<Newer>,
     unchanged_since: Option<Revision>,
 }
 
@@ -169,10 +192,20 @@ impl Undo<'_> {
         let request = client
             .namespace(self.scope.namespace)
             .undo_of(self.scope.target.clone());
+        let request = match self.newer {
+            Some(Newer::Keep) => request.keep_newer(),
+            Some(Newer::Merge) => request.merge(),
+            None => request,
+        };
         match self.unchanged_since {
             Some(revision) => request.unless_changed_since(revision),
             None => request,
         }
+    }
+
+    /// Returns whether it discards the changes after a moment.
+    fn is_rollback(&self) -> bool {
+        self.changes.moment().is_some() && self.newer.is_none()
     }
 
     async fn plan(&self, client: &Client, invocation: &Invocation) -> Result<Plan, Error> {
@@ -184,6 +217,7 @@ impl Undo<'_> {
     async fn explain<T>(
         &self,
         result: Result<T, Error>,
+        client: &Client,
         invocation: &Invocation,
     ) -> Result<T, Failure> {
         match (result, self.changes.moment()) {
@@ -195,18 +229,9 @@ impl Undo<'_> {
                     "`{diff}` shows what is new; stop that writer or narrow --prefix, then preview again"
                 )))
             }
-            (Err(error @ Error::UndoConflict { undone, .. }), _)
-                if matches!(self.scope.target, WatchTarget::Prefix(_)) =>
-            {
-                let (program, name) = (&invocation.program, word(self.scope.namespace));
-                let before = format!("--revision {}", undone.saturating_sub(1));
-                let export = self.scope.command(program, "export", &before);
-                let failure = Failure::Api(error);
-                let hint = failure.hint().unwrap_or_default();
-                Err(failure.with_other_hint(&format!(
-                    "{hint}\nthis brings back only the keys that are missing now:\n  {export} | {program} import {name} --on-conflict skip"
-                )))
-            }
+            (Err(error @ Error::UndoConflict { undone, .. }), _) => Err(self
+                .advise_on_conflict(error, undone, client, invocation)
+                .await),
             (Err(error), Some(to)) => Err(backup::advise(error, &self.scope, to, invocation).await),
             (Err(error), None) => {
                 let (namespace, client) = (self.scope.namespace, invocation.client());
@@ -255,7 +280,8 @@ impl Undo<'_> {
         let diff = scope.command(&invocation.program, "diff", &from);
         let text = |style| match self.changes.moment() {
             Some(_) if changed(effects) == 0 => unchanged(effects),
-            Some(_) => report::plan_of_moment(preview, &sample, &diff, style),
+            Some(_) if self.is_rollback() => report::plan_of_moment(preview, &sample, &diff, style),
+            Some(_) => report::plan_of_missing(effects, style),
             None => report::plan_of_revision(effects, &sample, style),
         };
         if is_dry_run {
@@ -282,6 +308,9 @@ impl Undo<'_> {
         let keys = counted(changed(&preview.effects), "key");
         let undone = preview.effects.undone;
         let what = match (self.changes.moment(), self.changes.revision()) {
+            (Some(_), _) if !self.is_rollback() => {
+                format!("restores {keys} from revision {undone}")
+            }
             (Some(_), _) => format!("discards all changes after revision {undone} to {keys}"),
             (None, Some(_)) => format!("reverts what revision {undone} did to {keys}"),
             (None, None) => format!("reverts the latest change of {keys}"),
@@ -290,13 +319,19 @@ impl Undo<'_> {
     }
 
     /// Fails if the undo can change no key. Keys that already have the state of `--to` are no failure.
-    fn require_effect(&self, effects: &UndoReply, output: &Output) -> Result<(), Failure> {
+    async fn require_effect(
+        &self,
+        effects: &UndoReply,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
         if changed(effects) > 0 || (self.changes.moment().is_some() && effects.skipped == 0) {
             return Ok(());
         }
-        if output.format() != Format::Json {
+        if invocation.output.format() != Format::Json {
             report::warn_of_skips(effects);
         }
+        self.offer_merge(client, invocation).await;
         Err(nothing_restorable(effects))
     }
 
@@ -304,7 +339,9 @@ impl Undo<'_> {
         let text = || match changed(reply) {
             _ if output.is_quiet() => String::new(),
             0 => unchanged(reply),
-            _ => report::summary(reply, self.changes.moment().is_some()),
+            _ if self.is_rollback() => report::summary(reply, "back at"),
+            _ if self.changes.moment().is_some() => report::summary(reply, "from"),
+            _ => report::summary(reply, "undid"),
         };
         output.print_as(&report::record(self.scope.namespace, reply, false), text)?;
         output.flush()
@@ -318,6 +355,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let mut undo = Undo {
         scope: Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref()),
         changes: args.changes(),
+        newer: args.newer(),
         unchanged_since: args.unless_changed_since,
     };
     let client = invocation.connect().await?;
@@ -333,9 +371,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             undo.changes = Changes::After(empty);
             plan = undo.plan(&client, invocation).await;
         }
-        let plan = undo.explain(plan, invocation).await?;
+        let plan = undo.explain(plan, &client, invocation).await?;
         let effects = &plan.preview.effects;
-        undo.require_effect(effects, output)?;
+        undo.require_effect(effects, &client, invocation).await?;
         undo.changes = plan.changes;
         if changed(effects) == 0 {
             undo.scope.note_folder(&client, output).await;
@@ -349,7 +387,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         }
         if args.dry_run {
             output.remark("this was a dry run; nothing was changed");
-            if undo.changes.moment().is_some() && changed(effects) > 0 {
+            if undo.is_rollback() && changed(effects) > 0 {
                 let options = format!(
                     "--to {} --unless-changed-since {}",
                     effects.undone, effects.revision
@@ -366,8 +404,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         previewed = Some(plan.preview.effects);
     }
     let request = match &previewed {
-        Some(effects) => undo.changes.pin(undo.request(&client), effects),
-        None => undo.changes.select(undo.request(&client)),
+        // An undo that discards nothing need not fail because of a write after its preview.
+        Some(effects) if undo.is_rollback() || undo.changes.moment().is_none() => {
+            undo.changes.pin(undo.request(&client), effects)
+        }
+        _ => undo.changes.select(undo.request(&client)),
     };
 
     let prefix = undo.scope.target.prefix();
@@ -379,14 +420,17 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let evictions = client.count_evictions(&args.namespace).await;
     let reply = change.run(request, output).await;
-    let reply = undo.explain(reply, invocation).await?;
-    undo.require_effect(&reply, output)?;
+    let reply = undo.explain(reply, &client, invocation).await?;
+    undo.require_effect(&reply, &client, invocation).await?;
     undo.print(&reply, output)?;
     if output.format() != Format::Json && reply.skipped != shown_skips {
         report::warn_of_skips(&reply);
     }
     if let Some(count) = evictions.count().await {
         output.shortfall(&cluster::evictions(&args.namespace, count));
+    }
+    if reply.skipped > 0 {
+        undo.offer_merge(&client, invocation).await;
     }
     if changed(&reply) > 0 {
         let (scope, prefix) = (undo.scope.clone(), prefix.clone());
@@ -407,7 +451,8 @@ fn unchanged(reply: &UndoReply) -> String {
 fn failure(error: Error, revision: Option<Revision>) -> Failure {
     match error {
         Error::ValueNotKept { .. } => Failure::Api(error).with_other_hint(
-            "nothing was changed; name a key or --prefix to revert the other keys",
+            "nothing was changed; name a key or --prefix to revert the other keys, \
+             or rename a collection back and add --keep-newer to restore what it has replaced",
         ),
         error => Failure::of_change(error, revision),
     }

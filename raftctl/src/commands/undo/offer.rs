@@ -107,6 +107,7 @@ impl Written<'_> {
         let undo = Undo {
             scope,
             changes,
+            newer: None,
             unchanged_since: None,
         };
         let not_kept = "this cannot be undone: the history could not keep it".to_owned();

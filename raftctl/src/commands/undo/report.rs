@@ -38,7 +38,10 @@ pub(super) fn warn_of_skips(reply: &UndoReply) {
         let reason = match effect {
             UndoEffect::SkipExpired => "its previous value would have expired",
             UndoEffect::SkipLock => "it belongs to a lease, as a lock does",
-            _ => "its previous value was purged, or it is or was a collection or a sketch",
+            UndoEffect::SkipNewer => "it has changed again",
+            _ => {
+                "its previous contents are not kept, or it has a collection or a sketch that an undo must not remove"
+            }
         };
         let key = quote(key);
         output::warning(&format!("key {key} is skipped: {reason}"));
@@ -195,15 +198,7 @@ pub(super) fn plan_of_revision(plan: &UndoReply, sample: &Sample, style: Style) 
     let user = user.map_or_else(String::new, |user| format!(" by {user}"));
     let (undone, time) = (plan.undone, date_in_seconds(plan.at_ms));
     let mut text = format!("To undo revision {undone}, made{user} at {time}:\n");
-    let keys = plan.keys.iter().filter(|(_, effect)| !effect.is_skip());
-    let keys: Vec<Record> = keys.take(PREVIEW_LINES).map(key).collect();
-    text += &Table::default().part(&keys, style);
-    let more = changed(plan).saturating_sub(keys.len() as u64);
-    if more > 0 {
-        let (restored, deleted) = (grouped(plan.restored), grouped(plan.deleted));
-        let more = counted(more, "more key");
-        text += &format!("and {more}: {restored} to restore and {deleted} to delete in all\n");
-    }
+    text += &changed_keys(plan, style);
     text.extend(
         sample
             .values()
@@ -212,12 +207,30 @@ pub(super) fn plan_of_revision(plan: &UndoReply, sample: &Sample, style: Style) 
     text
 }
 
-pub(super) fn summary(reply: &UndoReply, is_to: bool) -> String {
+/// Returns the plan of an undo that only brings back what is missing since a moment.
+pub(super) fn plan_of_missing(plan: &UndoReply, style: Style) -> String {
+    let keys = changed_keys(plan, style);
+    format!("To restore from revision {}:\n{keys}", plan.undone)
+}
+
+fn changed_keys(plan: &UndoReply, style: Style) -> String {
+    let keys = plan.keys.iter().filter(|(_, effect)| !effect.is_skip());
+    let keys: Vec<Record> = keys.take(PREVIEW_LINES).map(key).collect();
+    let mut text = Table::default().part(&keys, style);
+    let more = changed(plan).saturating_sub(keys.len() as u64);
+    if more > 0 {
+        let (restored, deleted) = (grouped(plan.restored), grouped(plan.deleted));
+        let more = counted(more, "more key");
+        text += &format!("and {more}: {restored} to restore and {deleted} to delete in all\n");
+    }
+    text
+}
+
+pub(super) fn summary(reply: &UndoReply, verb: &str) -> String {
     let counts: String = undo::summary(reply)
         .map(|(name, count)| format!("  {name} {}", grouped(count)))
         .collect();
     let (undone, revision) = (reply.undone, reply.revision);
-    let verb = if is_to { "back at" } else { "undid" };
     format!("OK  {verb} revision {undone}{counts}  revision {revision}\n")
 }
 

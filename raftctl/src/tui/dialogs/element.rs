@@ -56,7 +56,7 @@ fn effect(_: &Dashboard, _: &Dialog, subject: &Subject) -> Preview {
     if subject.kind == CollectionKind::List {
         effect += "\nIf the list has this value several times, the first one is deleted.";
     }
-    let warning = "! This cannot be undone: no history keeps a collection.";
+    let warning = "! This cannot be undone: no history keeps single elements.";
     (effect, warning.to_owned())
 }
 
