@@ -232,6 +232,10 @@ bench-repair: setup-rocksdb ## Measure the repair of a damaged member, and the r
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::repair::$(BENCH_ONLY)
 
+bench-replay: setup-rocksdb ## Compare the replay of a kept log with the cluster that wrote it (BENCH_SECONDS, BENCH_SUBJECTS)
+	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	$(BENCHMARK) benchmarks::replay::
+
 bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill caches and bitmaps (BENCH_ONLY=caches)
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)

@@ -9,6 +9,7 @@ mod instructions;
 mod large;
 mod leader;
 mod repair;
+mod replay;
 mod setup;
 mod throughput;
 

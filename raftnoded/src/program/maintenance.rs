@@ -5,23 +5,21 @@
 
 use std::{
     fmt::Write as _,
-    io::{self, BufWriter, IsTerminal},
+    io::{self, BufWriter, IsTerminal, Write},
     net::ToSocketAddrs,
     path::Path,
-    time::UNIX_EPOCH,
 };
 
-use bytesize::ByteSize;
 use clap::Args;
-use common::json::time::date_in_seconds;
 use tokio::runtime::Builder;
 
 use super::{
     offline::{
-        Bump, Choice, Folder, Recovery, Source, extract, init, init_beyond, remember, restore,
-        resume_recovery, salvage, salvage_backup,
+        Bump, Found, Recovery, Source, Wanted, extract, init, init_beyond, remember,
+        require_target, restore, resume_recovery, salvage, salvage_backup,
     },
     print,
+    source::SourceArguments,
 };
 use crate::{
     config::{Config, Options, host_name, invalid, remembered},
@@ -53,12 +51,15 @@ ones, and watchers must read again. Leases keep their remaining time, which star
 Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
+If the schedule keeps the log, --latest and --before replay it. A large state then needs room in $TMPDIR.
+
 A backup that exceeds --max-memory needs --store rocksdb. One from a pipe needs disk space for a second copy.
 
 With a URL, give the credentials in the environment, as for `raftctl backup schedule`.";
 
 const EXTRACT_DETAILS: &str = "\
-Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR. \
+Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR, and \
+the replay of a log needs it for all namespaces. \
 Expired keys are omitted, and other keys have their remaining TTL. Keys of a lease get its TTL, because leases \
 belong to the old cluster.
 
@@ -76,43 +77,6 @@ If several members survive, look at each, and recover the one whose last log ent
 among those the highest index. Then let the others join with new data directories.";
 
 #[derive(Args)]
-pub(super) struct SourceArguments {
-    /// File from `raftctl snapshot save`, - for stdin, or the URL of a backup. With --latest or --before, the
-    /// URL of a backup schedule
-    #[arg(value_name = "FILE|URL")]
-    place: String,
-
-    /// Use the newest backup below the URL
-    #[arg(long, group = "choice")]
-    latest: bool,
-
-    /// Use the newest backup that began before this time in UTC, such as 2026-01-31T12:00:00
-    #[arg(long, group = "choice", value_name = "TIME", value_parser = parse_date)]
-    before: Option<u64>,
-}
-
-impl SourceArguments {
-    fn find(&self) -> Result<Source, Failure> {
-        let latest = self.latest.then_some(Choice::Latest);
-        Source::find(&self.place, self.before.map(Choice::Before).or(latest))
-    }
-}
-
-/// Parses a date. Returns milliseconds since 1970.
-fn parse_date(text: &str) -> Result<u64, String> {
-    let full = match text.len() {
-        10 => format!("{text}T00:00:00"),
-        _ => text.to_owned(),
-    };
-    let date = humantime::parse_rfc3339_weak(&full);
-    let since = date
-        .ok()
-        .and_then(|date| date.duration_since(UNIX_EPOCH).ok());
-    let millis = since.and_then(|since| u64::try_from(since.as_millis()).ok());
-    millis.ok_or_else(|| "not a time, such as 2026-01-31T12:00:00 or 2026-01-31".to_owned())
-}
-
-#[derive(Args)]
 #[command(after_help = EXTRACT_DETAILS)]
 pub(super) struct ExtractArguments {
     #[command(flatten)]
@@ -121,6 +85,9 @@ pub(super) struct ExtractArguments {
     /// Namespace to print
     #[arg(long, value_name = "NS")]
     namespace: String,
+    /// Print its settings, too; `raftctl import` creates the namespace with them
+    #[arg(long)]
+    settings: bool,
     /// Skip the damaged parts of a backup, instead of refusing it
     #[arg(long)]
     salvage: bool,
@@ -132,7 +99,7 @@ pub(super) struct RestoreArguments {
     #[command(flatten)]
     source: SourceArguments,
 
-    /// List the backups below the URL, and do nothing else
+    /// List the backups and the restorable periods below the URL
     #[arg(long, group = "choice")]
     pub(super) list: bool,
 
@@ -330,31 +297,37 @@ pub(super) fn run_init(
 }
 
 pub(super) fn run_extract(arguments: &ExtractArguments) -> Result<(), Failure> {
-    let (source, namespace) = (&arguments.source, &arguments.namespace);
+    let source = &arguments.source;
+    let wanted = Wanted {
+        namespace: &arguments.namespace,
+        has_settings: arguments.settings,
+    };
     let mut output = BufWriter::new(io::stdout().lock());
     let path = Path::new(&source.place);
     // A data directory may also hold backups.
     let is_data_dir = ["identity.toml", "wal"]
         .iter()
         .any(|name| path.join(name).exists());
-    if !source.latest && source.before.is_none() && is_data_dir {
-        return salvage(path, namespace, &mut output);
+    if source.choice().is_none() && is_data_dir {
+        return salvage(path, wanted, &mut output);
     }
+    let found = source.find(&|_| Ok(()))?;
+    let _ = io::stderr().write_all(describe_replay(&found).as_bytes());
     if arguments.salvage {
-        return salvage_backup(&source.find()?, namespace, &mut output);
+        return salvage_backup(&found.source, wanted, &mut output);
     }
-    extract(&source.find()?, namespace, &mut output)
+    extract(&found.source, wanted, &mut output)
 }
 
-/// Prints the backups below a URL.
+/// Returns a line with the end of the replay, if there was one.
+fn describe_replay(found: &Found) -> String {
+    let line = found.reached.map(|it| format!("the replay reached {it}\n"));
+    line.unwrap_or_default()
+}
+
+/// Prints the backups and the periods below a URL.
 pub(super) fn list(arguments: &RestoreArguments) -> Result<(), Failure> {
-    let folder = Folder::list(&arguments.source.place)?;
-    let mut text = String::new();
-    for (url, file) in folder.backups() {
-        let (date, size) = (date_in_seconds(file.date), ByteSize(file.bytes).to_string());
-        let _ = writeln!(text, "{date}  {size:>10}  {url}");
-    }
-    print(&text);
+    print(&arguments.source.list()?);
     Ok(())
 }
 
@@ -364,13 +337,16 @@ pub(super) fn run_restore(
     config: &Config,
 ) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
-    let (source, authority) = (arguments.source.find()?, given_authority(config)?);
+    let (store, authority) = (config.store.unwrap_or_default(), given_authority(config)?);
+    let check = |base: &Source| require_target(base, &config.data_dir, store);
+    let found = arguments.source.find(&check)?;
+    print(&describe_replay(&found));
     let bump = Bump::now(arguments.bump_revision);
     let restored = restore(
-        &source,
+        &found.source,
         &config.data_dir,
         name,
-        config.store.unwrap_or_default(),
+        store,
         config.max_memory.0,
         bump,
     )?;

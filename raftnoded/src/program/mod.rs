@@ -11,6 +11,7 @@ mod output;
 #[cfg(feature = "failpoints")]
 #[doc(hidden)]
 pub mod simulated;
+mod source;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},

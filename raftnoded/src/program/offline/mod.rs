@@ -32,8 +32,12 @@
 //! - Only the data directory must be writable. It may be a mount point.
 //! - Files that root creates belong to the owner of the directory.
 
+mod choice;
 mod extract;
+mod folder;
+mod limit;
 mod recovery;
+mod replay;
 mod revision;
 mod salvage;
 mod scratch;
@@ -42,11 +46,14 @@ mod swap;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use extract::extract;
+pub(crate) use choice::{Choice, Found, Search};
+pub(crate) use extract::{Wanted, extract};
+pub(crate) use folder::Folder;
+pub(crate) use limit::Limit;
 pub(crate) use recovery::Recovery;
 pub(crate) use revision::Bump;
 pub(crate) use salvage::{salvage, salvage_backup};
-pub(crate) use source::{Choice, Folder, Source};
+pub(crate) use source::Source;
 pub(crate) use swap::resume_recovery;
 
 use std::{
@@ -293,23 +300,8 @@ pub(crate) fn restore(
     max_memory: u64,
     bump: Bump,
 ) -> Result<Restored, Failure> {
-    // The volume of a container may be the only place for the backup.
+    require_target(source, data_dir, store)?;
     let backup = source.entry_in(data_dir);
-    let is_expected = |name: &OsStr| name == DRAFT || Some(name) == backup.as_deref();
-    match is_vacant(data_dir, is_expected) {
-        Ok(true) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(Failure::io("read", data_dir)(error)),
-        Ok(false) => {
-            let message = format!(
-                "{} is not empty, and a restore makes a new data directory; name one that does not \
-                 exist, or move the files in this one away",
-                data_dir.display()
-            );
-            return Err(Failure::new(DATA, message));
-        }
-    }
-    open::check_store(store)?;
     let buffered = source.buffered(data_dir)?;
     let source = buffered.as_ref().unwrap_or(source);
     let verified = state_machine::verify(source.open()?);
@@ -361,6 +353,31 @@ pub(crate) fn restore(
         closed: plan.closed,
         may_fall,
     })
+}
+
+/// Fails unless a backup can be restored into this directory and store. It does not read the backup.
+pub(crate) fn require_target(
+    source: &Source,
+    data_dir: &Path,
+    store: Store,
+) -> Result<(), Failure> {
+    // The volume of a container may be the only place for the backup.
+    let backup = source.entry_in(data_dir);
+    let is_expected = |name: &OsStr| name == DRAFT || Some(name) == backup.as_deref();
+    match is_vacant(data_dir, is_expected) {
+        Ok(true) => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(Failure::io("read", data_dir)(error)),
+        Ok(false) => {
+            let message = format!(
+                "{} is not empty, and a restore makes a new data directory; name one that does not \
+                 exist, or move the files in this one away",
+                data_dir.display()
+            );
+            return Err(Failure::new(DATA, message));
+        }
+    }
+    open::check_store(store)
 }
 
 /// Fails if the memory store cannot hold a backup. That of a full cluster may exceed the limit a little.

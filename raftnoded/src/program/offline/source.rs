@@ -1,39 +1,25 @@
-//! The source of a backup: a file, a pipe, or external storage.
+//! The source of a backup: a file, a pipe, external storage, or a replayed log.
 
 use std::{
-    cmp::Reverse,
-    collections::BTreeMap,
     ffi::{OsStr, OsString},
     fmt,
     fs::{self, File},
-    io::{self, BufReader, IsTerminal, Read, Seek, Write},
+    io::{self, BufReader, Cursor, IsTerminal, Read, Seek, Write},
     os::unix::fs::FileTypeExt,
     path::{self, Path, PathBuf},
-    time::Duration,
+    sync::Arc,
 };
 
-use common::{json::time::date_in_seconds, types::BackupFile};
 use tokio::runtime::Runtime;
 use tokio_util::io::SyncIoBridge;
 
-use super::{BUFFER, rejected, unreadable};
+use super::{BUFFER, folder::Folder, rejected, scratch::Scratch, unreadable};
 use crate::{
-    backup::{Folders, Storage, StorageError, is_cluster},
+    backup::{Storage, StorageError},
     data_dir::compat,
     process::failure::{DATA, Failure, SETTINGS},
+    state_machine::{self, FormatError, SnapshotError, SnapshotWriter},
 };
-
-/// How long a failed request to the storage is repeated.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Which backup of a folder is wanted.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Choice {
-    /// The one with the highest revision, whatever its date.
-    Latest,
-    /// The last one that began before a date, in milliseconds since 1970.
-    Before(u64),
-}
 
 /// A backup.
 pub(crate) enum Source {
@@ -49,7 +35,15 @@ pub(crate) enum Source {
         url: String,
         storage: Storage,
         name: String,
-        runtime: Runtime,
+        runtime: Arc<Runtime>,
+    },
+    /// The state that a base and its log have given.
+    Replayed {
+        /// The URL of the base.
+        base: String,
+        revision: u64,
+        cluster_id: u128,
+        scratch: Scratch,
     },
 }
 
@@ -59,6 +53,7 @@ impl fmt::Display for Source {
             Self::File(path) => path.display().fmt(f),
             Self::Input => f.write_str("standard input"),
             Self::Piped(name, _) | Self::Stored { url: name, .. } => f.write_str(name),
+            Self::Replayed { revision, .. } => write!(f, "the state of revision {revision}"),
         }
     }
 }
@@ -70,46 +65,39 @@ impl From<&Path> for Source {
 }
 
 impl Source {
-    /// Finds a backup. `place` is a path, a URL or `-`. With a `choice`, it is a folder.
-    pub(crate) fn find(place: &str, choice: Option<Choice>) -> Result<Self, Failure> {
+    /// Finds one backup. `place` is a path, a URL or `-`.
+    pub(crate) fn find(place: &str) -> Result<Self, Failure> {
         if place == "-" {
-            let message = match choice {
-                Some(_) => "standard input has one backup; omit --latest and --before",
-                None if io::stdin().is_terminal() => {
-                    "standard input is a terminal; name a file, or pipe a backup into this command"
-                }
-                None => return Ok(Self::Input),
+            let message =
+                "standard input is a terminal; name a file, or pipe a backup into this command";
+            return match io::stdin().is_terminal() {
+                true => Err(Failure::new(SETTINGS, message)),
+                false => Ok(Self::Input),
             };
-            return Err(Failure::new(SETTINGS, message));
         }
-        let is_folder = !place.contains("://") && Path::new(place).is_dir();
-        if !place.contains("://") && !is_folder && choice.is_none() {
+        if !place.contains("://") && !Path::new(place).is_dir() {
             return Ok(Self::File(place.into()));
         }
-        let (folder, name) = match choice {
-            None => match place.rsplit_once('/') {
-                Some((folder, name)) if name.ends_with(".snap") => {
-                    (Folder::open(folder)?, name.to_owned())
-                }
-                _ => {
-                    let message =
-                        format!("{place} is a folder; add --latest, --before TIME or --list");
-                    return Err(Failure::new(SETTINGS, message));
-                }
-            },
-            Some(choice) => {
-                let folder = Folder::list(place)?;
-                let path = folder.choose(choice)?;
-                (folder, path)
+        match place.rsplit_once('/') {
+            Some((folder, name)) if name.ends_with(".snap") => {
+                Ok(Folder::open(folder)?.source(name))
             }
-        };
-        let (below, name) = name.rsplit_once('/').unwrap_or(("", &name));
-        Ok(Self::Stored {
-            url: folder.url_of(below, name),
-            storage: folder.storage.folder(below),
-            name: name.to_owned(),
-            runtime: folder.runtime,
-        })
+            _ => {
+                let message = format!("{place} is a folder; add --latest, --before TIME or --list");
+                Err(Failure::new(SETTINGS, message))
+            }
+        }
+    }
+
+    /// Reads the date of the state. Returns `None` if it has none, or if its start is damaged. Each other reader reports
+    /// that damage.
+    pub(super) fn date(&self) -> Result<Option<u64>, Failure> {
+        match state_machine::date_of_snapshot(self.open()?) {
+            Err(SnapshotError::Format(error @ FormatError::Io { .. })) => {
+                Err(rejected(error, self))
+            }
+            date => Ok(date.unwrap_or_default()),
+        }
     }
 
     /// Copies a pipe to a file without a name, so that it can be opened twice. Returns `None` for other sources.
@@ -121,7 +109,9 @@ impl Source {
         match self {
             Self::Input => {}
             Self::File(path) if is_pipe(path) => {}
-            Self::File(_) | Self::Piped(..) | Self::Stored { .. } => return Ok(None),
+            Self::File(_) | Self::Piped(..) | Self::Stored { .. } | Self::Replayed { .. } => {
+                return Ok(None);
+            }
         }
         let data_dir = path::absolute(data_dir).map_err(Failure::io("find", data_dir))?;
         let existing = data_dir.ancestors().find(|it| it.exists());
@@ -138,7 +128,9 @@ impl Source {
         let path = match self {
             Self::File(path) => path,
             Self::Input | Self::Piped(..) => return None,
-            Self::Stored { url, .. } => Path::new(url.strip_prefix("file://")?),
+            Self::Stored { url, .. } | Self::Replayed { base: url, .. } => {
+                Path::new(url.strip_prefix("file://")?)
+            }
         };
         let path = fs::canonicalize(path).ok()?;
         let below = path.strip_prefix(fs::canonicalize(directory).ok()?).ok()?;
@@ -174,7 +166,30 @@ impl Source {
                 let handle = runtime.handle().clone();
                 Ok(Box::new(SyncIoBridge::new_with_handle(file, handle)))
             }
+            Self::Replayed {
+                cluster_id,
+                scratch,
+                ..
+            } => {
+                let writer = SnapshotWriter::new(scratch.engine.bulk_snapshot(), *cluster_id);
+                let writer = writer.map_err(|error| rejected(error, self))?;
+                Ok(Box::new(Encoding(writer.for_backup(), Cursor::default())))
+            }
         }
+    }
+}
+
+/// The stream of a state, and the rest of its current chunk.
+struct Encoding(SnapshotWriter, Cursor<Vec<u8>>);
+
+impl Read for Encoding {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Self(writer, chunk) = self;
+        if chunk.position() == chunk.get_ref().len() as u64 {
+            let next = writer.next_chunk().map_err(io::Error::other)?;
+            *chunk = Cursor::new(next.unwrap_or_default());
+        }
+        chunk.read(buffer)
     }
 }
 
@@ -191,99 +206,6 @@ impl<R: Read> Read for Copying<'_, R> {
     }
 }
 
-/// A folder with backups, and the folders in it.
-pub(crate) struct Folder {
-    url: String,
-    storage: Storage,
-    runtime: Runtime,
-    /// Newest first, each with its folder.
-    files: Vec<(String, BackupFile)>,
-}
-
-impl Folder {
-    fn open(place: &str) -> Result<Self, Failure> {
-        let url = match place.contains("://") {
-            true => place.trim_end_matches('/').to_owned(),
-            false => {
-                let path = fs::canonicalize(place);
-                let path = path.map_err(Failure::io("find", Path::new(place)))?;
-                format!("file://{}", path.display())
-            }
-        };
-        // The thread that waits for a file does not run its requests.
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .enable_all()
-            .build();
-        let storage = Storage::open(&url, Folders::Any, RETRY_TIMEOUT);
-        Ok(Self {
-            storage: storage.map_err(|error| Failure::new(SETTINGS, error))?,
-            runtime: runtime.map_err(|error| Failure::new(1, error))?,
-            files: Vec::new(),
-            url,
-        })
-    }
-
-    /// Reads the list of the backups.
-    pub(crate) fn list(place: &str) -> Result<Self, Failure> {
-        let mut folder = Self::open(place)?;
-        let listed = folder.runtime.block_on(folder.storage.search());
-        folder.files = listed.map_err(|error| unusable(&folder.url, &error))?;
-        Ok(folder)
-    }
-
-    /// Returns the URL of each backup, newest first.
-    pub(crate) fn backups(&self) -> impl Iterator<Item = (String, &BackupFile)> {
-        let files = self.files.iter();
-        files.map(|(folder, file)| (self.url_of(folder, &file.name), file))
-    }
-
-    /// Returns the path of a backup. All schedules of a cluster save the same data, but the folder may have
-    /// backups of several clusters.
-    fn choose(&self, choice: Choice) -> Result<String, Failure> {
-        let mut files: Vec<_> = self.files.iter().collect();
-        if let Choice::Before(date) = choice {
-            files.retain(|(_, file)| file.date < date);
-            files.sort_by_key(|(_, file)| Reverse(file.date));
-        }
-        let mut newest = BTreeMap::new();
-        for (folder, file) in files {
-            let cluster = folder.split('/').find(|name| is_cluster(name));
-            newest.entry(cluster).or_insert((folder, file));
-        }
-        if newest.len() == 1
-            && let Some((_, (folder, file))) = newest.pop_first()
-        {
-            return Ok(format!("{folder}/{}", file.name));
-        }
-        let message = match newest.len() {
-            0 => format!("{} has no such backup; --list shows all", self.url),
-            _ => {
-                let clusters = newest.into_iter().map(|(cluster, (_, file))| {
-                    let cluster = cluster.unwrap_or_default();
-                    format!(
-                        "{}/{cluster} (newest: {})",
-                        self.url,
-                        date_in_seconds(file.date)
-                    )
-                });
-                let clusters: Vec<String> = clusters.collect();
-                format!(
-                    "{} has backups of several clusters; name the folder of one: {}",
-                    self.url,
-                    clusters.join(", ")
-                )
-            }
-        };
-        Err(Failure::new(DATA, message))
-    }
-
-    fn url_of(&self, folder: &str, name: &str) -> String {
-        let separator = if folder.is_empty() { "" } else { "/" };
-        format!("{}{separator}{folder}/{name}", self.url)
-    }
-}
-
-fn unusable(url: &str, error: &StorageError) -> Failure {
+pub(super) fn unusable(url: &str, error: &StorageError) -> Failure {
     Failure::new(DATA, format!("cannot read {url}: {error}"))
 }

@@ -9,7 +9,7 @@ use crate::{
     engine::Engine,
     raft::{
         storage::{
-            log::{LogStore, damaged::DamagedLog},
+            log::{LogStore, RawEntry, damaged::DamagedLog},
             machine::{self, DecodedEntry},
         },
         types::{LogId, position},
@@ -72,6 +72,15 @@ pub async fn salvage(log: &mut LogStore, engine: &dyn Engine) -> io::Result<Salv
             .map(|(id, info)| info.to_member(*id, voters.contains(id)))
             .collect(),
     })
+}
+
+/// Applies entries of a backup, up to the first that this program cannot decode. Returns their number. Blocks.
+pub fn apply_stored(engine: &dyn Engine, entries: &[RawEntry]) -> io::Result<usize> {
+    let decode = |entry: &RawEntry| entry.clone().decode().and_then(DecodedEntry::new).ok();
+    let steps = Vec::from_iter(entries.iter().map_while(decode));
+    let count = steps.len();
+    machine::apply(engine, steps, &AtomicU64::default())?;
+    Ok(count)
 }
 
 /// Visits the readable commands after the base of a log, committed or not. Blocks.

@@ -69,6 +69,19 @@ pub(crate) fn jumps(reader: &dyn Reader) -> Result<Vec<Jump>, EngineError> {
     Ok(shifts(reader)?.jumps)
 }
 
+/// Returns the revision of the first known jump back over a date. The cluster has passed that date before it.
+pub fn jump_back_over(reader: &dyn Reader, date: u64) -> Result<Option<u64>, EngineError> {
+    // A jump forward may have skipped the date.
+    let mut start = 0;
+    for jump in jumps(reader)? {
+        if jump.to < date && (start..=jump.from).contains(&date) {
+            return Ok(Some(jump.revision));
+        }
+        start = jump.to;
+    }
+    Ok(None)
+}
+
 fn are_apart(date: u64, other: u64) -> bool {
     Duration::from_millis(date.abs_diff(other)) > MAX_CLOCK_SKEW
 }

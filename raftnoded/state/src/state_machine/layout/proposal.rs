@@ -211,6 +211,12 @@ pub fn level_of(encoded: &[u8]) -> FeatureLevel {
     version.saturating_sub(FIRST_COMMAND_VERSION)
 }
 
+/// Returns the date of an encoded entry.
+pub fn date_of(encoded: &[u8]) -> Option<u64> {
+    let frame = encoded.first_chunk::<FRAME>()?;
+    frame.last_chunk().copied().map(u64::from_le_bytes)
+}
+
 fn encode_head(level: FeatureLevel, head: &Head, more: usize) -> Vec<u8> {
     const SMALL_FIELDS: usize = 96;
     let mut buffer = Vec::with_capacity(SMALL_FIELDS + more);

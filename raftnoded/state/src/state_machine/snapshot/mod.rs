@@ -30,7 +30,7 @@ use crate::state_machine::commands::schedule;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals::{SUPPORTED_LEVEL, applied, membership};
 use crate::state_machine::layout::keys::Key;
-use crate::state_machine::layout::record;
+use crate::state_machine::layout::{record, time::Epoch};
 pub use common::snapshot::{FormatError, Header, Summary};
 pub use excerpt::Excerpt;
 pub use writer::SnapshotWriter;
@@ -124,6 +124,27 @@ pub fn level_of_snapshot(stream: impl Read) -> Result<FeatureLevel, SnapshotErro
         }
     }
     Ok(0)
+}
+
+/// Returns the date of the state in a snapshot, unless its level has none. It reads only the first records.
+///
+/// # Errors
+/// [`SnapshotError`]
+pub fn date_of_snapshot(stream: impl Read) -> Result<Option<u64>, SnapshotError> {
+    let mut clock = 0;
+    for found in read(stream)? {
+        let (place, value) = found?;
+        let key = Key::decode(&place)?;
+        if key == Key::Clock {
+            clock = record::decode(key, &value)?;
+        }
+        match key.cmp(&Key::Epoch) {
+            Ordering::Less => {}
+            Ordering::Equal => return Ok(Some(record::decode::<Epoch>(key, &value)?.date(clock))),
+            Ordering::Greater => break,
+        }
+    }
+    Ok(None)
 }
 
 /// Replaces the content of `engine` with a snapshot, durably. If `expected_cluster` is given, the

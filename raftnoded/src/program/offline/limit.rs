@@ -1,0 +1,60 @@
+//! The end of what a restore may contain.
+
+use std::fmt;
+
+use common::json::time;
+
+use crate::limits::DATE_JITTER_MS;
+
+/// The first moment that is not wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Limit {
+    /// In milliseconds since 1970.
+    Date(u64),
+    Revision(u64),
+}
+
+impl Limit {
+    /// Returns whether a log entry is wanted.
+    pub(super) fn admits(self, entry: Mark) -> bool {
+        match self {
+            Self::Date(date) => entry.date < date,
+            Self::Revision(revision) => entry.revision < revision,
+        }
+    }
+
+    /// Returns whether all of a state is wanted. Its date may be a little earlier than that of its last entry.
+    pub(super) fn admits_state(self, state: Mark) -> bool {
+        let date = state.date.saturating_add(DATE_JITTER_MS);
+        self.admits(Mark { date, ..state })
+    }
+
+    /// Returns whether this revision is known to be the last wanted one.
+    pub(super) fn follows(self, revision: u64) -> bool {
+        self == Self::Revision(revision.saturating_add(1))
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Date(date) if date % 1000 == 0 => f.write_str(&time::date_in_seconds(date)),
+            Self::Date(date) => f.write_str(&time::date(date)),
+            Self::Revision(revision) => write!(f, "revision {revision}"),
+        }
+    }
+}
+
+/// The revision and the date of a state or a log entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Mark {
+    pub(super) revision: u64,
+    pub(super) date: u64,
+}
+
+impl fmt::Display for Mark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let date = time::date_in_seconds(self.date);
+        write!(f, "revision {} of {date}", self.revision)
+    }
+}
