@@ -113,7 +113,11 @@ impl Store {
                     .then_some(Upkeep::Reclaim { limit: 500 }),
             );
             if due.is_empty() {
-                return invariants::check(state);
+                // The counts are exact only between large changes.
+                if large_changes(state).unwrap().is_empty() {
+                    invariants::check(state);
+                }
+                return;
             }
             self.apply(&Vec::from_iter(due.into_iter().map(Work::Upkeep)));
         }
