@@ -102,8 +102,7 @@ const PAGES: &[(&str, &str, &str)] = &[
         "name data_dir store config listen ca max_memory",
         "raftnoded restore monday.snap --data-dir restored --name n1\n\
          raftnoded restore s3://backups/raftnode --list\n\
-         raftnoded restore s3://backups/raftnode --latest --name n1\n\
-         raftnoded restore s3://backups/raftnode --before 2026-01-31T12:00:00",
+         raftnoded restore s3://backups/raftnode --latest --name n1",
     ),
     (
         "extract",

@@ -51,9 +51,8 @@ ones, and watchers must read again. Leases keep their remaining time, which star
 Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
-If the schedule keeps the log, --latest and --before replay it. A large state then needs room in $TMPDIR.
-
-A backup that exceeds --max-memory needs --store rocksdb. One from a pipe needs disk space for a second copy.
+A backup that exceeds --max-memory needs --store rocksdb. One from a pipe needs disk space for a second copy. \
+--latest and --before replay a kept log, for which a large state needs room in $TMPDIR.
 
 With a URL, give the credentials in the environment, as for `raftctl backup schedule`.";
 
@@ -99,7 +98,7 @@ pub(super) struct RestoreArguments {
     #[command(flatten)]
     source: SourceArguments,
 
-    /// List the backups and the restorable periods below the URL
+    /// List the backups and periods below the URL
     #[arg(long, group = "choice")]
     pub(super) list: bool,
 
