@@ -119,7 +119,7 @@ async fn workers_finish_every_job_after_a_flush_and_its_undo() {
         let address = cluster.address(cluster.follower().await).to_owned();
         let url = format!("redis://{address}/{database}");
         drain(name, &url, "add", JOBS).await;
-        let space = client.namespace(&database.to_string());
+        let space = client.namespace(database.to_string());
         Client::connect(&address).run(&format!("SELECT {database}; FLUSHDB"));
         assert_eq!(space.count("").await, Ok(0));
         cluster.member(leader).kill();
