@@ -143,7 +143,7 @@ pub enum Reverted {
     AfterBeside(Moment, Newer),
 }
 
-/// What an undo does with a newer key.
+/// The policy of an undo for keys that have changed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Newer {
     Keep,

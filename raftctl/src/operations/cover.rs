@@ -22,7 +22,7 @@ use crate::{
 /// How long the cluster or the storage may take to reply. The user waits.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What the scheduled backups have of a namespace.
+/// The backup coverage of a namespace.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Cover {
     NoSchedule,

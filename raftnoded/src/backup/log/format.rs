@@ -110,7 +110,7 @@ impl LogContent {
     /// Decodes and checks a file.
     ///
     /// # Errors
-    /// What is wrong with the file, without its name.
+    /// If the file is invalid. The message does not include its name.
     pub(crate) fn decode(file: &LogFile, bytes: &[u8]) -> Result<Self, String> {
         let describe = |error: FormatError| error.to_string();
         let not_a_log = || "it is not a log file".to_owned();

@@ -1,4 +1,4 @@
-//! What the files of a schedule can restore, as far as their names tell.
+//! Derives the restorable periods of a schedule from the names of its files.
 
 use common::types::{BackupFile, RestorablePeriod};
 

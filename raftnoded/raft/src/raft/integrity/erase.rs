@@ -76,7 +76,7 @@ struct Progress {
     waited: Duration,
 }
 
-/// What a pass and the upload of the log to a backup know about each other.
+/// The state that erasing shares with the upload of the log.
 #[derive(Default)]
 struct Upload {
     /// The first entry that a backup lacks, if this member uploads any.

@@ -41,7 +41,7 @@ pub enum Content<'a> {
         value_size: Option<u64>,
         /// The former bytes of a bitmap that has changed, as [spans](history::patch).
         overwritten: &'a [u8],
-        /// What happens to other parts that it replaces.
+        /// The disposal of the parts that it replaces.
         former: Fate,
     },
     /// The record of parts that a history has kept. Its undo has passed the quotas as a whole.
@@ -54,7 +54,7 @@ pub enum Content<'a> {
     },
 }
 
-/// What happens to the parts of an entry that is removed or replaced.
+/// The ways to dispose of the parts of a removed or replaced entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
     /// The history keeps them, if it can.

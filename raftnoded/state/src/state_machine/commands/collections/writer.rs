@@ -83,7 +83,7 @@ pub(crate) struct Writer<'a, 'b> {
     pub class: Class,
     /// See [`Content::Parts`].
     pub overwritten: Vec<u8>,
-    /// What happens to the parts that the key had.
+    /// The disposal of the previous parts of the key.
     former: Fate,
 }
 
