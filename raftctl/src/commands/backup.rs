@@ -223,14 +223,20 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         output.shortfall(&format!("the log was not listed: {error}"));
         Vec::new()
     });
-    if periods.is_empty() {
-        return output.table(files.iter().map(file));
-    }
     // The names of the files show neither a foreign log nor a failing upload.
     let logs = tokio::time::timeout(LEADER_TIMEOUT, invocation.client().kept_logs()).await;
     let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
-    if let Some(problem) = log_of(&logs, name).and_then(|log| log.problem.as_ref()) {
+    let log = log_of(&logs, name);
+    if let Some(problem) = log.and_then(|log| log.problem.as_ref()) {
         output.shortfall(problem);
+    }
+    if files.is_empty() && log.is_some() && output.format() == Format::Table {
+        output.note(&format!(
+            "{name} has no backup yet; `raftctl backup schedule ls` shows its progress"
+        ));
+    }
+    if periods.is_empty() {
+        return output.table(files.iter().map(file));
     }
     output.table(files.iter().map(|backup| {
         let period = period_of(&periods, backup);
@@ -243,10 +249,12 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         output.flush()?;
         for it in &periods {
             let (from, to) = (date_in_seconds(it.from_date), date_in_seconds(it.to_date));
+            let span = match from == to {
+                true => format!("revision from {} to {}", it.from_revision, it.to_revision),
+                false => format!("moment from {from} to {to}"),
+            };
             let bytes = size(it.log_bytes);
-            output.note(&format!(
-                "any moment from {from} to {to} can be restored, with {bytes} of log"
-            ));
+            output.note(&format!("any {span} can be restored, with {bytes} of log"));
         }
     }
     Ok(())

@@ -7,13 +7,12 @@ use std::{ops::Range, time::Duration};
 
 use common::{
     Client, Error,
-    client::Route,
     json::time::date_in_seconds,
     types::{BackupFile, Grant, ListSchedules, RestorablePeriod, Revision, Schedule, WhoAmI},
 };
 use futures::future::join_all;
-use tokio::time::timeout;
 
+use super::stored::{Folder, is_base};
 use crate::{
     cluster,
     output::{Failure, shell::word},
@@ -104,7 +103,8 @@ impl Cover {
         };
         let name = word(namespace);
         Some(format!(
-            "raftnoded extract {source} --namespace {name} --settings | {program} import {name} --on-conflict skip"
+            "raftnoded extract {source} --namespace {name} --settings | {program} import {name} --on-conflict skip \
+             --fail-if-empty"
         ))
     }
 
@@ -138,45 +138,14 @@ async fn search(client: &Client, life: &Range<Revision>) -> Result<Cover, Error>
     };
     let covers = schedules.iter().map(async |info| {
         let schedule = &info.schedule;
-        let log = logs.iter().find(|log| log.schedule == schedule.name);
-        let url = schedule.settings.url.trim_end_matches('/');
-        let folder = Folder {
-            schedule: &schedule.name,
-            url: [url, &survey.cluster_id, &schedule.name].join("/"),
-            is_shipping: !schedule.paused && log.is_some_and(|log| log.problem.is_none()),
-        };
-        match list(client, survey.route_to(leader), &schedule.name).await {
+        let folder = Folder::new(schedule, &logs, &survey.cluster_id);
+        match folder.list(client, survey.route_to(leader), PATIENCE).await {
             Ok((files, periods)) => folder.cover(&files, &periods, life),
             Err(reason) => Cover::Unknown(reason, folder.guess(schedule, life)),
         }
     });
     let best = join_all(covers).await.into_iter().max_by_key(Cover::rank);
     Ok(best.unwrap_or(Cover::Missing))
-}
-
-async fn list(
-    client: &Client,
-    route: Route,
-    schedule: &str,
-) -> Result<(Vec<BackupFile>, Vec<RestorablePeriod>), String> {
-    // The requests must outlast the timeout, whose message is clearer.
-    let files = client.list_backups_from(route.clone(), schedule, 2 * PATIENCE);
-    let periods = client.list_periods_from(route, schedule, 2 * PATIENCE);
-    let both = futures::future::try_join(files, periods);
-    match timeout(PATIENCE, both).await {
-        Ok(listed) => listed.map_err(|error| Failure::from(error).cause()),
-        Err(_) => Err(format!(
-            "the storage of schedule {schedule} has not replied in time"
-        )),
-    }
-}
-
-/// The place of a schedule in its storage.
-struct Folder<'a> {
-    schedule: &'a str,
-    url: String,
-    /// Whether the leader uploads its log, and reports no problem.
-    is_shipping: bool,
 }
 
 impl Folder<'_> {
@@ -222,17 +191,8 @@ impl Folder<'_> {
     }
 
     fn file(&self, file: &BackupFile) -> Source {
-        Source::File(format!("{}/{}", self.url, file.name))
+        Source::File(self.url_of(file))
     }
-}
-
-/// Returns whether a log can continue a backup.
-fn is_base(file: &BackupFile) -> bool {
-    let mut parts = file.name.split('.');
-    parts.any(|part| {
-        part.strip_prefix("base-")
-            .is_some_and(|hash| hash.len() == 8)
-    })
 }
 
 #[cfg(test)]
@@ -245,7 +205,7 @@ mod tests {
             name: name.to_owned(),
             date: 0,
             revision,
-            member: String::new(),
+            member: "n".to_owned(),
             bytes: 0,
         });
         let periods = periods.iter().map(|&revisions| {
@@ -274,10 +234,11 @@ mod tests {
 
     #[test]
     fn only_a_log_that_continues_a_base_reaches_the_delete() {
-        let base = [("a.base-000000ab.snap", 5)];
+        let base = [("a-r5-n.base-000000ab.snap", 5)];
         assert_eq!(source(true, &base, &[]).unwrap(), "url --before 50");
         assert_eq!(source(true, &[("a", 20)], &[]).unwrap(), "url/a");
-        assert_eq!(source(true, &[("a.base-000000ab.snap", 50)], &[]), None);
+        let late = [("a-r50-n.base-000000ab.snap", 50)];
+        assert_eq!(source(true, &late, &[]), None);
         assert_eq!(source(false, &base, &[(5, 30)]).unwrap(), "url --before 31");
         assert_eq!(source(false, &base, &[(5, 70)]).unwrap(), "url --before 50");
     }

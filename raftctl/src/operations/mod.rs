@@ -3,4 +3,5 @@
 pub(crate) mod cover;
 pub(crate) mod export;
 pub(crate) mod state;
+pub(crate) mod stored;
 pub(crate) mod undo;

@@ -3,18 +3,28 @@
 use std::{
     fmt::Write as _,
     io::{self, Write},
-    time::UNIX_EPOCH,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use bytesize::ByteSize;
 use clap::Args;
-use common::json::time::date_in_seconds;
+use common::{
+    json::time::{date_in_seconds, parse_past},
+    types::Moment,
+};
 
 use super::offline::{Choice, Folder, Found, Limit, Search, Source};
-use crate::process::{
-    failure::{Failure, SETTINGS},
-    shell,
+use crate::{
+    backup,
+    limits::MAX_CLOCK_SKEW,
+    process::{
+        failure::{Failure, SETTINGS},
+        shell,
+    },
 };
+
+/// How long to wait for the upload of a revision. A leader uploads its log every 10 seconds.
+const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Args)]
 pub(super) struct SourceArguments {
@@ -55,10 +65,12 @@ impl SourceArguments {
         let search = Search {
             choice,
             command,
+            patience: PATIENCE,
             check,
         };
         let found = search.run(&Folder::open(&self.place)?)?;
-        for warning in &found.warnings {
+        let future = self.before.and_then(|it| in_future(it, backup::now()));
+        for warning in found.warnings.iter().chain(&future) {
             let _ = writeln!(io::stderr(), "warning: {warning}");
         }
         Ok(found)
@@ -94,6 +106,20 @@ impl SourceArguments {
     }
 }
 
+/// Returns a warning if a limit has not come yet. East of Greenwich, that is often a local time.
+fn in_future(limit: Limit, now: u64) -> Option<String> {
+    let Limit::Date(date) = limit else {
+        return None;
+    };
+    (Duration::from_millis(date.saturating_sub(now)) > MAX_CLOCK_SKEW).then(|| {
+        format!(
+            "{limit} is in the future, so this is the newest state, and it may have the change that you want to \
+             leave out. Times are in UTC, where it is now {}; a local time needs an offset, such as +09:00",
+            date_in_seconds(now)
+        )
+    })
+}
+
 /// Returns the command with these arguments, except `--latest`, `--before` and the secret `--token`.
 fn without_choice(mut words: impl Iterator<Item = String>) -> String {
     let mut kept = vec!["raftnoded".to_owned()];
@@ -113,6 +139,10 @@ fn parse_limit(text: &str) -> Result<Limit, String> {
     if let Ok(revision) = text.parse() {
         return Ok(Limit::Revision(revision));
     }
+    if let Ok(Moment::Date(date)) = parse_past(text) {
+        return Ok(Limit::Date(date));
+    }
+    // Earlier releases have accepted all that this parser does.
     let full = match text.len() {
         10 => format!("{text}T00:00:00"),
         _ => text.to_owned(),
@@ -122,7 +152,7 @@ fn parse_limit(text: &str) -> Result<Limit, String> {
         .ok()
         .and_then(|date| date.duration_since(UNIX_EPOCH).ok());
     let millis = since.and_then(|since| u64::try_from(since.as_millis()).ok());
-    let expected = "not a time, such as 2026-01-31T12:00:00 or 2026-01-31, and not a revision";
+    let expected = "not a time, such as 2026-01-31T12:00:00 in UTC or 2026-01-31T21:00:00+09:00, and not a revision";
     millis.map(Limit::Date).ok_or_else(|| expected.to_owned())
 }
 
@@ -139,6 +169,16 @@ mod tests {
         assert_eq!(parse_limit("1970-01-02"), Ok(Limit::Date(86_400_000)));
         assert_eq!(parse_limit("1970-01-01 00:00:02"), Ok(Limit::Date(2000)));
         assert!(parse_limit("10m").is_err());
+    }
+
+    #[test]
+    fn a_local_time_gets_a_warning_unless_it_has_its_offset() {
+        let warning = |text| in_future(parse_limit(text).unwrap(), 60_000);
+        assert!(warning("1970-01-01 09:00:02").unwrap().contains("in UTC"));
+        assert_eq!(warning("1970-01-01 09:00:02+09:00"), None);
+        assert_eq!(warning("1234567890"), None);
+        let exact = parse_limit("1970-01-01T09:00:02.5+09:00");
+        assert_eq!(exact, Ok(Limit::Date(2500)));
     }
 
     #[test]

@@ -293,10 +293,22 @@ impl Control for Allowed {
             let name = file.as_deref().unwrap_or("any backup");
             failed(format!("the schedule {schedule} does not have {name}"))
         })?;
-        let verified = verify(&storage, &file.name).await;
-        let (_, summary) = verified.map_err(|error| failed(format!("{}: {error}", file.name)))?;
-        let log = stored_log::verify(&storage, replica.cluster_id, &files, &file).await;
-        log.map_err(failed)?;
+        let verified = match verify(&storage, &file.name).await {
+            Ok((_, summary)) => stored_log::verify(&storage, replica.cluster_id, &files, &file)
+                .await
+                .map(|()| summary),
+            Err(error) => Err(format!("{}: {error}", file.name)),
+        };
+        let summary = match verified {
+            Ok(summary) => summary,
+            Err(reason) => {
+                let replaced = self
+                    .0
+                    .service
+                    .replace_base(&schedule, &files, &file, reason);
+                return Err(failed(replaced.await));
+            }
+        };
         Ok(VerifyBackupReply {
             file,
             records: summary.records,

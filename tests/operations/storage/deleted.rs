@@ -1,4 +1,4 @@
-//! `ns delete` says whether a backup has the namespace, and prints the way back.
+//! `ns delete` says whether a backup has the namespace, and prints the way back. So does an undo that lacks a history.
 
 use std::{env, fs, process::Command};
 
@@ -13,10 +13,14 @@ use crate::harness::cluster::{
 fn follow(deleted: &Run, cluster: &Cluster) -> Run {
     let printed = deleted.stderr.split_once("to bring it back: ");
     let (_, command) = printed.unwrap_or_else(|| panic!("{deleted:?}"));
+    paste(command, cluster)
+}
+
+fn paste(command: &str, cluster: &Cluster) -> Run {
     let programs = program("raftctl").with_file_name("");
     let path = format!("{}:{}", programs.display(), env::var("PATH").expect("PATH"));
     let mut shell = Command::new("bash");
-    shell.args(["-o", "pipefail", "-c", command]).env_clear();
+    shell.args(["-c", command]).env_clear();
     shell.env("PATH", path);
     finish(shell.env("RAFTCTL_ENDPOINTS", cluster.address(0)), None)
 }
@@ -73,6 +77,8 @@ async fn a_delete_names_only_a_backup_that_has_the_namespace() {
     ok(&raftctl, &["put", "my shop", "k", "v"]);
     ok(&raftctl, &["backup", "run", "nightly"]);
     fs::remove_dir_all(&shared).expect("folder");
+    let failed = follow(&deleted, &cluster);
+    assert!(failed.code == 1 && failed.stdout.is_empty(), "{failed:?}");
     let said = delete().stderr;
     assert!(!said.contains("nightly has"), "{said}");
 }
@@ -93,19 +99,38 @@ async fn a_kept_log_brings_a_namespace_back_with_its_last_write() {
     })
     .await;
     ok(&raftctl, &["ns", "create", "shop", "--default-ttl", "1h"]);
-    ok(&raftctl, &["put", "shop", "old", "1"]);
-    ok(&raftctl, &["put", "shop", "last", "2"]);
+    let shop = client.namespace("shop");
+    let first = shop
+        .put("old", "1")
+        .await
+        .expect("put")
+        .revision
+        .to_string();
+    ok(&raftctl, &["put", "shop", "old", "2"]);
+    let refused = raftctl.run(&["undo", "shop", "--to", &first, "--yes"]);
+    ok(&raftctl, &["put", "shop", "last", "3"]);
     let direct = cluster.direct(0).await;
     let before = contents(&direct, "shop", Consistency::default()).await;
 
     let deleted = ok(&raftctl, &["ns", "delete", "shop", "--yes"]);
-    // Until the upload, the command must fail rather than bring back an earlier state.
-    wait_for("the log is stored", async || {
-        (follow(&deleted, &cluster).code == 0).then_some(())
-    })
-    .await;
+    // The command waits for the upload.
+    let restored = follow(&deleted, &cluster);
+    assert_eq!(restored.code, 0, "{restored:?}");
     let after = contents(&direct, "shop", Consistency::default()).await;
     assert_eq!(after, before);
     let described = ok(&raftctl, &["ns", "describe", "shop", "-o", "json"]);
     assert_eq!(described.objects()[0]["default_ttl_ms"], 3_600_000);
+
+    let mut hint = refused.stderr.lines();
+    let copy = hint.find_map(|line| Some(&line[line.find("raftnoded extract")?..]));
+    let copied = paste(copy.unwrap_or_else(|| panic!("{refused:?}")), &cluster);
+    let old = raftctl.run(&["get", "shop-restored", "old"]);
+    assert_eq!(old.text().trim(), "1", "{copied:?}");
+
+    // The last upload is recent, so only the pause stores this write.
+    let next = shop.put("paused", "4").await.expect("put").revision + 1;
+    ok(&raftctl, &["backup", "schedule", "pause", "nightly"]);
+    let extract = format!("raftnoded extract {url} --before {next} --namespace shop");
+    let extracted = paste(&extract, &cluster);
+    assert!(extracted.text().contains("paused"), "{extracted:?}");
 }

@@ -259,15 +259,22 @@ async fn old_log_is_verified_and_deleted_with_its_base() {
         let list = ok(&raftctl, &["backup", "ls", "nightly", "-o", "json"]);
         list.objects().len()
     };
-    keep_log(&cluster, &url, &["--keep-log", "1h", "--keep-last", "1"]).await;
+    let (_, base) = keep_log(&cluster, &url, &["--keep-log", "1h", "--keep-last", "1"]).await;
     await_stored(&cluster, put(&client, "a").await).await;
     let oldest = log_files(&cluster, shared.path()).await.remove(0);
     ok(&raftctl, &["backup", "verify", "nightly"]);
     let newest = log_files(&cluster, shared.path()).await.pop();
-    fs::write(newest.expect("file"), "damaged").expect("the file is replaced");
+    fs::write(newest.expect("file"), [0; 200]).expect("the file is replaced");
     let damaged = raftctl.run(&["backup", "verify", "nightly"]);
-    assert!(damaged.stderr.contains("only up to log/"), "{damaged:?}");
-    run();
+    assert!(
+        damaged.stderr.contains("only up to revision"),
+        "{damaged:?}"
+    );
+    wait_for("a new base follows the damage", async || {
+        (schedule(&client).await?.schedule.last?.file != base).then_some(())
+    })
+    .await;
+    ok(&raftctl, &["backup", "verify", "nightly"]);
     run();
     assert_eq!(count(), 3, "the bases of the last hour stay");
 

@@ -98,6 +98,9 @@ pub(crate) struct Args {
         hide_possible_values = true
     )]
     on_conflict: OnConflict,
+    /// Fail if the source has no keys and no settings, as after an error in a pipe
+    #[arg(long)]
+    fail_if_empty: bool,
     /// Maximum number of keys per transaction
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
@@ -278,6 +281,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     output.done(&record)?;
     output.flush()?;
+    if import.has_settings && !import.existing.is_empty() {
+        output.shortfall(&settings::incomplete(&args.namespace, &import.existing));
+    }
     if let Some(count) = evictions.count().await {
         output.shortfall(&cluster::evictions(&args.namespace, count));
     }

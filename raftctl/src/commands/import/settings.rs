@@ -3,6 +3,7 @@
 //! The quotas are set after the last key. A namespace may exceed them, because they can be lowered at any time, and a
 //! collection takes more room while it is loaded.
 
+use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode,
     json::export::Settings,
@@ -14,7 +15,7 @@ use super::Invocation;
 use crate::{
     cluster,
     commands::ns::{change::is_over_limits, compare},
-    output::{Exit, Failure, shell::word},
+    output::{Exit, Failure, shell::word, text::quote},
 };
 
 /// A namespace that an import has created, and that lacks its quotas yet.
@@ -159,6 +160,17 @@ impl Created {
             ));
         }
     }
+}
+
+/// Returns the warning for a namespace that has not returned whole, because some of its keys exist.
+pub(super) fn incomplete(name: &str, existing: &[Bytes]) -> String {
+    let keys = Vec::from_iter(existing.iter().map(quote)).join(", ");
+    // A name has at most 64 characters.
+    let copy = word(format!("{name:.55}-restored"));
+    format!(
+        "keys that exist keep their contents, such as {keys}; to get those of the export, import it again \
+         as namespace {copy}"
+    )
 }
 
 fn without_quotas(name: &str, settings: &Settings) -> Configure {

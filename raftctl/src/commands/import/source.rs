@@ -204,6 +204,7 @@ impl Source {
             events,
             thread,
             is_empty: true,
+            fails_if_empty: args.fail_if_empty,
         }
     }
 }
@@ -225,6 +226,7 @@ pub(super) struct Reader {
     events: Receiver<Event>,
     thread: JoinHandle<Result<(), Failure>>,
     is_empty: bool,
+    fails_if_empty: bool,
 }
 
 impl Reader {
@@ -251,6 +253,10 @@ impl Reader {
             }
         }
         (&mut self.thread).await??;
+        if self.is_empty && self.fails_if_empty && self.settings.is_none() {
+            let failure = Failure::new(Exit::ERROR, "invalid_input", "there is nothing to import");
+            return Err(failure.with_hint("the command that has produced it may have failed"));
+        }
         if self.is_empty {
             let text = format!("{} has no keys to import", self.name);
             self.bar.suspend(|| warning(&text));

@@ -36,6 +36,9 @@ use crate::{
 /// After this long without a reply, the user learns why nothing happens.
 const SILENCE: Duration = Duration::from_secs(5);
 
+/// The most skipped keys that a warning names.
+const NAMED_KEYS: usize = 5;
+
 /// An import and its progress.
 pub(super) struct Import<'a> {
     client: &'a Client,
@@ -56,6 +59,10 @@ pub(super) struct Import<'a> {
     pub(super) created_namespace: bool,
     /// The namespace, if it was created with the settings of an export.
     pub(super) configured: Option<Created>,
+    /// Whether the source has the settings of a namespace.
+    pub(super) has_settings: bool,
+    /// The first keys that were skipped because they exist.
+    pub(super) existing: Vec<Bytes>,
     /// False once the cluster has refused the type of a value.
     stores_types: bool,
     target: Target,
@@ -103,6 +110,8 @@ impl<'a> Import<'a> {
             is_change_in_doubt: false,
             created_namespace: false,
             configured: None,
+            has_settings: false,
+            existing: Vec::new(),
             stores_types: true,
             target: reader.target.clone(),
             skipped_filter: None,
@@ -152,6 +161,7 @@ impl<'a> Import<'a> {
         let Some(settings) = reader.settings.take() else {
             return Ok(());
         };
+        self.has_settings = true;
         if settings.etcd {
             self.target.etcd.get_or_insert_default();
         }
@@ -236,7 +246,9 @@ impl<'a> Import<'a> {
             {
                 return Ok(Some(items.swap_remove(first)));
             }
-            self.skipped += exists.iter().filter(|exists| **exists).count() as u64;
+            for (item, _) in items.iter().zip(&exists).filter(|(_, exists)| **exists) {
+                self.skip(item);
+            }
             let mut exists = exists.into_iter();
             items.retain(|_| exists.next() != Some(true));
         }
@@ -377,7 +389,7 @@ impl<'a> Import<'a> {
                 if self.on_conflict != OnConflict::Skip {
                     return Ok(Some(item.clone()));
                 }
-                self.skipped += 1;
+                self.skip(item);
                 self.skipped_filter = Some(item.key.clone());
                 self.remains = None;
                 Ok(None)
@@ -442,10 +454,18 @@ impl<'a> Import<'a> {
         match revision {
             Some(_) => (self.revision, self.imported) = (revision, self.imported + 1),
             None if self.on_conflict != OnConflict::Skip => return Ok(Some(item.clone())),
-            None if part.is_last => self.skipped += 1,
+            None if part.is_last => self.skip(item),
             None => self.unfinished = Some(Unfinished::Skipped),
         }
         Ok(None)
+    }
+
+    /// Counts a key that exists.
+    fn skip(&mut self, item: &Item) {
+        self.skipped += 1;
+        if self.existing.len() < NAMED_KEYS {
+            self.existing.push(item.key.clone());
+        }
     }
 
     async fn exists(&self, key: &Bytes) -> Result<bool, Error> {

@@ -4,14 +4,17 @@ use std::time::{Duration, SystemTime};
 
 use common::{
     Error,
-    json::time::date_in_seconds,
-    types::{BackupFile, ListSchedules, Moment, ScheduleInfo, WatchTarget},
+    json::time::{self, date_in_seconds},
+    types::{
+        BackupFile, ListSchedules, Moment, RestorablePeriod, Revision, ScheduleInfo, WatchTarget,
+    },
 };
 use futures::future::join_all;
 
 use super::{Invocation, Scope};
 use crate::{
     connection::creation,
+    operations::stored::{Folder, is_base},
     output::{
         Failure,
         shell::{option, word},
@@ -47,10 +50,28 @@ pub(crate) async fn advise(
         .read(ListSchedules, Default::default())
         .await;
     let schedules = schedules.unwrap_or_default();
-    let last = last_before(moment, &schedules, invocation).await;
-    let (found, file) = match (last, schedules.first()) {
-        (Some((url, file)), _) => {
-            let (date, revision) = (date_in_seconds(file.date), file.revision);
+    let stored = search(moment, &schedules, invocation).await;
+    let (found, source) = match (stored, schedules.first()) {
+        (
+            Some(Stored::Log {
+                schedule,
+                url,
+                before,
+            }),
+            _,
+        ) => (
+            format!("backup schedule {schedule} has that state in its log"),
+            format!("{} --before {before}", word(url)),
+        ),
+        (
+            Some(Stored::Backup {
+                revision,
+                date,
+                url,
+            }),
+            _,
+        ) => {
+            let date = date_in_seconds(date);
             (
                 format!("the last backup before that is from {date} (revision {revision})"),
                 word(url),
@@ -96,16 +117,33 @@ pub(crate) async fn advise(
     };
     Failure::Api(error).with_other_hint(&format!(
         "{found}\nthis copies its keys into a new namespace:\n  \
-         raftnoded extract {file} --namespace {name} | {program} import {copy}\n{next}{nearest}"
+         raftnoded extract {source} --namespace {name} | {program} import {copy}\n{next}{nearest}"
     ))
 }
 
-/// Returns the last scheduled backup up to a moment, with its URL.
-async fn last_before(
+/// What a schedule has of a moment. The greatest is the best.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stored {
+    /// The last backup before it.
+    Backup {
+        revision: Revision,
+        date: u64,
+        url: String,
+    },
+    /// A log that reaches it, and the value for `--before`.
+    Log {
+        schedule: String,
+        url: String,
+        before: String,
+    },
+}
+
+/// Returns the best that the schedules have of a moment.
+async fn search(
     moment: Moment,
     schedules: &[ScheduleInfo],
     invocation: &Invocation,
-) -> Option<(String, BackupFile)> {
+) -> Option<Stored> {
     if schedules.is_empty() {
         return None;
     }
@@ -115,25 +153,103 @@ async fn last_before(
     };
     let (client, cluster) = (invocation.client(), invocation.look(&[]).await.ok()?);
     let leader = cluster.leader.as_ref()?;
-    let last = async |ScheduleInfo { schedule, .. }: &ScheduleInfo| {
-        let files =
-            client.list_backups_from(cluster.route_to(leader), &schedule.name, STORAGE_TIMEOUT);
-        let earlier = files.await.ok()?.into_iter().filter(|file| match moment {
-            Moment::Revision(revision) => file.revision <= revision,
-            // The date in a name is rounded down to a second.
-            Moment::Date(date) => file.date.saturating_add(1000) <= date,
-            _ => false,
-        });
-        let file = earlier.max_by_key(|file| file.revision)?;
-        let url = schedule.settings.url.trim_end_matches('/');
-        Some((
-            [url, &cluster.cluster_id, &schedule.name, &file.name].join("/"),
-            file,
-        ))
+    let logs = client.kept_logs().await.unwrap_or_default();
+    let found = schedules.iter().map(async |info| {
+        let folder = Folder::new(&info.schedule, &logs, &cluster.cluster_id);
+        let listed = folder.list(&client, cluster.route_to(leader), STORAGE_TIMEOUT);
+        let (files, periods) = listed.await.ok()?;
+        choose(&folder, &files, &periods, moment)
+    });
+    join_all(found).await.into_iter().flatten().max()
+}
+
+fn choose(
+    folder: &Folder<'_>,
+    files: &[BackupFile],
+    periods: &[RestorablePeriod],
+    moment: Moment,
+) -> Option<Stored> {
+    let is_earlier = |revision: Revision, date: u64| match moment {
+        Moment::Revision(wanted) => revision <= wanted,
+        // The date in a name is rounded down to a second.
+        Moment::Date(wanted) => date.saturating_add(1000) <= wanted,
+        _ => false,
     };
-    let found = join_all(schedules.iter().map(last)).await;
-    found
-        .into_iter()
-        .flatten()
-        .max_by_key(|(_, file)| file.revision)
+    let is_reached = |period: &RestorablePeriod| match moment {
+        Moment::Revision(wanted) => wanted <= period.to_revision,
+        Moment::Date(wanted) => wanted < period.to_date,
+        _ => false,
+    };
+    let before = match moment {
+        Moment::Revision(wanted) => wanted.saturating_add(1).to_string(),
+        Moment::Date(wanted) => time::date(wanted.saturating_add(1)),
+        _ => return None,
+    };
+    let is_stored = periods
+        .iter()
+        .any(|it| is_earlier(it.from_revision, it.from_date) && is_reached(it));
+    let continued = files.iter().find(|it| folder.is_shipping && is_base(it));
+    if is_stored || continued.is_some_and(|it| is_earlier(it.revision, it.date)) {
+        return Some(Stored::Log {
+            schedule: folder.schedule.to_owned(),
+            url: folder.url.clone(),
+            before,
+        });
+    }
+    let earlier = files.iter().filter(|it| is_earlier(it.revision, it.date));
+    let file = earlier.max_by_key(|it| it.revision)?;
+    Some(Stored::Backup {
+        revision: file.revision,
+        date: file.date,
+        url: folder.url_of(file),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the source for a moment. The bases have the revisions 10 and 50, and the log ends at 30. Each revision
+    /// takes a second.
+    fn source(is_shipping: bool, moment: Moment) -> Option<String> {
+        let files = [50, 10].map(|revision| BackupFile {
+            name: format!("a-r{revision}-n.base-000000ab.snap"),
+            date: revision * 1000,
+            revision,
+            member: "n".to_owned(),
+            bytes: 0,
+        });
+        let mut period = RestorablePeriod::default();
+        (period.from_revision, period.from_date) = (10, 10_000);
+        (period.to_revision, period.to_date) = (30, 30_000);
+        let folder = Folder {
+            schedule: "s",
+            url: "url".to_owned(),
+            is_shipping,
+        };
+        Some(match choose(&folder, &files, &[period], moment)? {
+            Stored::Backup { revision, .. } => format!("backup {revision}"),
+            Stored::Log { before, .. } => before,
+        })
+    }
+
+    #[test]
+    fn only_a_log_that_reaches_the_moment_is_advised() {
+        for (is_shipping, moment, expected) in [
+            (true, Moment::Revision(9), None),
+            (false, Moment::Revision(30), Some("31")),
+            (true, Moment::Revision(31), Some("backup 10")),
+            (true, Moment::Revision(60), Some("61")),
+            (false, Moment::Revision(60), Some("backup 50")),
+            (true, Moment::Date(10_500), None),
+            (true, Moment::Date(20_000), Some("1970-01-01T00:00:20.001Z")),
+            (true, Moment::Date(40_000), Some("backup 10")),
+        ] {
+            assert_eq!(
+                source(is_shipping, moment).as_deref(),
+                expected,
+                "{moment:?}"
+            );
+        }
+    }
 }

@@ -18,6 +18,9 @@ pub(crate) use periods::{chain, periods};
 /// The name of the folder, in that of the schedule.
 pub(crate) const FOLDER: &str = "log";
 
+/// No log file is smaller. The header, one block and the trailer of its stream take more.
+pub(crate) const MIN_BYTES: u64 = 64;
+
 /// A file with adjacent log entries, as its name describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LogFile {
@@ -36,6 +39,11 @@ impl LogFile {
     pub(crate) fn name(&self) -> String {
         let (first, date, hash) = (self.first, utc(self.date).format(DATE), self.hash);
         format!("{}-from{first}-{date}-{hash:08x}.log", prefix(self.last))
+    }
+
+    /// Returns whether its size alone shows that it is damaged. A file system may leave an empty file after a crash.
+    pub(crate) fn is_truncated(&self) -> bool {
+        self.bytes < MIN_BYTES
     }
 
     /// Parses a [`name`](Self::name). Returns `None` for all other files.

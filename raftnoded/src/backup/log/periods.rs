@@ -6,10 +6,10 @@ use super::LogFile;
 use crate::backup::is_base;
 
 /// Returns the files that continue a revision without a gap, in order. Each ends after the one before it, and may
-/// overlap it. `log` is sorted by the first index.
+/// overlap it. A truncated file counts as missing. `log` is sorted by the first index.
 pub(crate) fn chain(log: &[LogFile], revision: u64) -> Vec<&LogFile> {
     let (mut chain, mut reached) = (Vec::new(), revision);
-    for file in log {
+    for file in log.iter().filter(|file| !file.is_truncated()) {
         if file.first > reached.saturating_add(1) {
             break;
         }
@@ -47,9 +47,9 @@ pub(crate) fn periods(backups: &[BackupFile], log: &[LogFile]) -> Vec<Restorable
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::{Kind, file_name, parse_file_name};
+    use crate::backup::{Kind, file_name, log::MIN_BYTES, parse_file_name};
 
-    /// Returns the revisions of the periods. Backups with odd revisions are plain.
+    /// Returns the revisions of the periods. Backups with odd revisions are plain, and a file that ends at 99 is empty.
     fn reach(backups: &[u64], log: &[(u64, u64)]) -> Vec<(u64, u64)> {
         let backups = backups.iter().map(|&revision| {
             let kind = [Kind::Base(None), Kind::Plain][revision as usize % 2];
@@ -60,7 +60,7 @@ mod tests {
             last,
             date: 0,
             hash: 0,
-            bytes: 1,
+            bytes: if last == 99 { 0 } else { MIN_BYTES },
         });
         let periods = periods(&Vec::from_iter(backups), &Vec::from_iter(log));
         Vec::from_iter(periods.iter().map(|it| (it.from_revision, it.to_revision)))
@@ -73,6 +73,7 @@ mod tests {
         assert_eq!(reach(&[44, 20, 10], &log), [(44, 59), (10, 29)]);
         assert_eq!(reach(&[4], &log), [(4, 29)]);
         assert_eq!(reach(&[60, 38, 2], &log), []);
+        assert_eq!(reach(&[10], &[(5, 19), (20, 99), (100, 109)]), [(10, 19)]);
     }
 
     #[test]

@@ -8,7 +8,13 @@
 //! - If the storage should have a later state that is wanted, the search fails, and names the last good one.
 //! - No log is replayed on a plain backup, or on the base of another schedule.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    io::{self, Write},
+    thread,
+    time::{Duration, Instant},
+};
 
 use common::{json::time::date_in_seconds, types::BackupFile};
 
@@ -22,6 +28,12 @@ use crate::{
     backup::{is_base, log},
     process::failure::{DATA, Failure},
 };
+
+/// The most entries that a running cluster has yet to upload. They would fill two files.
+const MAX_LAG: u64 = 300_000;
+
+/// How often the log is listed during a wait for its upload.
+const LIST_EVERY: Duration = Duration::from_secs(1);
 
 /// Which state of a folder is wanted.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +49,8 @@ pub(crate) struct Search<'a> {
     pub(crate) choice: Choice,
     /// The command line without the choice, for advice.
     pub(crate) command: &'a str,
+    /// How long to wait for the upload of a wanted revision.
+    pub(crate) patience: Duration,
     /// Gets a base before it is read. An obstacle should not have to wait for a long replay.
     pub(crate) check: &'a dyn Fn(&Source) -> Result<(), Failure>,
 }
@@ -65,7 +79,7 @@ type Plain = (Source, Mark);
 impl Search<'_> {
     /// Searches a folder and those in it. Blocks.
     pub(crate) fn run(&self, folder: &Folder) -> Result<Found, Failure> {
-        let schedules = self.of_one_cluster(folder)?;
+        let schedules = self.await_upload(self.of_one_cluster(folder)?)?;
         let end = schedules.iter().filter_map(Schedule::end).max();
         let limit = match self.choice {
             Choice::Before(limit) => limit,
@@ -128,8 +142,41 @@ impl Search<'_> {
             );
             return Err(Failure::new(DATA, message));
         }
+        let all = schedules.iter().flat_map(|it| &it.backups);
+        if let Some(earliest) = all.map(named).min().filter(|_| newest.is_empty()) {
+            let message = format!("{}. The earliest has {earliest}", no_backup(&folder.url));
+            return Err(Failure::new(DATA, message));
+        }
         schedules.retain(|it| newest.contains_key(&it.cluster));
         schedules.into_iter().map(Schedule::with_log).collect()
+    }
+
+    /// Lists the logs again while the wanted revision is just beyond their end.
+    fn await_upload(&self, mut schedules: Vec<Schedule>) -> Result<Vec<Schedule>, Failure> {
+        let Choice::Before(Limit::Revision(before)) = self.choice else {
+            return Ok(schedules);
+        };
+        let wanted = before.saturating_sub(1);
+        let is_near = |schedules: &[Schedule]| {
+            let end = schedules.iter().filter_map(Schedule::end).max();
+            let mut backups = schedules.iter().flat_map(|it| &it.backups);
+            end.is_some_and(|end| end < wanted && wanted - end <= MAX_LAG)
+                && backups.all(|file| file.revision != wanted)
+        };
+        if is_near(&schedules) && !self.patience.is_zero() {
+            let seconds = self.patience.as_secs();
+            let _ = writeln!(
+                io::stderr(),
+                "waiting up to {seconds} s for the upload of revision {wanted}"
+            );
+        }
+        let began = Instant::now();
+        while is_near(&schedules) && began.elapsed() < self.patience {
+            thread::sleep(LIST_EVERY);
+            let listed = schedules.into_iter().map(Schedule::with_log);
+            schedules = listed.collect::<Result<_, _>>()?;
+        }
+        Ok(schedules)
     }
 
     /// Fails if the limit is a revision beyond the `end` of the log, or a date that has occurred twice.
@@ -139,8 +186,8 @@ impl Search<'_> {
             Limit::Revision(revision) if revision > next => {
                 let message = format!(
                     "the stored log ends at revision {end}, so it lacks the state before {limit}; nothing was \
-                     written. A running cluster uploads its log every 10 seconds, so try again. Otherwise, use \
-                     the last stored state: {}",
+                     written. If the cluster still runs, check `raftctl backup schedule ls`, and try again. The \
+                     last stored state lacks the writes in between: {}",
                     self.command_for(next)
                 );
                 Err(Failure::new(DATA, message))

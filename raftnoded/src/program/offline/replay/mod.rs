@@ -136,7 +136,10 @@ impl Replay {
                     return Ok(Ending::Short);
                 }
                 let (url, last) = (&folder.url, file.first - 1);
-                let gap = format!("the log in {url} lacks the revisions {next} to {last}");
+                let gap = match next == last {
+                    true => format!("the log in {url} lacks revision {next}"),
+                    false => format!("the log in {url} lacks the revisions {next} to {last}"),
+                };
                 return Ok(Ending::Broken(self.cause(skipped).unwrap_or(gap)));
             }
             let url = folder.url_of(file);

@@ -151,6 +151,7 @@ impl Live {
         let search = Search {
             choice,
             command: "restore",
+            patience: Duration::ZERO,
             check: &|_| Ok(()),
         };
         search.run(&Folder::open(self.root.path().to_str().unwrap())?)
@@ -397,7 +398,7 @@ fn a_moment_outside_the_log_gets_the_nearest_earlier_state() {
     live.assert_warns(before_date(live.date + 1), 40, "nearest earlier");
     let error = live.error(before(42));
     assert!(error.contains("try again") && error.ends_with("--before 41"));
-    assert!(live.error(before(10)).contains("no such backup"));
+    assert!(live.error(before(10)).contains("earliest has revision 10"));
     let error = live.error(before_date(live.date_at(10)));
     assert!(error.contains("no such backup"), "{error}");
     fs::remove_file(first).unwrap();

@@ -66,7 +66,9 @@ impl Progress {
         let (code, message) = match &self.failure {
             Some(failure @ Failure::Foreign(_)) => (
                 ProblemCode::BackupLogForeign,
-                format!("the log of {name} is no longer uploaded: {failure}"),
+                format!(
+                    "the log of {name} is no longer uploaded: {failure}, and `restore --latest` may return them"
+                ),
             ),
             Some(failure) if lag > ALARM_AFTER => (
                 ProblemCode::BackupLogBehind,

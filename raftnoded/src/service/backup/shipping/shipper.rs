@@ -6,10 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use common::{
-    protocol::{ChangeKeptLog, Command, KeptLogChange},
-    types::{BackupFile, Schedule},
-};
+use common::types::{BackupFile, Schedule};
 use parking_lot::Mutex;
 
 use super::{
@@ -23,7 +20,7 @@ use crate::{
     },
     limits::BATCH_BYTES,
     service::{
-        Call, Identity, Replica, Service,
+        Replica, Service,
         backup::schedules::{SHORT_RETRY_TIMEOUT, hash_at},
     },
     state_machine::{self, FormatError, Proposal},
@@ -51,9 +48,6 @@ const LIST_CLOUD_EVERY: Duration = Duration::from_secs(300);
 /// The time between two requests for a base. A storage that is too slow for the log would get one after the other.
 const REQUEST_EVERY: Duration = Duration::from_secs(15 * 60);
 
-/// The timeout of such a request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// The end of the stored log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Tail {
@@ -71,10 +65,10 @@ impl Tail {
         }
     }
 
-    /// Finds the end of some files, which are sorted by their first entry.
+    /// Finds the end of some files, which are sorted by their first entry. A truncated one counts as missing.
     fn of(files: &[LogFile], since: u64) -> Self {
         let mut tail = Self::starting_at(since);
-        for file in files {
+        for file in files.iter().filter(|file| !file.is_truncated()) {
             if file.first > tail.next {
                 tail.first = file.first;
             }
@@ -150,11 +144,8 @@ impl Shipper {
         }
     }
 
-    /// Uploads all entries that are applied now.
-    pub(super) async fn finish(mut self) -> Result<(), Failure> {
-        let Some(schedule) = self.schedule() else {
-            return Ok(());
-        };
+    /// Uploads all entries that are applied now. The schedule may have been changed or deleted.
+    pub(super) async fn finish(mut self, schedule: Schedule) -> Result<(), Failure> {
         let applied = self.replica.consensus.applied();
         let mut tail = self.list(&schedule).await?;
         while tail.next <= applied {
@@ -167,10 +158,8 @@ impl Shipper {
     async fn step(&mut self, schedule: &Schedule) -> Result<Duration, Failure> {
         // Until the storage is listed, only the base is certain.
         if let Some(base) = self.last_base(schedule) {
-            self.progress
-                .lock()
-                .restorable_until
-                .get_or_insert(base.date);
+            let mut progress = self.progress.lock();
+            progress.restorable_until = progress.restorable_until.max(Some(base.date));
         }
         let (mut tail, listed) = match self.listed {
             Some(listed) => listed,
@@ -186,7 +175,8 @@ impl Shipper {
         }
         self.report(schedule, tail);
         if self.needs_base(schedule, tail) {
-            self.request_base().await;
+            let is_requested = self.service.request_base(&schedule.name).await;
+            self.requested = is_requested.then(Instant::now);
         }
         let list_every = match is_local(schedule) {
             true => LIST_LOCAL_EVERY,
@@ -335,13 +325,23 @@ impl Shipper {
     /// Returns whether the stored log continues the last base, or will when it has caught up.
     fn continues_base(&self, schedule: &Schedule, tail: Tail) -> bool {
         let base = self.last_base(schedule);
-        base.is_some_and(|base| tail.first <= base.revision + 1)
+        base.is_some_and(|base| tail.first <= base.revision + 1) && !self.awaits_new_base(schedule)
+    }
+
+    /// Returns whether a member has requested a base in place of the last one. It may have found damage that the names
+    /// of the files do not show.
+    fn awaits_new_base(&self, schedule: &Schedule) -> bool {
+        let log = state_machine::kept_log(&*self.replica.engine, &schedule.name);
+        let (Ok(Some(log)), Some(last)) = (log, &schedule.last) else {
+            return false;
+        };
+        schedule.requested.is_some() && last.finished < log.requested
     }
 
     fn report(&self, schedule: &Schedule, tail: Tail) {
         let base = self.last_base(schedule);
         let is_continued = self.continues_base(schedule, tail);
-        let has_gap = !is_continued && tail.first > self.job.since;
+        let has_gap = !is_continued && (base.is_some() || tail.first > self.job.since);
         let now = self.replica.consensus.date().millis();
         let mut progress = self.progress.lock();
         if has_gap && !progress.has_gap {
@@ -370,18 +370,6 @@ impl Shipper {
                 .requested
                 .is_none_or(|it| it.elapsed() >= REQUEST_EVERY)
     }
-
-    async fn request_base(&mut self) {
-        let command = Command::ChangeKeptLog(Box::new(ChangeKeptLog {
-            name: self.job.schedule.clone(),
-            change: KeptLogChange::RequestBase,
-        }));
-        let call = Call::new(Identity::Cluster, REQUEST_TIMEOUT);
-        match self.service.write(&call, &command).await {
-            Ok(_) => self.requested = Some(Instant::now()),
-            Err(error) => tracing::debug!(%error, "cannot request a backup"),
-        }
-    }
 }
 
 fn is_local(schedule: &Schedule) -> bool {
@@ -391,6 +379,7 @@ fn is_local(schedule: &Schedule) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backup::log::MIN_BYTES;
 
     #[test]
     fn the_tail_starts_after_the_last_gap() {
@@ -400,7 +389,7 @@ mod tests {
                 last,
                 date: 0,
                 hash: 0,
-                bytes: 0,
+                bytes: if last == 99 { 0 } else { MIN_BYTES },
             });
             let Tail { first, next } = Tail::of(&Vec::from_iter(files), 10);
             (first, next)
@@ -409,5 +398,8 @@ mod tests {
         assert_eq!(tail(&[(5, 30), (12, 19), (31, 40)]), (10, 41));
         assert_eq!(tail(&[(10, 19), (21, 29), (30, 39)]), (21, 40));
         assert_eq!(tail(&[(11, 19)]), (11, 20));
+        // The file that ends at 99 is empty.
+        assert_eq!(tail(&[(10, 19), (20, 99)]), (10, 20));
+        assert_eq!(tail(&[(10, 99), (100, 109)]), (100, 110));
     }
 }
