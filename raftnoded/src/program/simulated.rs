@@ -8,11 +8,13 @@ use tokio::{runtime::Builder, sync::watch};
 use super::{
     Arguments,
     offline::{self, Bump, Source},
+    source::SourceArguments,
 };
 use crate::{
     config::{Config, Store},
     node::Node,
     process::failure::{Failure, SETTINGS},
+    state_machine,
 };
 
 pub use crate::process::{
@@ -45,6 +47,42 @@ pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String>
     let (source, bump) = (Source::from(backup), Bump::now(None));
     let restored = offline::restore(&source, data_dir, name, Store::Memory, u64::MAX, bump);
     restored.map(drop).map_err(|failure| failure.to_string())
+}
+
+/// A summary of a state, with its histories.
+#[derive(Debug, PartialEq, Eq)]
+pub struct State {
+    /// The index of its last entry.
+    pub revision: u64,
+    /// The hash of all its data.
+    pub hash: u64,
+    /// Whether a large delete or undo is running.
+    pub has_large_change: bool,
+}
+
+/// Returns the state that `raftnoded restore` finds: in a file, or in a folder with `--latest` or `--before`. Blocks.
+///
+/// # Errors
+/// The message of `raftnoded restore`.
+pub fn find(arguments: &[&str]) -> Result<State, String> {
+    #[derive(Parser)]
+    #[command(no_binary_name = true)]
+    struct Line {
+        #[command(flatten)]
+        source: SourceArguments,
+    }
+
+    let find = || -> Result<State, Failure> {
+        let line = Line::try_parse_from(arguments);
+        let line = line.map_err(|error| Failure::new(SETTINGS, error))?;
+        let state = line.source.find(&|_| Ok(()))?.source.whole_state()?;
+        Ok(State {
+            revision: state_machine::revision(&*state)?,
+            hash: state_machine::hash(&*state)?,
+            has_large_change: !state_machine::large_changes(&*state)?.is_empty(),
+        })
+    };
+    find().map_err(|failure| failure.to_string())
 }
 
 /// Runs the member of a command line until `shutdown` is true, and returns its exit code.

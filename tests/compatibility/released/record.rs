@@ -10,10 +10,10 @@ use serde_json::json;
 use super::{
     collections,
     content::{self, PARTS},
-    etcd, history, level2, level3, metrics, openapi, redis,
+    etcd, history, level2, level3, log, metrics, openapi, redis,
     setup::{Setup, connect, install_keys, token},
 };
-use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, finish, wait_for};
+use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, Member, finish, wait_for};
 
 fn release() -> String {
     released::recording().expect("RECORD_RELEASE names the release")
@@ -45,6 +45,17 @@ fn pack(archive: &mut tar::Builder<GzEncoder<Vec<u8>>>, root: &Path, path: &Path
             pack(archive, root, &entry.expect("entry").path());
         }
     }
+}
+
+/// Returns an archive with some folders in `root`.
+fn archive<'a>(root: &Path, folders: impl IntoIterator<Item = &'a Path>) -> Vec<u8> {
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::best()));
+    archive.mode(tar::HeaderMode::Deterministic);
+    for folder in folders {
+        pack(&mut archive, root, folder);
+    }
+    let packed = archive.into_inner().and_then(GzEncoder::finish);
+    packed.expect("archive")
 }
 
 async fn record_cluster(setup: Setup<'_>) {
@@ -127,16 +138,9 @@ async fn record_cluster(setup: Setup<'_>) {
     assert_eq!(saved.code, 0, "{}", saved.stderr);
 
     cluster.kill_all();
-    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::best()));
-    archive.mode(tar::HeaderMode::Deterministic);
-    for member in cluster.members() {
-        pack(&mut archive, cluster.directory(), member.data());
-    }
-    let archive = archive
-        .into_inner()
-        .and_then(GzEncoder::finish)
-        .expect("archive");
-    record(&setup.fixture("killed.tar.gz"), || archive);
+    let directories = cluster.members().iter().map(Member::data);
+    let killed = archive(cluster.directory(), directories);
+    record(&setup.fixture("killed.tar.gz"), || killed);
     record(&setup.fixture("backup.snap"), || {
         fs::read(backup).expect("backup")
     });
@@ -155,6 +159,21 @@ async fn directories_and_backups() {
             record_cluster(Setup { store, closed }).await;
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "records the fixtures of a release"]
+async fn base_and_log() {
+    let mut cluster = Cluster::prepare(1, &[]);
+    let folder = cluster.directory().join(log::FOLDER);
+    fs::create_dir(&folder).expect("folder");
+    let member = cluster.member(0);
+    member.set(&["--backup-dir", folder.to_str().expect("text")]);
+    member.set_program(program("raftnoded"));
+    let mut cluster = cluster.started().await;
+    let states = log::fill(&mut cluster, &folder).await;
+    record(log::STORAGE, || archive(cluster.directory(), [&*folder]));
+    record(log::STATES, || format!("{:#}\n", json!(states)));
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use super::{
     wire::{Fault, Wire},
 };
 use crate::harness::{
-    cluster::{Cluster, DEFAULT_TIMEOUT, Run, contents, copy_directory, wait_for},
+    cluster::{Cluster, DEFAULT_TIMEOUT, Run, contents, copy_directory, daemon, finish, wait_for},
     curl::curl,
 };
 
@@ -293,6 +293,7 @@ async fn old_log_is_verified_and_deleted_with_its_base() {
     assert!(!run().text().contains(".base-"));
 }
 
+/// No base has the writes, so `restore` and `extract` must replay them from the bucket.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "test-all: needs Python"]
 async fn a_bucket_that_hangs_delays_no_write_and_gets_the_log_later() {
@@ -303,11 +304,25 @@ async fn a_bucket_that_hangs_delays_no_write_and_gets_the_log_later() {
     let (_, base) = keep_log(&cluster, &url, &["--keep-log", "1h"]).await;
     wire.set(Fault::Hold);
     let client = cluster.client().await;
+    let carts = client.namespace("carts");
+    carts.put("ada", "pen").await.expect("put");
     // They need several files.
     super::fill(&client, 20, 1_000_000).await;
+    carts.put("bob", "book").await.expect("put");
+    let mistake = carts.delete_prefix("").await.expect("delete").revision;
     let revision = put(&client, "last").await;
     wire.reset_connections().await;
     let periods = await_stored(&cluster, revision).await;
     assert_eq!(periods[0].from_revision, base.revision);
-    assert_restorable(cluster, kill, &url, &s3_environment(server.port)).await;
+    let variables = s3_environment(server.port);
+    assert_restorable(cluster, kill, &url, &variables).await;
+
+    let mut extract = daemon();
+    extract.args(["extract", &url, "--namespace", "carts", "--before"]);
+    let extracted = finish(extract.arg(mistake.to_string()).envs(variables), None);
+    let reached = format!("reached revision {} ", mistake - 1);
+    assert!(extracted.stderr.contains(&reached), "{extracted:?}");
+    let lines = extracted.objects();
+    let values = Vec::from_iter(lines.iter().filter_map(|it| it["value"].as_str()));
+    assert_eq!(values, ["pen", "book"]);
 }

@@ -3,8 +3,9 @@
 //! Most seeds are a [`storm`] of faults. The others are a week that crosses operations with conditions: each day
 //! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
 //! member. It checks the [`promises`] after each. A few let members of different sizes run short of [`space`],
-//! or replace a member on [`filled_disks`].
+//! replace a member on [`filled_disks`], or replay [`backups`].
 
+mod backups;
 mod bugs;
 mod catch_up;
 mod conditions;
@@ -116,6 +117,7 @@ async fn simulate(seed: u64) {
         2 => unfinished_upgrade(seed, 30).await,
         8 | 38 | 68 => space::nothing_is_dropped_in_silence(seed).await,
         other if other % 30 == 9 => filled_disks::a_member_can_be_replaced(seed).await,
+        other if other % 30 == 29 => backups::a_backup_with_its_log_has_the_live_state(seed).await,
         _ => storm::run(seed).await,
     }
 }
@@ -134,6 +136,11 @@ fn assert_seeds_pass(run: impl AsyncFnOnce(u64) + Send, seeds: impl Iterator<Ite
 #[test]
 fn the_promises_hold_for_fixed_seeds() {
     assert_seeds_pass(simulate, 0..20);
+}
+
+#[test]
+fn a_backup_with_its_log_has_the_live_state() {
+    assert_seeds_pass(simulate, [29, 59].into_iter());
 }
 
 #[test]

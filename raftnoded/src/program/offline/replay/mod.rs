@@ -8,6 +8,8 @@
 //! - The result has no running large change, because a backup lacks the history that completes it.
 
 pub(super) mod clocks;
+#[cfg(feature = "failpoints")]
+mod simulated;
 #[cfg(test)]
 mod tests;
 

@@ -9,7 +9,9 @@ use std::{
 
 use common::{
     protocol::{Command, Revert, Reverted, Run, Step},
-    types::{Count, Delete, DeleteNamespace, DeletePrefix, Lifetime, Put, WatchTarget},
+    types::{
+        Count, Delete, DeleteNamespace, DeletePrefix, FeatureLevel, Lifetime, Put, WatchTarget,
+    },
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
@@ -42,6 +44,10 @@ struct Live {
 
 impl Live {
     fn new() -> Self {
+        Self::at_level(SUPPORTED_LEVEL)
+    }
+
+    fn at_level(level: FeatureLevel) -> Self {
         let engine = Memory::new();
         let mut batch = Batch::new(&engine);
         state_machine::initialize(&mut batch).unwrap();
@@ -55,7 +61,7 @@ impl Live {
             root: TempDir::new().unwrap(),
             schedule: "nightly",
         };
-        live.write(Command::RaiseLevel(SUPPORTED_LEVEL));
+        live.write(Command::RaiseLevel(level));
         live
     }
 
@@ -281,10 +287,13 @@ fn random_entry(random: &mut StdRng, revision: u64) -> Vec<u8> {
 #[test]
 fn a_base_and_its_log_give_the_state_of_each_revision() {
     for seed in 0..4 {
-        let (mut live, mut random) = (Live::new(), StdRng::seed_from_u64(seed));
-        let mut shipped = 0_u64;
+        let mut live = Live::at_level(SUPPORTED_LEVEL - 1);
+        let (mut random, mut shipped) = (StdRng::seed_from_u64(seed), 0_u64);
         for revision in 1..=300 {
-            live.propose(random_entry(&mut random, revision));
+            match revision {
+                150 => live.write(Command::RaiseLevel(SUPPORTED_LEVEL)),
+                _ => live.propose(random_entry(&mut random, revision)),
+            }
             if revision % 100 == 30 {
                 live.base();
             }
@@ -296,6 +305,8 @@ fn a_base_and_its_log_give_the_state_of_each_revision() {
             }
         }
         live.assert_finds(Choice::Latest, 300);
+        // Its base has the earlier level.
+        live.assert_finds(before(201), 200);
         for _ in 0..15 {
             let revision = random.random_range(31..300);
             live.assert_finds(before(revision + 1), revision);

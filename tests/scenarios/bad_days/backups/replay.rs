@@ -1,0 +1,228 @@
+//! A base with its log has the hash of the live state at random revisions.
+//!
+//! The live states come from the snapshots of the members, so no replay has a part in them. Only the latest feature
+//! level can keep a log. So the upgrade comes first, and the bases have the data and the histories of the level before.
+
+use std::time::Duration;
+
+use common::{Client, types::ScheduleChange};
+use daemon::program::simulated::State;
+use rand::{
+    RngExt, SeedableRng,
+    rngs::StdRng,
+    seq::{IndexedRandom, SliceRandom},
+};
+use tokio::time::sleep;
+
+use super::{
+    SCHEDULE, Storage, backup_after, change, first_plain_backup,
+    load::{Load, pause},
+    read,
+};
+use crate::{
+    compatibility::levels::{LATEST, found_at_level, join},
+    harness::{
+        cluster::{Cluster, FAST_ELECTIONS, Member, wait_for},
+        simulation::{cut, heal, tell},
+    },
+    scenarios::bad_days::search::BROKEN,
+};
+
+/// The loss of all disks costs no write that is older.
+const MOST_LOST: Duration = Duration::from_secs(15);
+
+/// The leader tries an upload in this time.
+const UPLOAD_EVERY: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    NewBase,
+    Failover,
+    /// The former leader still reaches the storage.
+    Partition,
+    PowerCut,
+    RollingRestart,
+    Outage,
+    /// The next leader must upload what the last one could not.
+    FailoverInOutage,
+}
+
+const EVENTS: [Event; 7] = [
+    Event::NewBase,
+    Event::Failover,
+    Event::Partition,
+    Event::PowerCut,
+    Event::RollingRestart,
+    Event::Outage,
+    Event::FailoverInOutage,
+];
+
+pub(in crate::scenarios::bad_days) async fn a_backup_with_its_log_has_the_live_state(seed: u64) {
+    let storage = Storage::new();
+    let settings = [FAST_ELECTIONS, ["--backup-dir", storage.path.as_str()]].concat();
+    let mut cluster = found_at_level(LATEST - 1, false, &settings).await;
+    for _ in 0..2 {
+        join(&mut cluster, &settings).await;
+    }
+    cluster.await_voters().await;
+    let load = Load::prepare(&cluster).await;
+    let mut rng = StdRng::seed_from_u64(seed);
+    let loading = load.run(StdRng::from_rng(&mut rng));
+    let mut day = Day {
+        client: cluster.client().await,
+        cluster,
+        storage,
+        rng,
+        first_base: 0,
+        states: Vec::new(),
+    };
+    tokio::select! {
+        () = loading => unreachable!("the load has no end"),
+        () = day.pass(&load) => {}
+    }
+    day.compare();
+}
+
+struct Day {
+    cluster: Cluster,
+    client: Client,
+    storage: Storage,
+    rng: StdRng,
+    /// The first revision that can be restored.
+    first_base: u64,
+    /// The states that members have had.
+    states: Vec<State>,
+}
+
+impl Day {
+    /// Upgrades the cluster, has each event once, and loses all members.
+    async fn pass(&mut self, load: &Load) {
+        self.upgrade().await;
+        load.forget_undos();
+        let mut events = EVENTS;
+        events.shuffle(&mut self.rng);
+        for event in events {
+            tell(format_args!("{event:?}"));
+            self.suffer(event).await;
+            self.cluster.settled().await;
+            self.observe().await;
+        }
+        let has_restored = async || load.has_restored_lists().then_some(());
+        wait_for("undos restore and merge lists", has_restored).await;
+        self.observe().await;
+        sleep(MOST_LOST).await;
+        self.cluster.kill_all();
+        let mut logs = self.cluster.members().iter().map(Member::stderr);
+        let has_failed = logs.any(|it| it.contains("cannot upload the log"));
+        assert!(has_failed, "no outage has hit an upload");
+    }
+
+    /// Does what an operator does who upgrades, and then turns the log on for an existing schedule.
+    async fn upgrade(&mut self) {
+        pause(&mut self.rng, 10_000).await;
+        let plain = first_plain_backup(&self.client, &self.storage).await;
+        for index in 0..3 {
+            self.restart(index).await;
+        }
+        let finish = async || self.client.finish_upgrade(LATEST).await.ok();
+        wait_for("the upgrade is finished", finish).await;
+        pause(&mut self.rng, 5000).await;
+        let (settings, keep) = (self.storage.settings(), Duration::from_secs(3600));
+        let set = self
+            .client
+            .set_continuous_schedule(SCHEDULE, settings, keep);
+        set.await.expect("schedule");
+        self.first_base = backup_after(&self.client, plain.revision).await.revision;
+        tell(format_args!("the first base has {}", self.first_base));
+    }
+
+    async fn suffer(&mut self, event: Event) {
+        match event {
+            // The next event may interrupt it.
+            Event::NewBase => change(&self.client, ScheduleChange::Run).await,
+            Event::Failover => self.fail_over().await,
+            Event::Partition => self.isolate_leader().await,
+            Event::PowerCut => {
+                self.cluster.kill_all();
+                pause(&mut self.rng, 3000).await;
+                self.cluster.start_all();
+            }
+            Event::RollingRestart => {
+                for index in 0..3 {
+                    self.restart(index).await;
+                }
+            }
+            Event::Outage | Event::FailoverInOutage => {
+                self.storage.fail();
+                sleep(UPLOAD_EVERY).await;
+                if matches!(event, Event::FailoverInOutage) {
+                    self.fail_over().await;
+                }
+                self.observe().await;
+                self.storage.recover();
+            }
+        }
+    }
+
+    async fn restart(&mut self, index: usize) {
+        let member = self.cluster.member(index);
+        member.terminate();
+        assert!(member.exited().await.success());
+        member.start();
+        self.cluster.settled().await;
+    }
+
+    async fn fail_over(&mut self) {
+        let leader = self.cluster.leader().await;
+        self.cluster.member(leader).kill();
+        self.cluster.leader().await;
+        self.observe().await;
+        self.cluster.member(leader).start();
+    }
+
+    async fn isolate_leader(&mut self) {
+        let (leader, members) = (self.cluster.leader().await, self.cluster.members());
+        for other in (0..3).filter(|it| *it != leader) {
+            cut(&members[leader], &members[other]);
+            cut(&members[other], &members[leader]);
+        }
+        let successor = async || self.cluster.leader_now().await.filter(|it| *it != leader);
+        wait_for("another member leads", successor).await;
+        self.observe().await;
+        heal();
+    }
+
+    /// Notes the states of random members at random times.
+    async fn observe(&mut self) {
+        for _ in 0..self.rng.random_range(1..=3) {
+            pause(&mut self.rng, 2000).await;
+            let state = wait_for("a member has a state to compare", async || {
+                let index = *self.cluster.running().choose(&mut self.rng)?;
+                self.state_of(index).await
+            });
+            let state = state.await;
+            self.states.push(state);
+        }
+    }
+
+    /// Returns the state of a member, unless it is too old, or in the middle of a change that a replay would finish.
+    async fn state_of(&self, index: usize) -> Option<State> {
+        let (member, timeout) = (&self.cluster.members()[index], Duration::from_secs(2));
+        let saving = self.client.trigger_snapshot_of(member.client(), timeout);
+        saving.await.ok()?;
+        let state = read(&[member.data().join("snapshot/current.snap").to_str()?]);
+        (state.revision >= self.first_base && !state.has_large_change).then_some(state)
+    }
+
+    fn compare(&self) {
+        for live in &self.states {
+            let replayed = self.storage.before(&(live.revision + 1).to_string());
+            assert!(
+                replayed == *live,
+                "{BROKEN}a replay has the live state: {replayed:?} is not {live:?}"
+            );
+        }
+        let revisions = Vec::from_iter(self.states.iter().map(|it| it.revision));
+        tell(format_args!("the states are equal at {revisions:?}"));
+    }
+}
