@@ -368,6 +368,14 @@ impl Member {
             }
         }
     }
+
+    /// Prints how the process has ended, and its last words. A log that is cut short keeps only its end.
+    pub(crate) fn print_end(&self, exit: Option<ExitStatus>) {
+        let (stderr, name) = (self.stderr(), &self.name);
+        let exit = exit.map_or("not running".to_owned(), |it| it.to_string());
+        let last = stderr.lines().last().unwrap_or_default();
+        eprintln!("--- {name} ({exit}): {last:.600}");
+    }
 }
 
 /// Copies a directory. `to` must not exist.

@@ -555,12 +555,13 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for member in &mut self.members {
-            member.kill();
-        }
+        let exits = Vec::from_iter(self.members.iter_mut().map(Member::kill));
         if std::thread::panicking() {
             for member in &self.members {
                 member.print_output();
+            }
+            for (member, exit) in self.members.iter().zip(exits) {
+                member.print_end(exit);
             }
             panics::repeat();
             return;

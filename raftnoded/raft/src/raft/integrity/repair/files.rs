@@ -116,10 +116,13 @@ impl FileCheck {
 
     async fn check_rest_regularly(&self) {
         let mut damage = self.consensus.log().damage_flag().subscribe();
+        if *damage.borrow() {
+            damage.mark_changed();
+        }
         loop {
             tokio::select! {
                 () = self.rest.due() => {}
-                _ = damage.wait_for(|is_damaged| *is_damaged), if !self.rest.has_failed() => {}
+                _ = damage.changed(), if !self.rest.has_failed() => {}
             }
             self.rest.finish(self.check_snapshot_and_log().await);
             self.read_repairs().await;
@@ -205,7 +208,6 @@ impl FileCheck {
         if let Err(damage) = self.verify_log().await {
             self.replace("log", damage, self.eraser.renew_log()).await?;
         }
-        self.consensus.log().damage_flag().send_replace(false);
         Ok(())
     }
 

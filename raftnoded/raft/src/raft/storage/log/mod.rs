@@ -202,7 +202,10 @@ impl LogStore {
         }
     }
 
-    /// Returns the flag that a read sets when it meets damage. The check of the files clears it.
+    /// Returns the flag that each read sets when it meets damage.
+    ///
+    /// Nothing clears it. A failed read may stop consensus a moment later, and the member must then repair itself, even
+    /// if a check of the files has just ended.
     pub fn damage_flag(&self) -> &watch::Sender<bool> {
         &self.shared.is_damaged
     }
