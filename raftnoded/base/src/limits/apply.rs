@@ -269,6 +269,10 @@ pub const MIN_REPRIEVE_MS: u64 = 1000;
 /// The number of revisions that a history spares. The smallest one makes room for another.
 pub const MAX_SPARED: usize = 16;
 
+/// The number of revisions whose deleted collections a history spares: the newest, and the largest. It is low because
+/// many programs rebuild a large collection regularly.
+pub const MAX_SPARED_PARTS: usize = 2;
+
 /// The chunk numbers that a large change reserves.
 pub const RESERVED_CHUNKS: u64 = 1 << 32;
 

@@ -18,7 +18,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use common::{
-    protocol::{End, StreamCounters},
+    protocol::StreamCounters,
     types::{CollectionKind, Element, Score, StreamId},
 };
 use serde::{Deserialize, Serialize};
@@ -115,14 +115,9 @@ impl Record {
         (self.kind == CollectionKind::Bitmap && size <= self.short_limit()).then_some(size)
     }
 
-    /// Returns the end at which producers push, if this is a list.
-    pub(crate) fn grown_end(&self) -> Option<End> {
-        let end = if self.low < LIST_START {
-            End::Front
-        } else {
-            End::Back
-        };
-        (self.kind == CollectionKind::List).then_some(end)
+    /// Returns how far the ends of a list have moved towards its back, in sum. A queue moves to where its producers push.
+    pub(crate) fn drift(&self) -> i128 {
+        2 * (self.low as i128 - LIST_START as i128) + i128::from(self.length)
     }
 
     pub(crate) fn has_names(&self) -> bool {

@@ -171,14 +171,28 @@ fn deleted_collections_push_out_only_each_other() {
 }
 
 #[test]
+fn a_collection_that_is_rebuilt_regularly_stays_near_the_limit() {
+    let mut store = store();
+    let mistake = store.lose("a", 4000);
+    let rebuilds = Vec::from_iter((0..5).map(|_| store.lose("b", 3000)));
+    store.keep_up(Shortage::default());
+    assert!(store.is_kept(mistake));
+    let kept = rebuilds.iter().filter(|it| store.is_kept(**it));
+    assert_eq!(Vec::from_iter(kept), [&rebuilds[4]]);
+}
+
+#[test]
 fn a_shortage_takes_a_recent_large_collection_only_if_it_is_urgent() {
     let mut store = store();
     store.apply(&[put(SPACE, b"setting", b"old")]);
     let (setting, deleted) = (store.index, store.lose("a", 20_000));
-    store.keep_up(Shortage::new(500_000, false));
-    assert!(store.is_kept(deleted));
-    store.keep_up(Shortage::new(500_000, true));
-    assert!(!has_jobs(&store.save()));
+    let small = store.lose("b", 3);
+    let mut kept_after = |is_urgent| {
+        store.keep_up(Shortage::new(500_000, is_urgent));
+        [deleted, small].map(|it| store.is_kept(it))
+    };
+    assert_eq!(kept_after(false), [true, true]);
+    assert_eq!(kept_after(true), [false, true]);
     assert_eq!(store.effects(undo("s", setting)), [UndoEffect::Delete]);
 }
 
@@ -259,6 +273,16 @@ fn old_jobs_stay_ahead_of_newer_ones_and_are_merged_once() {
         }
         assert_eq!(jobs, Vec::from_iter(0..4 + newer));
     }
+}
+
+#[test]
+fn one_urgent_job_does_not_put_the_old_jobs_last() {
+    let mut store = store();
+    let deleted = store.lose("a", 3);
+    let steps = [push("a", End::Front, [3]), push("a", End::Back, [4])];
+    store.apply(&steps.map(|step| together(vec![step])));
+    store.effects(beside(deleted, Newer::Merge));
+    assert_eq!(store.jobs("a"), [0, 1, 2, 3, 4]);
 }
 
 #[test]

@@ -124,10 +124,15 @@ fn take_parts(
     steps: &mut Vec<Upkeep>,
 ) -> Result<(), EngineError> {
     let left = history.kept.bytes - bytes;
-    let must_unspare = is_urgent && history.kept.spared_bytes() > left;
-    if let Some(&Spared { revision, .. }) = history.kept.spared.first().filter(|_| must_unspare)
-        && !kept::is_pinned(reader, namespace)?
-    {
+    let spared = history.kept.spared_bytes();
+    let must_unspare = is_urgent && spared > left && !kept::is_pinned(reader, namespace)?;
+    let unspared = history.kept.spared.first().filter(|_| must_unspare);
+    // Small collections cannot pay the share of one that stays spared.
+    let left = match spared - unspared.map_or(0, |it| it.bytes) {
+        0 => left,
+        staying => left.max(staying + RESERVED_HISTORY_BYTES),
+    };
+    if let Some(&Spared { revision, .. }) = unspared {
         steps.push(Upkeep::Unspare {
             namespace,
             revision,

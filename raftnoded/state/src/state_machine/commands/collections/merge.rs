@@ -4,10 +4,7 @@
 //! history can keep it for the undo of the merge.
 
 use bytes::Bytes;
-use common::{
-    protocol::End,
-    types::{CollectionKind, Element},
-};
+use common::types::{CollectionKind, Element};
 
 use super::{
     group, stream,
@@ -62,7 +59,7 @@ pub(crate) fn merge(
         Ok::<_, StoreError>(())
     };
     // The old jobs of a queue stay ahead of the newer ones, at whichever end its producers push.
-    if newer.grown_end() == Some(End::Front) {
+    if old.kind == CollectionKind::List && old.drift() + newer.drift() < 0 {
         for values in elements.rchunks(MERGE_STEP) {
             step(&|list| list.splice(0..0, values).map(drop))?;
         }

@@ -27,7 +27,9 @@ use super::{
     recorder::Recorder,
 };
 use crate::engine::{EngineError, RawKey, Reader, Slice};
-use crate::limits::{KEPT_RECORD_BYTES, LARGE_FRACTION, RELEASED_PARTS};
+use crate::limits::{
+    KEPT_RECORD_BYTES, LARGE_FRACTION, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES,
+};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::entry::{self, Found};
@@ -219,7 +221,7 @@ impl KeptParts {
                 date,
                 bytes,
             };
-            if let Some(displaced) = spare(&mut self.spared, new) {
+            if let Some(displaced) = spare(&mut self.spared, new, MAX_SPARED_PARTS) {
                 self.from = self.from.min((displaced.revision, 0));
             }
         }
@@ -330,13 +332,16 @@ fn next_due(
     left: u64,
 ) -> Result<Option<Kept>, EngineError> {
     let all = &history.kept;
+    // The last small collections would free next to nothing, so they outlast the largest one.
+    if let Some(largest) = all.largest
+        && all.bytes > left
+        && all.counted() <= RESERVED_HISTORY_BYTES
+    {
+        let mut own = listed(reader, all.index, (largest.revision, 0));
+        return own.next().transpose();
+    }
     let Some(first) = all.first_counted(reader)? else {
-        return match all.largest.filter(|_| all.bytes > left) {
-            Some(it) => listed(reader, all.index, (it.revision, 0))
-                .next()
-                .transpose(),
-            None => Ok(None),
-        };
+        return Ok(None);
     };
     let is_over = all.bytes > left || all.counted() > history.limit();
     Ok((is_over || first.revision <= history.floor).then_some(first))

@@ -54,12 +54,12 @@ pub(crate) struct Spared {
     pub bytes: u64,
 }
 
-/// Adds a revision to those that are spared. Returns the smallest other one, if that had to make room.
-pub(super) fn spare(all: &mut Vec<Spared>, new: Spared) -> Option<Spared> {
+/// Adds a revision to at most `limit` that are spared. Returns the smallest other one, if that had to make room.
+pub(super) fn spare(all: &mut Vec<Spared>, new: Spared, limit: usize) -> Option<Spared> {
     all.retain(|it| it.revision != new.revision);
     all.sort_by_key(|it| std::cmp::Reverse(it.bytes));
-    let displaced = all.get(MAX_SPARED - 1).copied();
-    all.truncate(MAX_SPARED - 1);
+    let displaced = all.get(limit - 1).copied();
+    all.truncate(limit - 1);
     all.push(new);
     all.sort_by_key(|it| it.revision);
     displaced
@@ -131,7 +131,7 @@ pub(crate) fn renew(
                 date: large.date,
                 bytes,
             };
-            spare(&mut history.large.spared, renewed);
+            spare(&mut history.large.spared, renewed, MAX_SPARED);
         }
         Ok(())
     })
@@ -234,7 +234,7 @@ pub(crate) fn end(
                 date,
                 bytes,
             };
-            spare(&mut history.large.spared, new);
+            spare(&mut history.large.spared, new, MAX_SPARED);
             history.largest.push((revision, bytes));
             history.order_large();
         }

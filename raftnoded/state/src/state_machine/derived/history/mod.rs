@@ -233,7 +233,7 @@ impl HistoryRecord {
         let mut info = HistoryInfo::default();
         namespace.clone_into(&mut info.namespace);
         (info.max_age, info.max_bytes) = (self.max_age, self.max_bytes);
-        (info.oldest, info.since_ms, info.bytes) = (self.floor, self.floor_ms, self.bytes);
+        (info.oldest, info.since_ms, info.bytes) = (self.floor, self.floor_ms, self.size());
         info
     }
 }
