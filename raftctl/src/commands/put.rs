@@ -11,7 +11,7 @@ use common::{
     types::{Condition, Lifetime, Put, ValueType},
 };
 
-use super::{Invocation, get::previous};
+use super::{Invocation, get::previous, undo::loss};
 use crate::{
     cli::args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
     connection::typo,
@@ -87,6 +87,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         previous: args.prev,
         ..Put::new(namespace, key.clone(), value)
     };
+    // The other forms either fail on a collection, or name what they expect.
+    if put.condition.is_none() && !put.previous {
+        loss::warn_of_overwrite(namespace, key, &client, invocation).await;
+    }
     let reply = client.put_typed(TypedPut { put, value_type }).await?;
     if reply.namespace_created {
         typo::note_created(namespace, &client, &invocation.output).await;

@@ -1,17 +1,26 @@
 //! Finds out before a delete what no undo could restore.
 
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
+
 use bytes::Bytes;
 use common::{
     Client, Error,
     client::Namespace,
     types::{DeletePreview, Irreversible},
 };
+use tokio::time::timeout;
 
 use super::Invocation;
 use crate::output::text::{counted, grouped, quote};
 
 /// The maximum number of keys that a warning names.
 const NAMED_KEYS: usize = 3;
+
+/// How long a write waits for its warning. The write itself reports an outage.
+const OVERWRITE_CHECK: Duration = Duration::from_millis(500);
 
 /// The keys of a delete.
 #[derive(Clone, Copy)]
@@ -93,6 +102,30 @@ pub(crate) async fn warn(
         ));
     }
     Ok(Some(preview))
+}
+
+/// Warns if a write would replace a collection or a Bloom filter for good. The user may not know what the key has.
+///
+/// The check is another request, so only a terminal gets it. A script would send twice as many.
+pub(crate) async fn warn_of_overwrite(
+    namespace: &str,
+    key: &Bytes,
+    client: &Client,
+    invocation: &Invocation,
+) {
+    if invocation.output.is_quiet() || !io::stderr().is_terminal() {
+        return;
+    }
+    let space = client.namespace(namespace);
+    let preview = timeout(OVERWRITE_CHECK, space.preview_delete(vec![key.clone()]));
+    if let Ok(Ok(preview)) = preview.await
+        && preview.not_kept > 0
+    {
+        invocation.output.caution(&format!(
+            "key {} has a collection or a Bloom filter, and no undo can bring it back once it is replaced",
+            quote(key)
+        ));
+    }
 }
 
 /// Whether an undo could restore none of the keys.

@@ -44,9 +44,10 @@ once, after confirmation. The undo is a new revision, so a second undo reverts t
 name a key, a revision, or a prefix that is not empty.
 
 If one of the keys has changed again, nothing is written and the exit code is 4. --keep-newer skips such \
-keys instead, and restores the others. --merge does the same, but a list, set, sorted set, stream or \
-large hash that was created again also gets its old elements back. With --to, both options discard \
-nothing, and bring back only the keys that are missing now.
+keys instead, and restores the others. --merge does the same, but a list, set, sorted set or stream \
+that was created again also gets its old elements back. The new one may have up to 100,000 elements and \
+8 MiB, and a new stream must have higher ids. With --to, both options discard nothing, and bring back \
+only the keys that are missing now.
 
 A deleted or overwritten collection comes back as it was at that moment. An undo reverts no change \
 of its elements, and no rename.
@@ -331,7 +332,7 @@ impl Undo<'_> {
         if invocation.output.format() != Format::Json {
             report::warn_of_skips(effects);
         }
-        self.offer_merge(client, invocation).await;
+        self.offer_rest(effects, client, invocation).await;
         Err(nothing_restorable(effects))
     }
 
@@ -429,9 +430,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if let Some(count) = evictions.count().await {
         output.shortfall(&cluster::evictions(&args.namespace, count));
     }
-    if reply.skipped > 0 {
-        undo.offer_merge(&client, invocation).await;
-    }
+    undo.offer_rest(&reply, &client, invocation).await;
     if changed(&reply) > 0 {
         let (scope, prefix) = (undo.scope.clone(), prefix.clone());
         offer::revert(scope, prefix, reply.revision, &client, invocation).await;

@@ -2,13 +2,30 @@
 //!
 //! A dry run checks each command before it is offered.
 
-use common::{Client, Error, protocol::Newer, types::Revision};
+use std::pin::pin;
 
-use super::{Invocation, Undo};
+use bytes::Bytes;
+use common::{
+    Client, Error,
+    client::Namespace,
+    protocol::Newer,
+    types::{EventKind, PastChange, Revision, UndoEffect, UndoReply},
+};
+use futures::StreamExt;
+
+use super::{Invocation, Scope, Undo};
 use crate::{
     operations::undo::{Changes, changed},
-    output::{Failure, shell::word, text::counted},
+    output::{
+        Failure,
+        shell::word,
+        text::{counted, quote},
+    },
 };
+
+/// The number of skipped keys whose delete is searched for, and the number of changes of each.
+const SEARCHED_KEYS: usize = 5;
+const SEARCHED_CHANGES: usize = 10_000;
 
 /// Returns the option of the command line.
 pub(super) fn flag(newer: Newer) -> &'static str {
@@ -91,17 +108,108 @@ impl Undo<'_> {
         )
     }
 
-    /// Notes how the collections that `--keep-newer` has left alone get their old elements back.
-    pub(super) async fn offer_merge(&self, client: &Client, invocation: &Invocation) {
-        if self.newer == Some(Newer::Keep)
-            && !invocation.output.is_quiet()
-            && let Ok((keys @ 1.., command)) = self
-                .alternative((self.changes, Newer::Merge), client, invocation)
-                .await
-        {
-            let merged = counted(keys, "newer collection");
-            let remark = format!("to add the old elements to {merged}: {command}");
+    /// Notes how the keys that this undo has skipped can still come back.
+    pub(super) async fn offer_rest(
+        &self,
+        reply: &UndoReply,
+        client: &Client,
+        invocation: &Invocation,
+    ) {
+        if reply.skipped == 0 || invocation.output.is_quiet() {
+            return;
+        }
+        let mut remark = self.way_to_merge(client, invocation).await;
+        if remark.is_none() {
+            remark = self.way_to_collection(reply, client, invocation).await;
+        }
+        if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, invocation)) {
             invocation.output.remark(&remark);
         }
     }
+
+    /// Returns how the collections that `--keep-newer` has left alone get their old elements back.
+    async fn way_to_merge(&self, client: &Client, invocation: &Invocation) -> Option<String> {
+        self.newer.filter(|it| *it == Newer::Keep)?;
+        let merge = self.alternative((self.changes, Newer::Merge), client, invocation);
+        let (keys, command) = merge.await.ok().filter(|(keys, _)| *keys > 0)?;
+        let merged = counted(keys, "newer collection");
+        Some(format!("to add the old elements to {merged}: {command}"))
+    }
+
+    /// Returns how to bring back the first collection that this undo skips, if it was deleted or overwritten.
+    pub(super) async fn way_to_collection(
+        &self,
+        reply: &UndoReply,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Option<String> {
+        let skipped = reply.keys.iter().filter(|(_, effect)| {
+            matches!(effect, UndoEffect::SkipNotKept | UndoEffect::SkipNewer)
+        });
+        for (key, effect) in skipped.take(SEARCHED_KEYS) {
+            let undo = Undo {
+                scope: Scope::new(self.scope.namespace, Some(key), None),
+                ..*self
+            };
+            let space = client.namespace(self.scope.namespace);
+            for end in possible_ends(&space, key, *effect).await {
+                let changes = Changes::Revision(Some(end));
+                let found = undo.alternative((changes, Newer::Merge), client, invocation);
+                if let Ok((1.., command)) = found.await {
+                    let key = quote(key);
+                    return Some(format!(
+                        "to bring back {key} from before revision {end}: {command}"
+                    ));
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns where the old contents are of the first key that `--merge` has skipped.
+    fn way_to_unmerged(&self, reply: &UndoReply, invocation: &Invocation) -> Option<String> {
+        self.newer.filter(|it| *it == Newer::Merge)?;
+        let key = first_with(reply, UndoEffect::SkipNewer)?;
+        let before = match self.changes.moment() {
+            Some(_) => reply.undone,
+            None => reply.undone.saturating_sub(1),
+        };
+        let scope = Scope::new(self.scope.namespace, None, Some(key));
+        let export = scope.command(
+            &invocation.program,
+            "export",
+            &format!("--revision {before}"),
+        );
+        Some(format!(
+            "`raftctl undo --help` says what can be merged; to see what {} had: {export}",
+            quote(key)
+        ))
+    }
+}
+
+/// Returns the first key with an effect.
+fn first_with(reply: &UndoReply, effect: UndoEffect) -> Option<&Bytes> {
+    let found = reply.keys.iter().find(|(_, own)| *own == effect);
+    found.map(|(key, _)| key)
+}
+
+/// Returns the latest revisions that may have removed a collection of a skipped key. A history keeps a collection only
+/// as it was at its end, so only the undo of that revision restores it.
+async fn possible_ends(space: &Namespace, key: &Bytes, effect: UndoEffect) -> Vec<Revision> {
+    let changes = space.key_history(key.clone()).changes();
+    let mut changes = pin!(changes.take(SEARCHED_CHANGES).enumerate());
+    let mut ends = Vec::new();
+    while let Some((age, Ok(PastChange { event, .. }))) = changes.next().await {
+        let is_end = event.kind != EventKind::Change;
+        let is_candidate = match age {
+            // An overwrite by another collection looks like a change of elements. But a newer change must stay.
+            0 => effect != UndoEffect::SkipNewer,
+            _ => is_end,
+        };
+        ends.extend(is_candidate.then_some(event.revision));
+        if is_end {
+            break;
+        }
+    }
+    ends
 }

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{AT_RISK, Invocation, Scope, Undo};
 use crate::{
-    operations::undo::{Changes, changed},
+    operations::undo::{Changes, Plan, changed},
     output::{
         Exit, Failure, Output, PROGRESS,
         text::{counted, quote},
@@ -112,7 +112,19 @@ impl Written<'_> {
         };
         let not_kept = "this cannot be undone: the history could not keep it".to_owned();
         let warning = match undo.plan(client, invocation).await {
-            Ok(plan) => return judge(&plan.preview, self.extent, &command),
+            Ok(Plan { preview, .. }) => {
+                // A rollback never removes a collection, but the undo of one revision does.
+                if changed(&preview.effects) == 0
+                    && let Some(way) = undo
+                        .way_to_collection(&preview.effects, client, invocation)
+                        .await
+                {
+                    return Some(Offer::Warning(format!(
+                        "this can only be undone key by key; {way}"
+                    )));
+                }
+                return judge(&preview, self.extent, &command);
+            }
             Err(Error::RevisionUnavailable { .. }) => not_kept,
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
             Err(Error::UpgradeRequired { .. }) => return None,

@@ -82,6 +82,10 @@ pub(super) async fn sample_of_revision(
     }
     let now = (last.event.kind == EventKind::Put).then_some(&last.event.value[..]);
     let before = first.event.previous.as_ref().map(|it| &it.value[..]);
+    // A history shows a collection as an empty value.
+    if before.is_some_and(<[u8]>::is_empty) {
+        return Sample::new();
+    }
     let lines = shortened(diff::lines(now, before), PREVIEW_LINES);
     Sample::from([(key.clone(), lines)])
 }
