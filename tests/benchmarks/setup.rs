@@ -37,7 +37,8 @@ pub(super) struct Options {
     programs: Option<PathBuf>,
     is_closed: bool,
     has_no_history: bool,
-    keeps_log: bool,
+    /// The folder in which the backups get one of their own.
+    log_folder: Option<PathBuf>,
     pub(super) uses_follower: bool,
 }
 
@@ -51,7 +52,8 @@ impl Options {
                 ("etcd", "") => options.protocol = Protocol::Etcd,
                 ("closed", "") => options.is_closed = true,
                 ("no-history", "") => options.has_no_history = true,
-                ("keep-log", "") => options.keeps_log = true,
+                ("keep-log", "") => options.log_folder = Some(std::env::temp_dir()),
+                ("keep-log", folder) => options.log_folder = Some(folder.into()),
                 ("follower", "") => options.uses_follower = true,
                 ("members", count) => options.members = Some(count.parse().expect("number")),
                 ("round-trip", time) => {
@@ -75,6 +77,7 @@ impl Raftnode {
     /// closed            TLS and tokens, for the native protocol
     /// no-history        the namespace keeps no history
     /// keep-log          a schedule of backups keeps the log in a temporary folder
+    /// keep-log=DIR      the same inside DIR, such as a folder on another disk
     /// follower          the clients connect to a follower, and stay there
     /// members=5         the number of members (3)
     /// round-trip=10ms   a delay between the members
@@ -86,9 +89,8 @@ impl Raftnode {
         let count = options.members.unwrap_or(3);
         // The figures are those of the default settings.
         let mut settings = [["--store", store], FAST_ELECTIONS].concat();
-        let backups = options
-            .keeps_log
-            .then(|| tempfile::tempdir().expect("temporary directory"));
+        let backups = options.log_folder.as_ref().map(tempfile::tempdir_in);
+        let backups = backups.transpose().expect("temporary directory");
         let folder = backups.as_ref().map(|it| it.path().to_str().expect("text"));
         settings.extend(folder.iter().flat_map(|folder| ["--backup-dir", folder]));
         let (mut cluster, links) = match options.round_trip {

@@ -6,4 +6,4 @@ mod etcd;
 mod examples;
 pub(crate) mod hostile;
 mod http;
-mod redis;
+pub(crate) mod redis;

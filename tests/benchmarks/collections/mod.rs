@@ -9,6 +9,7 @@
 //! ```
 
 mod caches;
+mod queues;
 
 use std::{process::Command, thread, time::Instant};
 

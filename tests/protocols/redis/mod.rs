@@ -52,7 +52,7 @@ use crate::{
 static NODE: LazyLock<PathBuf> = LazyLock::new(|| packages::node("protocols/redis"));
 
 /// Returns a command that runs a program in this folder.
-fn program(name: &str) -> Command {
+pub(crate) fn program(name: &str) -> Command {
     if name.ends_with(".mjs") {
         let mut node = Command::new("node");
         node.arg(NODE.join(name));
