@@ -236,7 +236,7 @@ bench-replay: setup-rocksdb ## Compare the replay of a kept log with the cluster
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::replay::
 
-bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill caches and bitmaps (BENCH_ONLY=caches)
+bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill caches and bitmaps (BENCH_ONLY=caches or queues)
 	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! BENCH_JOBS      the jobs of a turn (5000)
-//! BENCH_LENGTHS   the lengths of the deleted lists ("1000 1000000 10000000")
+//! BENCH_LENGTHS   the lengths of the deleted lists ("1000 1000000")
 //! ```
 
 use std::time::{Duration, Instant};
@@ -82,7 +82,7 @@ async fn delete_and_undo() {
         let cluster = &subject.raftnode.as_ref().expect("cluster").cluster;
         let space = cluster.client().await.namespace(NAMESPACE);
         let mut redis = subject.client();
-        for length in list("BENCH_LENGTHS", "1000 1000000 10000000") {
+        for length in list("BENCH_LENGTHS", "1000 1000000") {
             let mut push = command(&format!("RPUSH {length}"));
             push.arg(Vec::from_iter((0..PUSHED).map(|it| format!("job-{it}"))));
             for _ in 0..length.parse::<u64>().expect("number") / PUSHED {

@@ -429,7 +429,6 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
 }
 
 /// Adds a group, unless the stream has one with the name. Returns whether it is new.
-/// Returns whether the group is new.
 pub(crate) fn create(
     stream: &mut Writer<'_, '_>,
     name: &Bytes,
