@@ -6,9 +6,15 @@ const PRODUCERS = 10;
 
 const connection = { url: process.argv[2] };
 const count = Number(process.argv[3]);
-const queue = new Queue("jobs", { connection, defaultJobOptions: { removeOnComplete: true } });
+const queue = new Queue("jobs", {
+  connection,
+  defaultJobOptions: { removeOnComplete: true },
+});
 // The log of a job is a list, which is deleted with the job.
-const worker = new Worker("jobs", (job) => job.log("done"), { connection, concurrency: 10 });
+const worker = new Worker("jobs", (job) => job.log("done"), {
+  connection,
+  concurrency: 10,
+});
 await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()]);
 
 const began = performance.now();
