@@ -1,4 +1,4 @@
-//! What it costs that a deleted queue can come back.
+//! The cost of keeping deleted queues for an undo.
 //!
 //! ```text
 //! BENCH_JOBS      the jobs of a turn (5000)

@@ -121,7 +121,7 @@ pub(crate) async fn advise(
     ))
 }
 
-/// What a schedule has of a moment. The greatest is the best.
+/// A source for the state at a moment. Better sources sort later.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stored {
     /// The last backup before it.
@@ -138,7 +138,7 @@ enum Stored {
     },
 }
 
-/// Returns the best that the schedules have of a moment.
+/// Returns the best source for a moment among all schedules.
 async fn search(
     moment: Moment,
     schedules: &[ScheduleInfo],

@@ -143,6 +143,12 @@ impl Undo<'_> {
         client: &Client,
         invocation: &Invocation,
     ) -> Option<String> {
+        // A delete before the undone changes may have been intended.
+        let first = match self.changes {
+            Changes::Latest(_) => 0,
+            Changes::Revision(_) => reply.undone,
+            Changes::After(_) => reply.undone.saturating_add(1),
+        };
         let skipped = reply.keys.iter().filter(|(_, effect)| {
             matches!(effect, UndoEffect::SkipNotKept | UndoEffect::SkipNewer)
         });
@@ -152,7 +158,8 @@ impl Undo<'_> {
                 ..*self
             };
             let space = client.namespace(self.scope.namespace);
-            for end in possible_ends(&space, key, *effect).await {
+            let ends = possible_ends(&space, key, *effect).await;
+            for end in ends.into_iter().filter(|end| *end >= first) {
                 let changes = Changes::Revision(Some(end));
                 let found = undo.alternative((changes, Newer::Merge), client, invocation);
                 if let Ok((1.., command)) = found.await {
@@ -166,7 +173,7 @@ impl Undo<'_> {
         None
     }
 
-    /// Returns where the old contents are of the first key that `--merge` has skipped.
+    /// Returns how to export the old contents of the first key that `--merge` has skipped.
     fn way_to_unmerged(&self, reply: &UndoReply, invocation: &Invocation) -> Option<String> {
         self.newer.filter(|it| *it == Newer::Merge)?;
         let key = first_with(reply, UndoEffect::SkipNewer)?;

@@ -77,7 +77,7 @@ pub(super) async fn pause(rng: &mut StdRng, millis: u64) {
 pub(super) struct Load {
     client: Client,
     addresses: Vec<String>,
-    /// What undos have done to lists.
+    /// The effects of undos on lists.
     effects: RefCell<BTreeSet<&'static str>>,
 }
 

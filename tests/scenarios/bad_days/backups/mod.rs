@@ -67,7 +67,7 @@ impl Storage {
 
 /// Returns the state that `raftnoded restore` finds with these arguments.
 fn read(arguments: &[&str]) -> State {
-    // It starts a runtime of its own.
+    // The search starts its own runtime, so it needs another thread.
     let find = || thread::scope(|scope| scope.spawn(|| simulated::find(arguments)).join());
     let found = simulator::outside(find).expect("the search does not panic");
     found.unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
