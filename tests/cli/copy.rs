@@ -1,0 +1,1 @@
+//! `raftctl cp` and `mv`.

@@ -1,0 +1,1 @@
+//! `raftctl edit --prefix`.

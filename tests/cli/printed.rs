@@ -1,0 +1,1 @@
+//! Printed commands run as printed.
