@@ -399,6 +399,33 @@ async fn a_namespace_goes_back_to_a_moment_and_its_past_is_erased() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_of_types_and_shapes_are_shown() {
+    let cluster = Cluster::single(&[]).await;
+    let import = ["-q", "import", "config", "--format", "yaml"];
+    let settings = b"{debug: true, hosts: [a, b]}";
+    let imported = cluster.raftctl(0).run_with_input(settings, &import);
+    imported.prints("");
+    let mut screen = open(&cluster, &[]);
+    screen.expect("leader");
+    screen.press(":ns config\r");
+    screen.expect("boolean");
+    screen.press("adebug\tfalse\t\t\t\r");
+    screen.expect("from boolean to text");
+    close(&mut screen);
+    screen.press("h");
+    screen.expect("The type changes from boolean to text.");
+
+    screen.press("5j\r");
+    screen.expect("prefix \"hosts/\"");
+    screen.press("\x04");
+    screen.expect("This can be undone");
+    screen.press("\t\r");
+    screen.expect("is now a map");
+    close(&mut screen);
+    quit(screen);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_size_and_content_is_shown() {
     let cluster = Cluster::single(&[]).await;
     let direct = cluster.direct(0).await;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use common::{
     Client, ClientConfig, Error,
     client::{Observer, Route},
     transport::Credentials,
-    types::{Activity, ActivityRequest, MemberStatus},
+    types::{Activity, ActivityRequest, MemberStatus, Revision},
 };
 use futures::future::join_all;
 
@@ -14,6 +15,7 @@ use super::args::KeyArgs;
 use crate::{
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
     connection::{credentials::Access, endpoint::parse_endpoint, folder, patience, saved::Saved},
+    operations::types::lookout::{Change, Lookout, Place},
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
 };
@@ -92,6 +94,39 @@ impl Invocation {
         let client = self.connect().await?;
         folder::check(&at.namespace, &at.key, &client, &self.output).await;
         Ok(client)
+    }
+
+    /// Starts to look out for changes of types and shapes by a write of these keys. A quiet command does not.
+    pub(crate) async fn look_out(
+        &self,
+        client: &Client,
+        namespace: &str,
+        keys: &[Bytes],
+    ) -> Option<Lookout> {
+        if self.output.is_quiet() {
+            return None;
+        }
+        let place = Place {
+            client: client.clone(),
+            namespace: namespace.to_owned(),
+            has_token: self.credentials.is_some(),
+            program: self.program.clone(),
+        };
+        Some(Lookout::start(place, keys).await)
+    }
+
+    /// Notes the types and shapes that a write has changed.
+    pub(crate) async fn report(
+        &self,
+        lookout: Option<Lookout>,
+        revision: Revision,
+        changes: &[Change],
+    ) {
+        if let Some(lookout) = lookout {
+            for notice in lookout.notices(revision, changes).await {
+                self.output.remark(&notice.in_full());
+            }
+        }
     }
 
     /// Connects to the cluster with other settings.

@@ -20,6 +20,7 @@ use crate::{
         folder::{self, Takes},
         large, typo,
     },
+    operations::types::lookout::Change,
     output::{
         Failure, Format, Record, Value,
         text::{counted, quote},
@@ -64,6 +65,14 @@ impl Args {
         Some((&self.namespace, self.prefix.as_ref().or(only)?))
     }
 
+    /// Returns the keys, or the prefix as a folder.
+    fn named(&self) -> Vec<Bytes> {
+        match &self.prefix {
+            Some(prefix) => Vec::from_iter(Change::folder(prefix)),
+            None => self.keys.clone(),
+        }
+    }
+
     /// Returns a key that may be a folder, if fewer keys were deleted than named.
     fn missed(&self, deleted: u64) -> Option<&Bytes> {
         let folder = self.keys.iter().find(|key| folder::is_named_like(key));
@@ -75,6 +84,8 @@ impl Args {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let namespace = &args.namespace;
+    let named = args.named();
+    let lookout = invocation.look_out(&client, namespace, &named).await;
     let (reply, preview) = match &args.prefix {
         Some(prefix) => delete_prefix(args, prefix, &client, invocation).await?,
         None => {
@@ -103,13 +114,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("revision", Value::Id(reply.revision))
         .extend(previous(namespace, &reply.previous, args.prev));
     invocation.output.done(&record)?;
+    invocation.output.flush()?;
+    let changes = Change::deletes(&named, reply.deleted);
+    invocation.report(lookout, reply.revision, &changes).await;
     let keys = match &args.prefix {
         _ if preview.as_ref().is_some_and(loss::is_total) => return Ok(()),
         Some(prefix) if reply.deleted > 0 => std::slice::from_ref(prefix),
         None if reply.deleted > 1 => &args.keys[..],
         _ => return Ok(()),
     };
-    invocation.output.flush()?;
     offer::revert_keys(namespace, keys, reply.revision, &client, invocation).await;
     Ok(())
 }

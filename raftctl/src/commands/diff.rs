@@ -7,7 +7,7 @@ use common::{
         self,
         time::{date, date_in_seconds},
     },
-    types::{DiffEntry, Difference, Moment},
+    types::{Consistency, DiffEntry, Difference, Moment},
 };
 
 use super::{
@@ -17,6 +17,7 @@ use super::{
 use crate::{
     cli::args::{bytes, parse_state},
     connection::creation,
+    operations::types::past::{Reader, Types},
     output::{
         Failure, Format, Record, Table, Tone, Value, diff,
         text::{counted, escape},
@@ -63,6 +64,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let is_table = output.format() == Format::Table;
     let (mut table, mut printed, mut next) = (Table::default(), 0, None::<Bytes>);
     let mut from = args.from;
+    let mut types = Reader::new(&client, scope.namespace, Consistency::Linearizable);
     loop {
         let read = async |client: Client| {
             let mut request = client
@@ -93,7 +95,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             let color = output.style().color;
             for (index, difference) in (printed..).zip(&page.differences) {
                 let gap = if index == 0 { "" } else { "\n" };
-                output.raw(format!("{gap}{}", patch(difference, color)))?;
+                let types = types.difference(difference, page.from).await;
+                output.raw(format!("{gap}{}", patch(difference, types, color)))?;
             }
         } else {
             let records = page.differences.iter().map(|it| record(args, it));
@@ -106,6 +109,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             if printed == 0 {
                 scope.note_folder(&client, output).await;
             }
+            types.remark_if_late(output);
             if is_table {
                 let (all, from, to) = (counted(printed, "difference"), page.from, page.to);
                 output.note(&format!("{all} between revisions {from} and {to}"));
@@ -149,7 +153,7 @@ fn record(args: &Args, difference: &Difference) -> Record {
 }
 
 /// Returns a difference as a heading and a diff.
-fn patch(difference: &Difference, color: bool) -> String {
+fn patch(difference: &Difference, types: Types, color: bool) -> String {
     let kind = tone(difference).paint(difference.kind(), color);
     let key = Tone::Accent.paint(&escape(&difference.key), color);
     let mut last = format!(
@@ -163,7 +167,7 @@ fn patch(difference: &Difference, color: bool) -> String {
             .iter()
             .map(|user| format!("  {}", escape(user))),
     );
-    let lines = diff::entries(difference.before.as_ref(), difference.after.as_ref());
+    let lines = types.entries(difference.before.as_ref(), difference.after.as_ref());
     format!(
         "{kind}  {key}  {}\n{}",
         Tone::Dim.paint(&last, color),

@@ -1,12 +1,15 @@
 //! `raftctl get`, and how other commands print entries.
 
-use std::io::{self, IsTerminal};
+use std::{
+    io::{self, IsTerminal},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use common::{
     Error, Rejection,
     json::{Bloom, Collection},
-    types::{Entry, Get, Staleness},
+    types::{Entry, Get, Staleness, ValueType},
 };
 use serde_json::json;
 
@@ -16,8 +19,9 @@ use super::{
     hll,
 };
 use crate::{
-    cli::args::{KeyArgs, PastArgs, ReadArgs, bytes},
-    connection::folder,
+    cli::args::{KeyArgs, PastArgs, ReadArgs, bytes, parse_duration},
+    connection::{folder, wait},
+    operations::types::{self, kind::Type},
     output::{
         Failure, Format, Output, Record, Tone, Value, describe,
         text::{base64, escape_for_terminal, hex},
@@ -26,7 +30,7 @@ use crate::{
 
 const DETAILS: &str = "\
 Writes the exact bytes of the value. On a terminal, it adds a newline and escapes control \
-characters. If the key does not exist, the exit code is 3.
+characters. If the key does not exist, or does not appear within --wait, the exit code is 3.
 
 Plain output with --meta: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. A stale \
 read adds APPLIED, the log index that the member had applied, and AGE_MS, the time since it last \
@@ -46,7 +50,10 @@ pub(crate) struct Args {
     /// Print this text and succeed if the key or its namespace does not exist
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = bytes(), conflicts_with_all = ["meta", "hex", "base64", "limit", "page", "all"])]
     default: Option<Bytes>,
-    /// Also print revision, version, TTL and lease
+    /// Wait at most this long for the key to exist
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with_all = ["revision", "at", "consistency", "max_age", "limit", "page", "all"])]
+    wait: Option<Duration>,
+    /// Also print type, revision, version, TTL and lease
     #[arg(long, conflicts_with_all = ["limit", "page", "all"])]
     meta: bool,
     /// Print the value in hexadecimal
@@ -74,7 +81,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if args.page.is_given() {
         return print_elements().await;
     }
-    let reply = client.get_or_describe(&get, moment, consistency).await;
+    let awaited = match args.wait {
+        Some(limit) => wait::for_key(&get, limit, &client, output).await?,
+        None => None,
+    };
+    // After a wait in vain, this read tells a missing key from an outage.
+    let reply = match awaited {
+        Some(reply) => Ok(reply),
+        None => client.get_or_describe(&get, moment, consistency).await,
+    };
     if let Some(default) = &args.default
         && let Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) =
             reply.as_ref().map(|it| &it.entry)
@@ -99,9 +114,15 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let message = format!("{failure} at revision {}", reply.revision);
         return Err(failure.with_message(message));
     };
+    // Plain output keeps its columns.
+    let typed = match args.meta && output.format() != Format::Plain {
+        true => types::of_entry(&client, namespace, &entry, (moment, consistency)).await,
+        false => None,
+    };
+    let typed = typed.map_or_else(Record::new, |it| type_fields(it, &entry));
     if entry.collection().is_some() {
         return match (args.meta, args.hex || args.base64) {
-            (true, _) => output.print(&self::entry(namespace, &entry)),
+            (true, _) => output.print(&self::entry(namespace, &entry).extend(typed)),
             (false, false) => print_elements().await,
             (false, true) => Err(Failure::usage(
                 "--hex and --base64 need a value, and the key is a collection",
@@ -116,12 +137,23 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     if args.meta || output.format() == Format::Json {
         let record = entry_with(namespace, &entry, name, value);
-        return output.print(&record.extend(staleness(reply.staleness)));
+        return output.print(&record.extend(staleness(reply.staleness)).extend(typed));
     }
     match value {
         Value::Text(text) => output.raw(text + "\n"),
         _ => print_value(&entry.value, output),
     }
+}
+
+/// Returns the fields for the type of an entry.
+fn type_fields(typed: Type, entry: &Entry) -> Record {
+    // A program may read the table, so a text that cannot be taken for anything else adds no line in a pipe.
+    let is_obvious = Type::if_evident(&entry.value).is_some_and(|it| it.kind == typed.kind);
+    let is_shown = !is_obvious || io::stdout().is_terminal();
+    Record::new()
+        .table("type", is_shown.then(|| typed.kind.name()))
+        .json("value_kind", typed.kind.name())
+        .json("value_type", typed.stored.map(ValueType::as_str))
 }
 
 fn print_value(value: &Bytes, output: &Output) -> Result<(), Failure> {

@@ -10,6 +10,7 @@ use common::{
     },
     types::{EventKind, Get, Moment, PastChange, Revision},
 };
+use serde::Serialize;
 
 use super::{Invocation, undo::Scope};
 use crate::{
@@ -18,9 +19,9 @@ use crate::{
         creation,
         folder::{self, Takes},
     },
+    operations::types::past::{Reader, Types},
     output::{
-        self, Exit, Failure, Format, Record, Table, Tone, Value,
-        diff::{self, Kind, Line},
+        self, Exit, Failure, Format, Record, Table, Tone, Value, diff,
         text::{base64, escape, quote, since},
     },
 };
@@ -29,8 +30,8 @@ use crate::{
 const TERMINAL_LIMIT: u64 = 50;
 
 const DETAILS: &str = "\
-Lists changes, newest first. KIND is put, delete, expire, or change for a HyperLogLog or Bloom \
-filter. Only a secured cluster knows users. Times are in UTC.
+Lists changes, newest first. KIND is put, delete, expire, or change for a collection or a \
+sketch. Only a secured cluster knows users. Times are in UTC.
 
 If --limit leaves more changes, the token for --page is printed on stderr. For a namespace with \
 the name purge, write `raftctl history -- purge`.
@@ -78,7 +79,7 @@ pub(crate) struct Args {
     /// List only deletes and expiries of keys that do not exist now
     #[arg(long)]
     deleted: bool,
-    /// Show how each value changed
+    /// Show how each value and its type changed
     #[arg(long)]
     diff: bool,
     /// Print at most this many changes [default: 50 in a table on a terminal, else all]
@@ -170,6 +171,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     let limit = args.limit.or(is_terminal.then_some(TERMINAL_LIMIT));
     let mut table = Table::default();
     let mut printed = 0;
+    let mut types = Reader::new(&client, namespace, consistency);
     loop {
         let left = limit.map_or(0, |limit| limit - printed);
         request = request.limit(u32::try_from(left).unwrap_or(u32::MAX));
@@ -191,12 +193,23 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         if args.diff && is_table {
             for (index, change) in (printed..).zip(&page.changes) {
                 let gap = if index == 0 { "" } else { "\n" };
-                output.raw(format!("{gap}{}", patch(change, output.style().color)))?;
+                let patch = patch(
+                    change,
+                    types.change(change, None).await,
+                    output.style().color,
+                );
+                output.raw(format!("{gap}{patch}"))?;
             }
         } else {
-            let changes = page.changes.iter();
-            let records = changes.map(|change| record(namespace, change, args.diff));
-            output.list(&mut table, &records.collect::<Vec<_>>())?;
+            let mut records = Vec::new();
+            for change in &page.changes {
+                let types = match args.diff && output.format() == Format::Json {
+                    true => types.change(change, None).await,
+                    false => Types::default(),
+                };
+                records.push(record(namespace, change, args.diff, types));
+            }
+            output.list(&mut table, &records)?;
         }
         output.flush()?;
         printed += page.changes.len() as u64;
@@ -220,6 +233,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             )),
             None => {}
         }
+        types.remark_if_late(output);
         return Ok(());
     }
 }
@@ -394,7 +408,18 @@ fn is_write(change: &PastChange) -> bool {
     matches!(change.event.kind, EventKind::Put | EventKind::Change)
 }
 
-fn record(namespace: &str, change: &PastChange, with_values: bool) -> Record {
+/// A change in JSON.
+#[derive(Serialize)]
+struct TypedChange<'a> {
+    #[serde(flatten)]
+    change: json::PastChange<'a>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_kind: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    previous_kind: Option<&'static str>,
+}
+
+fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types) -> Record {
     let event = &change.event;
     let (kind, tone) = kind(change);
     let is_put = event.kind == EventKind::Put;
@@ -419,7 +444,11 @@ fn record(namespace: &str, change: &PastChange, with_values: bool) -> Record {
         .rank(1)
         .field("size", is_put.then_some(Value::Size(event.size)))
         .rank(2)
-        .with_json(&json::PastChange::new(namespace, change, with_values));
+        .with_json(&TypedChange {
+            change: json::PastChange::new(namespace, change, with_values),
+            value_kind: types.new.map(|it| it.kind.name()),
+            previous_kind: types.old.map(|it| it.kind.name()),
+        });
     match with_values {
         true => record.field("value", value).detail("previous", old),
         false => record,
@@ -427,7 +456,7 @@ fn record(namespace: &str, change: &PastChange, with_values: bool) -> Record {
 }
 
 /// Returns a change as a heading and a diff.
-fn patch(change: &PastChange, color: bool) -> String {
+fn patch(change: &PastChange, types: Types, color: bool) -> String {
     let event = &change.event;
     let (kind, tone) = kind(change);
     let heading = [
@@ -438,25 +467,7 @@ fn patch(change: &PastChange, color: bool) -> String {
         Some(Tone::Accent.paint(&escape(&event.key), color)),
     ];
     let heading: Vec<String> = heading.into_iter().flatten().collect();
-    let lines = diff::unified(&difference(change), color);
+    let lines = types.lines(change, diff::lines, diff::note);
+    let lines = diff::unified(&lines, color);
     format!("{}\n{lines}", heading.join("  "))
-}
-
-/// Compares the values before and after a change, as far as they are kept.
-fn difference(change: &PastChange) -> Vec<Line> {
-    let event = &change.event;
-    let note = |text: &str| vec![Line::new(Kind::Note, text)];
-    let old = event.previous.as_ref().map(|it| &it.value[..]);
-    let new = is_write(change).then_some(&event.value[..]);
-    let whole = |old: Option<&[u8]>, new: Option<&[u8]>| match old.or(new) {
-        Some(_) => diff::lines(old, new),
-        None => Vec::new(),
-    };
-    match (change.lacks_previous, change.lacks_value) {
-        _ if event.kind == EventKind::Change => note("the contents of a sketch are not kept"),
-        (false, false) => diff::lines(old, new),
-        (true, false) => [note("the previous value is not kept"), whole(None, new)].concat(),
-        (false, true) => [whole(old, None), note("the new value is not kept")].concat(),
-        (true, true) => note("neither value is kept"),
-    }
 }

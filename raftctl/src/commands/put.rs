@@ -3,6 +3,7 @@
 use std::{
     io::{self, IsTerminal},
     path::PathBuf,
+    slice,
 };
 
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use super::{Invocation, get::previous, undo::loss};
 use crate::{
     cli::args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
     connection::typo,
+    operations::types::lookout::Change,
     output::{Failure, Value, text::quote},
     system::input,
 };
@@ -23,8 +25,9 @@ const DETAILS: &str = "\
 A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
 dash. In a script, use --value=TEXT, which is safe for any text.
 
---type json lets a program for the Python package read 5, false or null instead of a string. \
---type text keeps a JSON object a string, for such a program and for TYPE in Redis.
+Without --type, the value is a string, even 5 or false. --type json stores a number, a boolean or \
+null for `export --nested` and the Python package. --type text keeps a JSON object a string, for \
+that package and for TYPE in Redis. A note tells if the key loses its type.
 
 If a condition does not hold, nothing is written and the exit code is 4. The error shows the \
 key's current version and revision.
@@ -91,7 +94,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if put.condition.is_none() && !put.previous {
         loss::warn_of_overwrite(namespace, key, &client, invocation).await;
     }
-    let reply = client.put_typed(TypedPut { put, value_type }).await?;
+    let typed = TypedPut { put, value_type };
+    let lookout = invocation
+        .look_out(&client, namespace, slice::from_ref(key))
+        .await;
+    let reply = client.put_typed(typed.clone()).await?;
     if reply.namespace_created {
         typo::note_created(namespace, &client, &invocation.output).await;
         // etcdctl takes `put KEY VALUE`. In a loop, that swallows the rest of the input.
@@ -109,7 +116,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("revision", Value::Id(reply.revision))
         .field("version", reply.version)
         .extend(previous(namespace, &reply.previous, args.prev));
-    invocation.output.done(&record)
+    invocation.output.done(&record)?;
+    invocation.output.flush()?;
+    let change = Change::put(typed, reply.version);
+    invocation.report(lookout, reply.revision, &[change]).await;
+    Ok(())
 }
 
 async fn read_stdin(invocation: &Invocation) -> Result<Bytes, Failure> {

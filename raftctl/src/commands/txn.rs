@@ -10,6 +10,7 @@ use bytes::Bytes;
 use common::{
     Client,
     json::{self, Transaction},
+    protocol::TypedPut,
     types::{Operation, Txn, TxnReply, TxnResult},
 };
 
@@ -22,9 +23,13 @@ use super::{
 };
 use crate::{
     connection::typo,
+    operations::types::lookout::Change,
     output::{Exit, Failure, Record, Tone, Value, text::counted},
     system::input,
 };
+
+/// The number of namespaces in which changes of types and shapes get a note.
+const CHECKED_NAMESPACES: usize = 4;
 
 const DETAILS: &str = r#"A transaction is a JSON object. All of its changes are applied, or none:
   compare    conditions that must all hold; optional
@@ -88,6 +93,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     })?;
     let client = invocation.connect().await?;
     let txn = &transaction.txn;
+    let mut lookouts = Vec::new();
+    for (namespace, keys) in written(txn).into_iter().take(CHECKED_NAMESPACES) {
+        let lookout = invocation.look_out(&client, namespace, &keys).await;
+        lookouts.push((namespace, lookout));
+    }
     warn_of_losses(txn, &client, invocation).await?;
     let reply = client.write(txn.clone()).await?;
     for (operation, result) in txn.ran(&reply) {
@@ -111,6 +121,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if ran != "none" {
         output.done_as(&record, format!("{ran}  revision {}", reply.revision))?;
         output.flush()?;
+        for (namespace, lookout) in lookouts {
+            let changes = changes(txn, &reply, namespace);
+            invocation.report(lookout, reply.revision, &changes).await;
+        }
         for (namespace, keys) in mass_deletes(txn, &reply) {
             offer::revert_keys(namespace, &keys, reply.revision, &client, invocation).await;
         }
@@ -121,6 +135,42 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         format!("{no}  the conditions do not hold; nothing was changed\n")
     })?;
     Exit::PRECONDITION.result()
+}
+
+/// Returns the keys that either branch writes in each namespace.
+fn written(txn: &Txn) -> BTreeMap<&str, Vec<Bytes>> {
+    let mut written = BTreeMap::<&str, Vec<Bytes>>::new();
+    for operation in txn.then.iter().chain(&txn.otherwise) {
+        let (namespace, keys) = match operation {
+            Operation::Get(_) => continue,
+            Operation::Put(put) => (&put.namespace, vec![put.key.clone()]),
+            Operation::Delete(delete) => (&delete.namespace, delete.keys.clone()),
+            Operation::DeletePrefix(delete) => (
+                &delete.namespace,
+                Vec::from_iter(Change::folder(&delete.prefix)),
+            ),
+        };
+        written.entry(namespace).or_default().extend(keys);
+    }
+    written
+}
+
+/// Returns what a transaction has done in a namespace.
+fn changes(txn: &Txn, reply: &TxnReply, namespace: &str) -> Vec<Change> {
+    let changes = txn.ran(reply).flat_map(|ran| match ran {
+        (Operation::Put(put), TxnResult::Put(reply)) if put.namespace == namespace => {
+            let (put, value_type) = (put.clone(), None);
+            vec![Change::put(TypedPut { put, value_type }, reply.version)]
+        }
+        (Operation::Delete(it), TxnResult::Deleted(reply)) if it.namespace == namespace => {
+            Change::deletes(&it.keys, reply.deleted)
+        }
+        (Operation::DeletePrefix(it), TxnResult::Deleted(reply)) if it.namespace == namespace => {
+            Change::deletes(Change::folder(&it.prefix).as_slice(), reply.deleted)
+        }
+        _ => Vec::new(),
+    });
+    changes.collect()
 }
 
 /// Warns of the deletes in either branch that cannot be undone.

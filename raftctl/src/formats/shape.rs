@@ -46,12 +46,12 @@ pub(super) fn index(name: &str) -> Option<usize> {
         .filter(|it: &usize| it.to_string() == name)
 }
 
-pub(super) fn is_empty_container(value: &[u8]) -> bool {
+pub(crate) fn is_empty_container(value: &[u8]) -> bool {
     matches!(value, b"{}" | b"[]")
 }
 
 /// Whether a common parser of YAML reads a scalar without quotes as something other than a string.
-pub(super) fn is_literal(text: &str) -> bool {
+pub(crate) fn is_literal(text: &str) -> bool {
     static LITERAL: LazyLock<Regex> = LazyLock::new(|| {
         let pattern = r"(?xi-u) ^(
             | ~ | null | true | false | yes | no | on | off | y | n

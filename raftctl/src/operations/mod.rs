@@ -4,4 +4,5 @@ pub(crate) mod cover;
 pub(crate) mod export;
 pub(crate) mod state;
 pub(crate) mod stored;
+pub(crate) mod types;
 pub(crate) mod undo;

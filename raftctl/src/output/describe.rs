@@ -11,13 +11,18 @@ pub(crate) fn words(grants: &[Grant]) -> String {
     grants.join(" ")
 }
 
-/// Describes a collection: `list of 3`.
-pub(crate) fn summary(collection: Collection) -> String {
-    let kind = match collection.kind {
+/// Names the type of a collection in a sentence.
+pub(crate) fn kind(kind: CollectionKind) -> &'static str {
+    match kind {
         CollectionKind::SortedSet => "sorted set",
         kind => kind.as_str(),
-    };
-    format!("{kind} of {}", grouped(collection.length))
+    }
+}
+
+/// Describes a collection: `list of 3`.
+pub(crate) fn summary(collection: Collection) -> String {
+    let length = grouped(collection.length);
+    format!("{} of {length}", kind(collection.kind))
 }
 
 /// Formats the fields of an item in a stream, with escapes: `a=1 b=2`.

@@ -62,6 +62,11 @@ impl Line {
     }
 }
 
+/// Returns a remark as a line.
+pub(crate) fn note(text: &str) -> Line {
+    Line::new(Kind::Note, text)
+}
+
 /// Compares two values. `None` stands for a missing key. Binary values are shown by their sizes.
 pub(crate) fn lines(old: Option<&[u8]>, new: Option<&[u8]>) -> Vec<Line> {
     if old == new {

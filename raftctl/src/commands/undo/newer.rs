@@ -9,7 +9,7 @@ use common::{
     Client, Error,
     client::Namespace,
     protocol::Newer,
-    types::{EventKind, PastChange, Revision, UndoEffect, UndoReply},
+    types::{Consistency, EventKind, Get, PastChange, Revision, UndoEffect, UndoReply},
 };
 use futures::StreamExt;
 
@@ -65,8 +65,13 @@ impl Undo<'_> {
         invocation: &Invocation,
     ) -> Failure {
         let changes = Changes::Revision(Some(undone));
+        let mut hint = match &error {
+            Error::UndoConflict { key, .. } => {
+                self.ways_back(key, undone, client, invocation).await
+            }
+            _ => String::new(),
+        };
         let failure = Failure::Api(error);
-        let mut hint = failure.hint().unwrap_or_default();
         let keep = self.alternative((changes, Newer::Keep), client, invocation);
         let restored = match keep.await {
             Ok((0, _)) => 0,
@@ -81,7 +86,7 @@ impl Undo<'_> {
                 hint += &self.copy_from_before(undone, invocation);
                 return failure.with_other_hint(&hint);
             }
-            Err(_) => return failure,
+            Err(_) => return failure.with_other_hint(&hint),
         };
         let merge = self.alternative((changes, Newer::Merge), client, invocation);
         if let Ok((keys, command)) = merge.await
@@ -92,6 +97,41 @@ impl Undo<'_> {
             hint += &format!("\nthis{also} adds the old elements to {merged}:\n  {command}");
         }
         failure.with_other_hint(&hint)
+    }
+
+    /// Returns how to see or restore a key as it was before a revision. A history lacks the past of most collections.
+    async fn ways_back(
+        &self,
+        key: &Bytes,
+        undone: Revision,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> String {
+        let (namespace, before) = (self.scope.namespace, undone.saturating_sub(1));
+        let (program, scope) = (&invocation.program, Scope::new(namespace, Some(key), None));
+        // After `--`, no namespace is the subcommand `purge`.
+        let history = match namespace {
+            "purge" => format!("{program} history --diff -- purge {}", word(key)),
+            _ => scope.command(program, "history", "--diff"),
+        };
+        let mut hint = format!("`{history}` shows the changes");
+        let get = Get::new(namespace, key.clone());
+        let old = client.get_or_describe(&get, Some(before.into()), Consistency::Linearizable);
+        if old.await.is_ok_and(|it| it.entry.is_some()) {
+            let get = scope.command(program, "get", &format!("--revision {before}"));
+            hint += &format!(", `{get}` the old value");
+        }
+        let rollback = Undo {
+            scope,
+            changes: Changes::After(before.into()),
+            newer: None,
+            unchanged_since: None,
+        };
+        let plan = rollback.plan(client, invocation).await;
+        if plan.is_ok_and(|it| changed(&it.preview.effects) > 0) {
+            hint += &format!("; --to {before} instead of --revision also discards later changes");
+        }
+        hint
     }
 
     /// Returns the advice for a cluster whose upgrade is not finished.

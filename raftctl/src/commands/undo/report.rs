@@ -6,13 +6,19 @@ use bytes::Bytes;
 use common::{
     Client,
     json::{Undone, time::date_in_seconds},
-    types::{EventKind, UndoEffect, UndoPreview, UndoReply},
+    types::{Consistency, EventKind, UndoEffect, UndoPreview, UndoReply},
 };
 use futures::StreamExt;
 
-use super::Scope;
+use super::{Invocation, Scope};
 use crate::{
-    operations::undo::{self, changed},
+    operations::{
+        types::{
+            lookout::Change,
+            past::{Reader, Types},
+        },
+        undo::{self, changed},
+    },
     output::{
         self, Record, Style, Table, Tone, Value,
         diff::{self, Kind, Line},
@@ -52,6 +58,28 @@ pub(super) fn warn_of_skips(reply: &UndoReply) {
     }
 }
 
+/// Notes the maps and lists that the undo of a single key has changed.
+pub(super) async fn note_shapes(
+    namespace: &str,
+    reply: &UndoReply,
+    client: &Client,
+    invocation: &Invocation,
+) {
+    let (mut keys, mut changes) = (Vec::new(), Vec::new());
+    for (key, effect) in &reply.keys {
+        changes.push(match effect {
+            UndoEffect::Recreate => Change::Created(key.clone()),
+            UndoEffect::Delete => Change::Deleted(key.clone()),
+            _ => continue,
+        });
+        keys.push(key.clone());
+    }
+    if changed(reply) == 1 && !changes.is_empty() {
+        let lookout = invocation.look_out(client, namespace, &keys).await;
+        invocation.report(lookout, reply.revision, &changes).await;
+    }
+}
+
 /// Returns how the value changes, if the undo changes only one key. The preview also works without it.
 ///
 /// `is_one_change` tells whether it reverts only the last change that the revision made to the key.
@@ -86,7 +114,13 @@ pub(super) async fn sample_of_revision(
     if before.is_some_and(<[u8]>::is_empty) {
         return Sample::new();
     }
-    let lines = shortened(diff::lines(now, before), PREVIEW_LINES);
+    let mut reader = Reader::new(client, namespace, Consistency::Linearizable);
+    let types = Types {
+        old: reader.change(last, None).await.new,
+        new: reader.change(first, None).await.old,
+    };
+    let mut lines = shortened(diff::lines(now, before), PREVIEW_LINES);
+    lines.extend(types.change().as_deref().map(diff::note));
     Sample::from([(key.clone(), lines)])
 }
 
@@ -110,18 +144,22 @@ pub(super) async fn sample_of_moment(
         .to(plan.revision)
         .with_values()
         .limit(4 * SAMPLE as u32);
-    request
+    let differences = request
         .differences()
         .take_until(tokio::time::sleep(SAMPLE_TIME))
         .filter_map(|it| ready(it.ok()))
         .take_while(|it| ready(shown.last().is_some_and(|last| it.key <= **last)))
         .filter(|it| ready(shown.contains(&&it.key)))
-        .map(|it| {
-            let lines = diff::entries(it.after.as_ref(), it.before.as_ref());
-            (it.key, shortened(lines, limit))
-        })
-        .collect()
-        .await
+        .collect::<Vec<_>>();
+    let mut reader = Reader::new(client, scope.namespace, Consistency::Linearizable);
+    let mut sample = Sample::new();
+    for it in differences.await {
+        let types = reader.difference(&it, plan.undone).await.reversed();
+        let mut lines = shortened(diff::entries(it.after.as_ref(), it.before.as_ref()), limit);
+        lines.extend(types.change().as_deref().map(diff::note));
+        sample.insert(it.key, lines);
+    }
+    sample
 }
 
 fn first_keys(plan: &UndoReply) -> impl Iterator<Item = &(Bytes, UndoEffect)> {

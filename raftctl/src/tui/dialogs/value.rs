@@ -1,15 +1,21 @@
 //! Writes a value that was typed or edited.
 
+use std::slice;
+
 use bytes::Bytes;
 use common::{
+    Client,
     protocol::TypedPut,
     types::{Condition, Lifetime, Put, ValueType, WatchTarget},
 };
 
-use super::{Preview, field, open, optional_ttl, undo::Action};
+use super::{Preview, field, inform, open, optional_ttl, undo::Action};
 use crate::{
+    operations::types::{
+        kind::Edited,
+        lookout::{Change, Lookout, Notice, Place},
+    },
     output::diff::Line,
-    system::editor::type_lost,
     tui::{
         Dashboard,
         requests::Edit,
@@ -44,7 +50,7 @@ pub(crate) fn put(it: &mut Dashboard) {
                 lifetime: optional_ttl(dialog.text(2))?.map_or(Lifetime::Default, Lifetime::Ttl),
                 ..Put::new(namespace, key, dialog.text(1).to_owned())
             };
-            Ok(Some(send_put(it, "put", put, None)))
+            Ok(Some(send_put(it, Verb::Put, put, None)))
         },
     );
     if let Some(question) = it.question() {
@@ -100,24 +106,79 @@ fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
     }
 }
 
-/// Sends a put. `verb` names it in the dialog of its undo.
-fn send_put(it: &mut Dashboard, verb: &str, put: Put, value_type: Option<ValueType>) -> u64 {
+/// The origin of a put.
+#[derive(Clone, Copy, PartialEq)]
+enum Verb {
+    Put,
+    Edit,
+}
+
+fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueType>) -> u64 {
     let (name, target) = (text::key(&put.key, 40), WatchTarget::Key(put.key.clone()));
-    let action = Action::new(format!("{verb} of {name}"), &put.namespace, target);
+    let title = match verb {
+        Verb::Put => format!("put of {name}"),
+        Verb::Edit => format!("edit of {name}"),
+    };
+    let action = Action::new(title, &put.namespace, target);
     it.undoable.begin(&put.namespace);
     let client = it.shared.requests.client.clone();
-    let request = async move { client.put_typed(TypedPut { put, value_type }).await };
+    let request = async move {
+        let lookout = look_out(&client, &put.namespace, slice::from_ref(&put.key)).await;
+        let typed = TypedPut { put, value_type };
+        let reply = client.put_typed(typed.clone()).await?;
+        let change = match verb {
+            Verb::Put => Some(Change::put(typed, reply.version)),
+            // Its dialog has warned of a change of the type.
+            Verb::Edit => Change::if_created(&typed.put.key, reply.version),
+        };
+        let notices = lookout.notices(reply.revision, change.as_slice()).await;
+        Ok((reply, notices))
+    };
     it.shared
         .requests
-        .run_with_id(request, move |it, id, result| {
-            let result = result.inspect_err(|error| it.undoable.failed(&action, error));
-            let text = result.map(|reply| {
+        .run_with_id(request, move |it, id, result| match result {
+            Ok((reply, notices)) => {
                 let (revision, version) = (reply.revision, reply.version);
                 it.undoable.push(action.at(revision));
-                format!("put {name}  revision {revision}  version {version}")
-            });
-            it.on_changed(id, text);
+                let text = format!("put {name}  revision {revision}  version {version}");
+                it.on_changed(id, Ok(text));
+                show_notices(it, &notices);
+            }
+            Err(error) => {
+                it.undoable.failed(&action, &error);
+                it.on_changed(id, Err(error));
+            }
         })
+}
+
+/// Starts to look out for changes of types and shapes by a write of these keys.
+pub(super) async fn look_out(client: &Client, namespace: &str, keys: &[Bytes]) -> Lookout {
+    let place = Place {
+        client: client.clone(),
+        namespace: namespace.to_owned(),
+        has_token: true,
+        program: "raftctl".to_owned(),
+    };
+    Lookout::start(place, keys).await
+}
+
+/// Shows the types and shapes that a write has changed.
+pub(super) fn show_notices(it: &mut Dashboard, notices: &[Notice]) {
+    let Some(first) = notices.first() else {
+        return;
+    };
+    // The user may have opened another dialog since.
+    if it.overlay.is_some() {
+        return it.shared.show_error(&first.text);
+    }
+    let warnings = Vec::from_iter(notices.iter().map(|it| format!("! {}", it.text)));
+    let advice = "The change is made. To undo it, close this and press u.".to_owned();
+    inform(it, "Type or shape changed", (advice, warnings.join("\n")));
+}
+
+fn edited(edit: &Edit) -> Edited {
+    let text = edit.text.as_deref().unwrap_or_default();
+    Edited::new(&edit.original, edit.value_type, text)
 }
 
 /// The message when an edited text is not written.
@@ -136,10 +197,9 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
         let entry = it.browser.find(&edit.key).0;
         let warning = match entry.is_some_and(|it| it.revision > edit.base) {
             true => "The key has changed: this write will fail.".to_owned(),
-            false => match (edit.value_type, edit.new_type()) {
-                (Some(lost), None) => format!("! {}", type_lost(lost)),
-                _ => String::new(),
-            },
+            false => edited(edit)
+                .warning
+                .map_or_else(String::new, |it| format!("! {it}")),
         };
         let effect = match edit.base {
             0 => format!("Creates the key with {after}, if it still does not exist."),
@@ -161,7 +221,7 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
             lifetime,
             ..Put::new(&edit.namespace, edit.key.clone(), text)
         };
-        let request = Some(send_put(it, "edit", put, edit.new_type()));
+        let request = Some(send_put(it, Verb::Edit, put, edited(edit).value_type));
         it.browser.draft = Some((edit.clone(), request));
         Ok(request)
     });

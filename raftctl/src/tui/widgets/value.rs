@@ -7,11 +7,13 @@ use ratatui::{
     style::Style,
     text::{Line, Span},
 };
-use serde::de::IgnoredAny;
 
-use crate::tui::{
-    text::{escape_for_terminal, grouped, rows, width},
-    theme,
+use crate::{
+    operations::types::kind::{Kind, Type, is_json, is_text},
+    tui::{
+        text::{escape_for_terminal, grouped, rows, width},
+        theme,
+    },
 };
 
 /// JSON that is nested deeper is shown as text.
@@ -46,10 +48,7 @@ impl Form {
     /// Returns the form that suits a value of this size, judged by its start.
     pub(crate) fn of(head: &[u8], size: u64) -> Self {
         let is_cut = (head.len() as u64) < size;
-        let is_utf8 =
-            str::from_utf8(head).map_or_else(|it| is_cut && it.error_len().is_none(), |_| true);
-        let is_control = |byte: &u8| byte.is_ascii_control() && !b"\t\n\r\x1b".contains(byte);
-        match is_utf8 && !head.iter().any(is_control) {
+        match is_text(head, is_cut) {
             true if is_json(head, is_cut) => Self::Json,
             false if HyperLogLog::parse(head).is_none() => Self::Hex,
             _ => Self::Text,
@@ -109,29 +108,19 @@ impl Form {
     }
 }
 
-/// Returns the type of a value of this size, and its start as one line. Without a stored type, the bytes decide.
+/// Returns the type of a value of this size, and its start as one line.
 pub(crate) fn summary(head: &[u8], size: u64, stored: Option<ValueType>) -> (&'static str, String) {
     let valid = head.utf8_chunks().next().map_or("", |it| it.valid());
-    let (kind, line) = match Form::of(head, size) {
-        _ if size == 0 => ("empty", String::new()),
-        _ if head.is_empty() => ("", String::new()),
-        _ if matches!(head.strip_prefix(b"HYLL"), Some([0 | 1, ..])) => {
-            return ("hll", "HyperLogLog".to_owned());
-        }
-        Form::Json => (
-            "json",
-            Vec::from_iter(valid.lines().map(str::trim)).join(" "),
-        ),
-        Form::Hex => (
-            "binary",
-            Vec::from_iter(head.iter().map(|it| format!("{it:02x}"))).join(" "),
-        ),
-        Form::Text if serde_json::from_slice::<f64>(head).is_ok() => ("number", valid.to_owned()),
-        Form::Text => ("text", valid.to_owned()),
+    let kind = match Type::of_head(head, size, stored).kind {
+        // A cluster of an earlier release sends no values.
+        _ if head.is_empty() && size > 0 => "",
+        kind @ Kind::HyperLogLog => return (kind.name(), "HyperLogLog".to_owned()),
+        kind => kind.name(),
     };
-    let kind = match (stored, kind) {
-        (None, _) | (_, "empty" | "binary") | (Some(ValueType::Json), "number") => kind,
-        (Some(stored), _) => stored.as_str(),
+    let line = match Form::of(head, size) {
+        Form::Json => Vec::from_iter(valid.lines().map(str::trim)).join(" "),
+        Form::Hex => Vec::from_iter(head.iter().map(|it| format!("{it:02x}"))).join(" "),
+        Form::Text => valid.to_owned(),
     };
     let line = escape_for_terminal(line.as_bytes())
         .replace('\n', r"\n")
@@ -144,16 +133,6 @@ pub(crate) fn summary(head: &[u8], size: u64, stored: Option<ValueType>) -> (&'s
             ""
         },
     )
-}
-
-/// Returns whether a value is an object or an array, or the start of one if it was cut.
-fn is_json(value: &[u8], is_cut: bool) -> bool {
-    // A cut number is a syntax error, not an early end.
-    let is_unfinished = |byte: &&u8| is_cut && b".eE+-".contains(byte);
-    let value = &value[..value.len() - value.iter().rev().take_while(is_unfinished).count()];
-    matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
-        && serde_json::from_slice::<IgnoredAny>(value)
-            .map_or_else(|it| is_cut && it.is_eof(), |_| true)
 }
 
 /// Colours a line of indented JSON, and breaks it into rows.
@@ -348,11 +327,11 @@ mod tests {
             (b"[1, 2.", 9, "json", "[1, 2.…"),
             (b"[1, 2", 0, "text", "[1, 2"),
             (b"[db]\nport=1", 9, "text", r"[db]\nport=1…"),
-            (b"-1.5", 0, "number", "-1.5"),
+            (b"-1.5", 0, "text", "-1.5"),
             (b"a\xc3", 1, "text", "a…"),
             (b"a\xc3", 0, "binary", "61 c3"),
             (b"\0", 0, "binary", "00"),
-            (b"", 0, "empty", ""),
+            (b"", 0, "text", ""),
             (b"", 9, "", "…"),
         ] {
             assert_eq!(
@@ -369,7 +348,7 @@ mod tests {
             (r#"{"a":"b"}"#, ValueType::Hash, "hash"),
             ("5", ValueType::Text, "text"),
             ("5", ValueType::Json, "number"),
-            ("false", ValueType::Json, "json"),
+            ("false", ValueType::Json, "boolean"),
         ] {
             let (shown, _) = summary(value.as_bytes(), value.len() as u64, Some(stored));
             assert_eq!(shown, kind, "{value}");

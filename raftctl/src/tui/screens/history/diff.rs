@@ -10,6 +10,7 @@ use common::{
 use ratatui::text::Line;
 
 use crate::{
+    operations::types::past::{Types, values},
     output::diff,
     tui::widgets::{
         diff::{compare, layout, note, shorten},
@@ -26,6 +27,8 @@ pub(super) struct Diff {
     pub(super) read_at: Instant,
     /// The change with its values. `None` if it has left the history.
     result: Result<Option<PastChange>, String>,
+    /// `None` until they are requested.
+    types: Option<Types>,
     /// The differences in the current form.
     lines: Vec<diff::Line>,
 }
@@ -41,6 +44,7 @@ impl Diff {
             change,
             read_at,
             result,
+            types: None,
             lines: Vec::new(),
         };
         diff.compare(form);
@@ -51,6 +55,19 @@ impl Diff {
         self.result.is_err()
     }
 
+    /// Returns the change with its values once, so that its types are read.
+    pub(super) fn request_types(&mut self) -> Option<PastChange> {
+        let change = self.result.as_ref().ok()?.as_ref();
+        let change = change.filter(|_| self.types.is_none())?;
+        self.types = Some(Types::default());
+        Some(change.clone())
+    }
+
+    pub(super) fn on_types(&mut self, types: Types, form: Form) {
+        self.types = Some(types);
+        self.compare(form);
+    }
+
     /// Returns the value that the change wrote or deleted.
     pub(super) fn value(&self) -> Result<Bytes, &'static str> {
         let change = self.result.as_ref().map_err(|_| NOT_READ)?.as_ref();
@@ -58,6 +75,9 @@ impl Diff {
             (EventKind::Put | EventKind::Change, (_, new)) => new,
             (_, (old, _)) => old,
         });
+        let is_collection =
+            self.types.is_some_and(Types::had_parts) && value.is_some_and(Bytes::is_empty);
+        let value = value.filter(|_| !is_collection);
         value.cloned().ok_or("the value is not kept")
     }
 
@@ -75,7 +95,11 @@ impl Diff {
     pub(super) fn compare(&mut self, form: Form) {
         self.lines = match &self.result {
             Ok(Some(change)) => shorten(
-                differences(change, form),
+                self.types.unwrap_or_default().lines(
+                    change,
+                    |old, new| compare(old, new, form),
+                    sentence,
+                ),
                 "`raftctl history --diff` shows the rest.",
             ),
             Ok(None) => vec![note("The change has left the history.")],
@@ -89,29 +113,11 @@ impl Diff {
     }
 }
 
-/// Returns the previous and the new value, if they exist and are kept.
-fn values(change: &PastChange) -> (Option<&Bytes>, Option<&Bytes>) {
-    let event = &change.event;
-    let old = event.previous.as_ref().filter(|_| !change.lacks_previous);
-    let has_new = event.kind == EventKind::Put && !change.lacks_value;
-    (old.map(|it| &it.value), has_new.then_some(&event.value))
-}
-
-fn differences(change: &PastChange, form: Form) -> Vec<diff::Line> {
-    let lacking = match (change.lacks_previous, change.lacks_value) {
-        _ if change.event.kind == EventKind::Change => {
-            return vec![note("The contents of a sketch are not kept.")];
-        }
-        (true, true) => Some("Neither value is kept: they were purged, or belong to a sketch."),
-        (true, false) => Some("The previous value is not kept: it was purged, or is a sketch."),
-        (false, true) => Some("The new value is not kept: it was purged, or is a sketch."),
-        (false, false) => None,
-    };
-    let mut lines = Vec::from_iter(lacking.map(note));
-    let (old, new) = values(change);
-    let (old, new) = (old.map(|it| &it[..]), new.map(|it| &it[..]));
-    lines.extend(compare(old, new, form));
-    lines
+/// Returns a remark as a sentence.
+fn sentence(text: &str) -> diff::Line {
+    let mut characters = text.chars();
+    let first = characters.next().unwrap_or(' ').to_ascii_uppercase();
+    note(format!("{first}{}.", characters.as_str()))
 }
 
 #[cfg(test)]

@@ -13,20 +13,23 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use common::{
     Error,
-    types::{HistoryPage, Moment, PastChange, WatchTarget},
+    types::{Consistency, HistoryPage, Moment, PastChange, WatchTarget},
 };
 use ratatui::{buffer::Buffer, layout::Rect};
 
 use super::View;
-use crate::tui::{
-    Shared,
-    bindings::{Binding, Run, keys},
-    dialogs::{moment, purge, undo},
-    text::{escape, parse_prefix},
-    widgets::{
-        Pane,
-        table::{Row, Table},
-        value::Form,
+use crate::{
+    operations::types::past::Reader,
+    tui::{
+        Shared,
+        bindings::{Binding, Run, keys},
+        dialogs::{moment, purge, undo},
+        text::{escape, parse_prefix},
+        widgets::{
+            Pane,
+            table::{Row, Table},
+            value::Form,
+        },
     },
 };
 use diff::Diff;
@@ -323,6 +326,29 @@ impl History {
             self.requested = Some((id, change));
         }
     }
+
+    fn read_types(&mut self, shared: &Shared) {
+        let Some(diff) = &mut self.diff else {
+            return;
+        };
+        let Some(change) = diff.request_types() else {
+            return;
+        };
+        let since = match self.scope {
+            Scope::Since(from) => Some(from),
+            _ => None,
+        };
+        let client = &shared.requests.client;
+        let mut reader = Reader::new(client, &self.namespace, Consistency::STALE);
+        let read = async move { reader.change(&change, since).await };
+        let listed = diff.change.clone();
+        shared.requests.run(read, move |it, types| {
+            let history = &mut it.history;
+            if let Some(diff) = history.diff.as_mut().filter(|it| it.change == listed) {
+                diff.on_types(types, history.form);
+            }
+        });
+    }
 }
 
 impl View for History {
@@ -345,6 +371,7 @@ impl View for History {
     fn update(&mut self, shared: &mut Shared) {
         self.read_list(shared);
         self.read_values(shared);
+        self.read_types(shared);
     }
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {

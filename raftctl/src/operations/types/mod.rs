@@ -1,0 +1,61 @@
+//! The types of values and the shapes of settings: what they are, and how a write changes them.
+
+pub(crate) mod kind;
+pub(crate) mod lookout;
+pub(crate) mod past;
+mod shape;
+
+use bytes::Bytes;
+use common::{
+    Client,
+    types::{Consistency, Entry, List, Moment, ValueType},
+};
+
+use kind::Type;
+
+/// An entry and its stored type.
+type Typed = (Entry, Option<ValueType>);
+
+/// Returns the type of an entry that was read from a state, unless the cluster no longer knows it.
+pub(crate) async fn of_entry(
+    client: &Client,
+    namespace: &str,
+    entry: &Entry,
+    (moment, consistency): (Option<Moment>, Consistency),
+) -> Option<Type> {
+    if let Some(parts) = Type::of_parts(entry) {
+        return Some(parts);
+    }
+    // If the key has changed since, the history has the entry.
+    for moment in [moment, Some(entry.revision.into())] {
+        let found = listed(client, namespace, &entry.key, (moment, consistency)).await;
+        if let Some((found, stored)) = found.filter(|it| it.0.revision == entry.revision) {
+            return Type::of_parts(&found).or(Some(Type::of(&entry.value, stored)));
+        }
+    }
+    None
+}
+
+/// Reads a key without its value. Only a listing has the types of a past state.
+async fn listed(
+    client: &Client,
+    namespace: &str,
+    key: &Bytes,
+    (moment, consistency): (Option<Moment>, Consistency),
+) -> Option<Typed> {
+    let list = first_keys(namespace, key.clone(), 1);
+    let page = client.list_typed(list, moment, consistency).await.ok()?;
+    let (entry, stored) = page.entries().find(|(entry, _)| entry.key == key)?;
+    Some((entry.clone(), stored))
+}
+
+/// Returns a listing of the first keys with a prefix, without values.
+fn first_keys(namespace: &str, prefix: Bytes, limit: u32) -> List {
+    List {
+        namespace: namespace.to_owned(),
+        prefix,
+        limit,
+        keys_only: true,
+        ..List::default()
+    }
+}
