@@ -4,12 +4,7 @@
 //! and signals of a container. Then the program is a child, and no failure of the cluster ends it.
 
 use std::{
-    ffi::OsStr,
-    future::pending,
-    os::unix::{ffi::OsStrExt, process::CommandExt},
-    path::Path,
-    pin::pin,
-    process::Command,
+    ffi::OsStr, future::pending, os::unix::ffi::OsStrExt, path::Path, pin::pin, process::Command,
     time::Duration,
 };
 
@@ -28,7 +23,7 @@ use crate::{
     formats::write::env::{self, Variable},
     output::{self, Failure, Output},
     system::{
-        child::supervisor::{self, Supervisor, Wake, cannot_run},
+        child::supervisor::{self, Supervisor, Wake},
         signals,
     },
 };
@@ -140,7 +135,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let variables = convert(&mut selection, state)?;
     let Some(supervisor) = supervisor else {
-        return Err(cannot_run(args.program(), &args.command(&variables).exec()));
+        return Err(supervisor::replace(args.command(&variables)));
     };
     if !args.watch {
         // The connection is of no further use.

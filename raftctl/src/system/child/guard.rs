@@ -30,7 +30,7 @@ use std::{
 use rustix::process::Pid;
 
 use super::{
-    PAUSE,
+    CURRENT_EXE, PAUSE,
     family::Family,
     has_children,
     process::{Identity, Process},
@@ -42,9 +42,6 @@ const NAME: &str = "raftctl-guard";
 
 /// The name of the process that starts the guard and exits.
 const LAUNCHER: &str = "raftctl-launcher";
-
-/// This program, even if its file was replaced.
-const CURRENT_EXE: &str = "/proc/self/exe";
 
 /// The pauses of the guard between two searches. They grow, because most daemons start with their command.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);

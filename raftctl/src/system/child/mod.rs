@@ -12,6 +12,7 @@
 mod family;
 pub(crate) mod guard;
 mod process;
+mod script;
 mod shell;
 mod stop;
 pub(crate) mod supervisor;
@@ -37,6 +38,9 @@ use family::Family;
 use guard::Guard;
 use process::Process;
 use stop::Stop;
+
+/// This program, even if its file was replaced.
+const CURRENT_EXE: &str = "/proc/self/exe";
 
 /// The pause between two looks at processes that are about to exit.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -88,11 +92,13 @@ impl Child {
     ///
     /// # Errors
     /// As [`Child::start`].
-    fn supervise(mut command: Command) -> io::Result<Self> {
+    fn supervise(command: &mut Command) -> io::Result<Self> {
         let exits = unix::signal(SignalKind::child())?;
-        shell::mark_input(&mut command);
         let guard = Guard::get();
-        let started = guard.spawn(&mut command)?;
+        let started = script::start(command, |command| {
+            shell::mark_input(command);
+            guard.spawn(command)
+        })?;
         Ok(Self::new(&started, guard.family(), exits))
     }
 

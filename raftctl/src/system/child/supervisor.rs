@@ -1,13 +1,21 @@
 //! Starts and stops the command of `exec`, `lock`, `elect` and `register`.
 
-use std::{ffi::OsStr, io, os::unix::ffi::OsStrExt, pin::pin, process::Command, time::Duration};
+use std::{
+    env::consts::{ARCH, OS},
+    ffi::OsStr,
+    io,
+    os::unix::ffi::OsStrExt,
+    pin::pin,
+    process::Command,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::Fuse};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::{Child, exit_code};
+use super::{Child, exit_code, script};
 use crate::{
     output::{
         Exit, Failure, Output,
@@ -72,12 +80,11 @@ impl<'a> Supervisor<'a> {
     ///
     /// # Errors
     /// If it cannot run. A signal that has already arrived is a [`Failure::Silent`].
-    pub(crate) fn start(&mut self, command: Command) -> Result<Child, Failure> {
+    pub(crate) fn start(&mut self, mut command: Command) -> Result<Child, Failure> {
         if let Some(caught) = self.late_request.or_else(|| self.signals.pending()) {
             return Err(caught.into());
         }
-        let program = command.get_program().to_owned();
-        Child::supervise(command).map_err(|error| cannot_run(&program, &error))
+        Child::supervise(&mut command).map_err(|error| cannot_run(&command, &error))
     }
 
     /// Forwards signals until the command has to end, or an event happens.
@@ -170,18 +177,30 @@ pub(crate) fn command(words: &[Bytes]) -> Command {
     command
 }
 
+/// Replaces raftctl with a command. Returns only if that cannot run.
+pub(crate) fn replace(mut command: Command) -> Failure {
+    let error = script::replace(&mut command);
+    cannot_run(&command, &error)
+}
+
 /// Returns the failure for a program that does not start, with the exit code that shells use.
-pub(crate) fn cannot_run(program: &OsStr, error: &io::Error) -> Failure {
+fn cannot_run(command: &Command, error: &io::Error) -> Failure {
     let message = format!(
         "cannot run {}: {}",
-        quote(program.as_bytes()),
+        quote(command.get_program().as_bytes()),
         reason(error)
     );
     let failure = |code| Failure::new(Exit(code), "exec_failed", message);
     match error.kind() {
+        io::ErrorKind::NotFound if script::find(command).is_some() => failure(127).with_hint(
+            "the file exists, but its interpreter does not; in a script, check the line with #!, which must not end in \\r",
+        ),
         io::ErrorKind::NotFound => failure(127),
         io::ErrorKind::ArgumentListTooLong => failure(126)
             .with_hint("the keys do not fit into an environment; choose a longer prefix"),
+        _ if script::is_refusal(error) => failure(126).with_hint(format!(
+            "use a program that is built for {OS} on {ARCH}, or a script that starts with #!"
+        )),
         _ => failure(126),
     }
 }
