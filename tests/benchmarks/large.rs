@@ -1,8 +1,9 @@
-//! Import speed, memory, restart time and the cost of a comparison, by number of keys.
+//! Import speed, memory, restart time, and the costs of a comparison and a copy, by number of keys.
 
 use std::{
+    fs,
     io::{BufWriter, Write},
-    process::Stdio,
+    process::{Child, Stdio},
     time::{Duration, Instant},
 };
 
@@ -149,6 +150,83 @@ async fn speed_memory_and_restart_by_number_of_keys() {
                 println!(
                     "| {values} | {keys} | {name} | {speed:.0} | {slowest:.0} | {memory:.0} | {restart:.2} |"
                 );
+            }
+        }
+    }
+}
+
+/// Waits for processes. Returns the seconds since `began`, and the most MiB that they had together.
+async fn finish(mut children: Vec<Child>, began: Instant) -> (f64, f64) {
+    let mut peaks = vec![0.0; children.len()];
+    loop {
+        let mut is_running = false;
+        for (child, peak) in children.iter_mut().zip(&mut peaks) {
+            match child.try_wait().expect("status") {
+                Some(status) => assert!(status.success(), "{status}"),
+                None => (is_running, *peak) = (true, peak_mib(child.id()).unwrap_or(*peak)),
+            }
+        }
+        if !is_running {
+            return (began.elapsed().as_secs_f64(), peaks.iter().sum());
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Returns the most resident memory that a process has had, unless it has just ended.
+fn peak_mib(process: u32) -> Option<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1024.0)
+}
+
+/// Runs commands as a pipeline in a new cluster with these keys. Returns the keys per second, and the MiB of raftctl.
+async fn transfer(name: &str, keys: u64, values: &Values, lines: &[&[&str]]) -> (f64, f64) {
+    let subject = Raftnode::start(name).await;
+    import(&subject, keys, ascending_key, values);
+    let members = subject.cluster.members().iter();
+    await_idle(&Vec::from_iter(members.map(|member| member.process_id()))).await;
+    let raftctl = subject.raftctl(subject.cluster.address(0));
+    let (began, mut children) = (Instant::now(), Vec::<Child>::new());
+    for line in lines {
+        let input = children.last_mut().and_then(|child| child.stdout.take());
+        let mut command = raftctl.command();
+        command.arg("-q").args(*line).stdout(Stdio::piped());
+        command.stdin(input.map_or(Stdio::null(), Stdio::from));
+        children.push(command.spawn().expect("raftctl starts"));
+    }
+    let (seconds, memory) = finish(children, began).await;
+    let count = raftctl.run(&["count", "copy", "-o", "plain"]).text();
+    assert_eq!(count.split_whitespace().next(), Some(&*keys.to_string()));
+    (keys as f64 / seconds, memory)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-large BENCH_ONLY=copy`"]
+async fn copy_by_number_of_keys() {
+    let ways: [(&str, &[&[&str]]); 3] = [
+        (
+            "export \\| import",
+            &[&["export", NAMESPACE], &["import", "copy"]],
+        ),
+        ("cp", &[&["cp", NAMESPACE, "copy"]]),
+        ("mv", &[&["mv", NAMESPACE, "copy"]]),
+    ];
+    println!("\n| values | keys | server | command | keys/s | ratio | most MiB of raftctl |");
+    println!("|{}", " --- |".repeat(7));
+    for values in list("BENCH_VALUES", VALUES) {
+        for keys in list("BENCH_KEYS", "1000000") {
+            let keys = keys.parse().expect("BENCH_KEYS has numbers");
+            for name in list("BENCH_SUBJECTS", SUBJECTS) {
+                let mut piped = None;
+                for (way, lines) in ways {
+                    let (speed, memory) =
+                        transfer(&name, keys, &Values::parse(&values), lines).await;
+                    let ratio = speed / *piped.get_or_insert(speed);
+                    println!(
+                        "| {values} | {keys} | {name} | `{way}` | {speed:.0} | {ratio:.2} | {memory:.0} |"
+                    );
+                }
             }
         }
     }

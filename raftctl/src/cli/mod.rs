@@ -20,9 +20,9 @@ use common::transport::MAX_TIMEOUT;
 
 use crate::{
     commands::{
-        backup, bench, bloom, ca, clients, completion, context, count, debug, del, diff, edit,
-        elect, exec, export, get, groups, health, history, hll, import, incr, leader, lease, lock,
-        log_level, login, logout, ls, man, members, ns, put, register, role, slow, snapshot,
+        backup, bench, bloom, ca, clients, completion, context, copy, count, debug, del, diff,
+        edit, elect, exec, export, get, groups, health, history, hll, import, incr, leader, lease,
+        lock, log_level, login, logout, ls, man, members, ns, put, register, role, slow, snapshot,
         status, token, touch, tui, txn, undo, upgrade, user, version, watch, whoami,
     },
     connection::credentials::{Access, AccessArgs},
@@ -114,6 +114,12 @@ enum Command {
     /// Delete keys
     #[command(visible_aliases = ["delete", "rm"])]
     Del(del::Args),
+    /// Copy a key, a prefix or all keys of a namespace
+    #[command(visible_alias = "copy", override_usage = copy::COPY_USAGE, after_help = copy::COPY_DETAILS)]
+    Cp(copy::Args),
+    /// Move or rename a key, a prefix or all keys of a namespace
+    #[command(visible_aliases = ["move", "rename"], override_usage = copy::MOVE_USAGE, after_help = copy::MOVE_DETAILS)]
+    Mv(copy::Args),
     /// List keys and values
     #[command(visible_alias = "list")]
     Ls(ls::Args),
@@ -137,7 +143,7 @@ enum Command {
     /// Check whether items were added before, approximately
     #[command(subcommand)]
     Bloom(bloom::Command),
-    /// Edit a value in your editor
+    /// Edit a value, or all settings with a prefix, in your editor
     Edit(edit::Args),
     /// List past changes, or erase them
     History(history::Args),
@@ -326,6 +332,7 @@ impl Cli {
             globals.quiet,
             globals.verbose,
         )
+        .with_access(globals.access.typed())
     }
 
     /// Prepares the command.
@@ -369,6 +376,8 @@ impl Command {
             Self::Put(args) => put::run(args, invocation).await,
             Self::Get(args) => get::run(args, invocation).await,
             Self::Del(args) => del::run(args, invocation).await,
+            Self::Cp(args) => copy::run(copy::Verb::Copy, args, invocation).await,
+            Self::Mv(args) => copy::run(copy::Verb::Move, args, invocation).await,
             Self::Ls(args) => ls::run(args, invocation).await,
             Self::Count(args) => count::run(args, invocation).await,
             Self::Groups(args) => groups::run(args, invocation).await,
@@ -424,7 +433,7 @@ impl Command {
             Self::Get(args) => &args.at,
             Self::Touch(args) => &args.at,
             Self::Incr(args) => &args.at,
-            Self::Edit(args) => &args.at,
+            Self::Edit(args) => return args.keys(),
             Self::Del(args) => return args.keys(),
             Self::Ls(args) => return args.keys(),
             _ => return None,

@@ -8,6 +8,7 @@ pub(crate) mod clients;
 pub(crate) mod compare;
 pub(crate) mod completion;
 pub(crate) mod context;
+pub(crate) mod copy;
 pub(crate) mod count;
 pub(crate) mod debug;
 pub(crate) mod del;

@@ -25,7 +25,7 @@ pub(crate) struct CollectionPart {
 }
 
 /// A collection that is being read.
-pub(super) struct Parts {
+pub(crate) struct Parts {
     /// The key, with the line of the latest element.
     item: Item,
     so_far: Collection,
@@ -35,7 +35,7 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    pub(super) fn new(item: Item, kind: CollectionKind, last_id: Option<StreamId>) -> Self {
+    pub(crate) fn new(item: Item, kind: CollectionKind, last_id: Option<StreamId>) -> Self {
         Self {
             item,
             so_far: Collection::new(kind, 0),
@@ -61,7 +61,8 @@ impl Parts {
             .map_or(Ok(()), |full| sink.item(full))
     }
 
-    fn add(&mut self, line: u64, element: Element) -> Option<Item> {
+    /// Adds an element. Returns the part before it if it does not fit.
+    pub(crate) fn add(&mut self, line: u64, element: Element) -> Option<Item> {
         let fits = self.elements.len() < MAX_ELEMENTS && self.bytes + element.size() <= MAX_BYTES;
         let full = (!fits && !self.elements.is_empty()).then(|| self.take(false));
         self.item.line = line;
@@ -72,12 +73,14 @@ impl Parts {
     }
 
     /// Passes on the last part.
-    pub(super) fn finish(mut self, sink: &mut Sink) -> Result<(), Failure> {
-        // Only a stream exists without elements.
-        if self.so_far.length == 0 && self.so_far.kind != CollectionKind::Stream {
-            return Ok(());
-        }
-        sink.item(self.take(true))
+    pub(super) fn finish(self, sink: &mut Sink) -> Result<(), Failure> {
+        self.into_last().map_or(Ok(()), |last| sink.item(last))
+    }
+
+    /// Returns the last part. Only a stream exists without elements.
+    pub(crate) fn into_last(mut self) -> Option<Item> {
+        let exists = self.so_far.length > 0 || self.so_far.kind == CollectionKind::Stream;
+        exists.then(|| self.take(true))
     }
 
     fn take(&mut self, is_last: bool) -> Item {

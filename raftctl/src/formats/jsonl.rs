@@ -35,6 +35,7 @@ use crate::output::{Failure, error::reason, text::from_base64};
 const MAX_OBJECTS: usize = 1_000_000;
 
 /// Writes an export into a buffer.
+#[derive(Default)]
 pub(crate) struct Writer {
     buffer: Vec<u8>,
     keys: u64,
@@ -48,10 +49,7 @@ impl Writer {
         revision: Revision,
         settings: Option<&Settings>,
     ) -> Result<Self, Failure> {
-        let mut writer = Self {
-            buffer: Vec::new(),
-            keys: 0,
-        };
+        let mut writer = Self::default();
         writer.line(&Line::header(namespace, Some(prefix), revision).with_settings(settings))?;
         Ok(writer)
     }
@@ -84,11 +82,6 @@ impl Writer {
     /// Appends an element of the last collection.
     pub(crate) fn element(&mut self, element: &Element) -> Result<(), Failure> {
         self.line(&Line::element(element))
-    }
-
-    /// Returns the number of keys so far.
-    pub(crate) fn keys(&self) -> u64 {
-        self.keys
     }
 
     /// Empties the buffer and returns its bytes.
@@ -271,7 +264,7 @@ impl<R: BufRead> Reader<R> {
         let Some(element) = element else {
             return Err(self
                 .invalid("the collection before this line lacks elements")
-                .with_hint("`raftctl export` writes all elements"));
+                .with_hint("`raftctl export NS` writes all elements"));
         };
         let element = element.parse(parts.so_far().kind);
         parts.push(self.line, element.map_err(|it| self.invalid(it))?, sink)?;

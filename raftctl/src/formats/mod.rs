@@ -19,10 +19,10 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use common::{
     BloomFilter,
-    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES, ValueType},
+    types::{BloomBlock, Lifetime, MAX_DELETE_BYTES, Revision, ValueType},
 };
 
-pub(crate) use collection::CollectionPart;
+pub(crate) use collection::{CollectionPart, Parts};
 
 /// No server accepts a key and value that need more text.
 const MAX_RECORD_BYTES: usize = 128 * 1024 * 1024;
@@ -51,6 +51,19 @@ pub(crate) struct Item {
     pub(crate) collection: Option<CollectionPart>,
     /// Whether the key is known to come earlier in the source.
     pub(crate) is_repeat: bool,
+    /// The key that it copies, if that is in the same cluster. Its contents may then be omitted.
+    pub(crate) origin: Option<Origin>,
+}
+
+/// The state of a key when it was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) create_revision: Revision,
+    pub(crate) revision: Revision,
+    /// The size of its value, elements or blocks.
+    pub(crate) size: u64,
+    /// Whether it is a collection or a Bloom filter.
+    pub(crate) has_parts: bool,
 }
 
 /// A part of a Bloom filter: the first one has no blocks.
@@ -73,6 +86,7 @@ impl Item {
             filter: None,
             collection: None,
             is_repeat: false,
+            origin: None,
         }
     }
 
@@ -107,9 +121,15 @@ impl Item {
         self.filter.is_some() || self.collection.is_some()
     }
 
+    /// Returns the size of the value, even if it is omitted.
+    pub(crate) fn value_size(&self) -> usize {
+        let plain = self.origin.filter(|origin| !origin.has_parts);
+        plain.map_or(self.value.len(), |origin| origin.size as usize)
+    }
+
     /// Returns the size in a transaction that compares, writes or reads each key.
     fn size(&self) -> usize {
-        3 * (OVERHEAD + self.key.len()) + self.value.len()
+        3 * (OVERHEAD + self.key.len()) + self.value_size()
     }
 }
 

@@ -1,14 +1,15 @@
-//! Writes keys at one revision as JSON lines, for `raftctl export` and the dashboard.
+//! Reads keys at one revision, and writes them as JSON lines or passes them to another [`Receiver`].
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use common::{
     Client, Error,
     json::export::Settings,
     protocol::{Rows, TypedPage},
     types::{
-        CloseView, Entry, List, Moment, OpenView, ReadBlocks, ReadElements, Revision, ViewId,
-        WatchTarget,
+        BloomBlock, CloseView, Element, Entry, List, Moment, OpenView, ReadBlocks, ReadElements,
+        Revision, StreamId, ValueType, ViewId, WatchTarget,
     },
 };
 
@@ -43,6 +44,81 @@ pub(crate) struct Exported {
     pub(crate) revision: Revision,
     /// The number of keys that were omitted, because their TTL has passed.
     pub(crate) expired: u64,
+}
+
+/// Takes the keys of an export, in order.
+pub(crate) trait Receiver {
+    /// Starts with the revision of the keys.
+    fn begin(&mut self, prefix: &[u8], revision: Revision) -> Result<(), Failure>;
+
+    /// Decides whether a key is read.
+    fn wants(&mut self, _: &Entry) -> bool {
+        true
+    }
+
+    /// Takes a key. If it is a Bloom filter, its blocks follow.
+    fn entry(&mut self, entry: &Entry, value_type: Option<ValueType>) -> Result<(), Failure>;
+
+    fn block(&mut self, block: &BloomBlock) -> Result<(), Failure>;
+
+    /// Takes a collection. Its elements follow.
+    fn collection(&mut self, entry: &Entry, last_id: Option<StreamId>) -> Result<(), Failure>;
+
+    fn element(&mut self, element: &Element) -> Result<(), Failure>;
+
+    /// Ends a key. A collection is not whole if it has expired while it was read.
+    fn end_key(&mut self, _: &Entry, _is_whole: bool) {}
+
+    /// Passes on what it has taken. This comes after each page, so that memory stays bounded.
+    async fn flush(&mut self) -> Result<(), Failure>;
+}
+
+/// The options of one attempt to read.
+#[derive(Default)]
+pub(crate) struct Reading {
+    /// The first key, if those before it are known.
+    pub(crate) start: Option<Bytes>,
+    /// Omits values, elements and blocks. Each key then comes as an [entry](Receiver::entry).
+    pub(crate) keys_only: bool,
+    /// Whether to continue from the history when the view is lost.
+    pub(crate) uses_history: bool,
+}
+
+/// Writes JSON lines.
+struct Lines<'a> {
+    export: &'a Export<'a>,
+    file: &'a mut Destination,
+    writer: Writer,
+    has_begun: bool,
+}
+
+impl Receiver for Lines<'_> {
+    fn begin(&mut self, prefix: &[u8], revision: Revision) -> Result<(), Failure> {
+        let export = self.export;
+        self.writer = Writer::new(export.namespace, prefix, revision, export.settings)?;
+        self.has_begun = true;
+        Ok(())
+    }
+
+    fn entry(&mut self, entry: &Entry, value_type: Option<ValueType>) -> Result<(), Failure> {
+        self.writer.entry(entry, value_type)
+    }
+
+    fn block(&mut self, block: &BloomBlock) -> Result<(), Failure> {
+        self.writer.block(block)
+    }
+
+    fn collection(&mut self, entry: &Entry, last_id: Option<StreamId>) -> Result<(), Failure> {
+        self.writer.collection(entry, last_id)
+    }
+
+    fn element(&mut self, element: &Element) -> Result<(), Failure> {
+        self.writer.element(element)
+    }
+
+    async fn flush(&mut self) -> Result<(), Failure> {
+        self.file.write(self.writer.take()).await
+    }
 }
 
 /// The state that an export reads.
@@ -108,6 +184,32 @@ impl Export<'_> {
         file: &mut Destination,
         has_begun: &mut bool,
     ) -> Result<Exported, Failure> {
+        let reading = Reading {
+            uses_history: !file.is_file(),
+            ..Reading::default()
+        };
+        let mut lines = Lines {
+            export: self,
+            file,
+            writer: Writer::default(),
+            has_begun: false,
+        };
+        let read = self.read(&reading, &mut lines).await;
+        *has_begun = lines.has_begun;
+        let exported = read?;
+        lines.file.write(lines.writer.finish()?).await?;
+        Ok(exported)
+    }
+
+    /// Reads the keys once.
+    ///
+    /// # Errors
+    /// [`Error::ViewNotFound`] if the state is gone, as after a change of the leader.
+    pub(crate) async fn read(
+        &self,
+        reading: &Reading,
+        receiver: &mut impl Receiver,
+    ) -> Result<Exported, Failure> {
         let Self {
             client,
             namespace,
@@ -130,6 +232,8 @@ impl Export<'_> {
             prefix: target.prefix().clone(),
             // A key is the first one with its own name as the prefix.
             limit: u32::from(matches!(target, WatchTarget::Key(_))),
+            start: reading.start.clone(),
+            keys_only: reading.keys_only,
             page,
             ..List::default()
         };
@@ -145,13 +249,12 @@ impl Export<'_> {
             output,
         };
         let mut typed = read_page(client, list(target, None), state).await?;
-        *has_begun = true;
         let revision = opened.map_or(typed.page.revision, |opened| opened.revision);
         let exact = Some(Moment::Revision(revision));
         state.moment = moment.and(exact);
-        state.fallback = exact.filter(|_| !file.is_file());
-        let mut writer = Writer::new(namespace, prefix, revision, self.settings)?;
-        let mut expired = 0;
+        state.fallback = exact.filter(|_| reading.uses_history);
+        receiver.begin(prefix, revision)?;
+        let (mut keys, mut expired) = (0, 0);
         loop {
             for (entry, value_type) in typed.entries().filter(|it| target.includes(&it.0.key)) {
                 // An import would replace the current value with one that expires at once.
@@ -159,23 +262,28 @@ impl Export<'_> {
                     expired += 1;
                     continue;
                 }
-                if entry.collection().is_some() {
-                    let elements = ReadElements::new(namespace, entry.key.clone());
-                    let written =
-                        write_collection(client, entry, elements, state, file, &mut writer);
-                    expired += u64::from(!written.await?);
+                if !receiver.wants(entry) {
                     continue;
                 }
-                writer.entry(entry, value_type)?;
-                if entry.bloom.is_some() {
+                let mut is_whole = true;
+                if !reading.keys_only && entry.collection().is_some() {
+                    let elements = ReadElements::new(namespace, entry.key.clone());
+                    is_whole = read_collection(client, entry, elements, state, receiver).await?;
+                } else {
+                    receiver.entry(entry, value_type)?;
+                }
+                if !reading.keys_only && entry.bloom.is_some() {
                     let blocks = ReadBlocks {
                         namespace: namespace.to_owned(),
                         key: entry.key.clone(),
                         after: None,
                         view,
                     };
-                    write_blocks(client, blocks, state, file, &mut writer).await?;
+                    read_blocks(client, blocks, state, receiver).await?;
                 }
+                receiver.end_key(entry, is_whole);
+                keys += u64::from(is_whole);
+                expired += u64::from(!is_whole);
             }
             let next = typed
                 .page
@@ -187,13 +295,11 @@ impl Export<'_> {
             }
             // The next page is read while this one is written.
             let next = read_page(client, list(target, next), state);
-            let (written, next) = tokio::join!(file.write(writer.take()), next);
+            let (written, next) = tokio::join!(receiver.flush(), next);
             written?;
             typed = next?;
-            (self.progress)(writer.keys());
+            (self.progress)(keys);
         }
-        let keys = writer.keys();
-        file.write(writer.finish()?).await?;
         if let Some(view) = view {
             // The leader also closes a view that nobody uses.
             let _ = client.read(CloseView { view }, Default::default()).await;
@@ -217,14 +323,13 @@ async fn read_page(client: &Client, list: List, state: State<'_>) -> Result<Type
     state.read(read).await
 }
 
-/// Writes a collection with its elements, and the lines before it. Returns false if it has expired.
-async fn write_collection(
+/// Passes on a collection with its elements, and the keys before it. Returns false if it has expired.
+async fn read_collection(
     client: &Client,
     entry: &Entry,
     mut read: ReadElements,
     state: State<'_>,
-    file: &mut Destination,
-    writer: &mut Writer,
+    receiver: &mut impl Receiver,
 ) -> Result<bool, Failure> {
     let mut reads_groups = false;
     loop {
@@ -245,12 +350,12 @@ async fn write_collection(
             return Ok(reads_groups);
         }
         if read.page.is_none() && !reads_groups {
-            writer.collection(entry, page.last_id)?;
+            receiver.collection(entry, page.last_id)?;
         }
         for element in &page.elements {
-            writer.element(element)?;
+            receiver.element(element)?;
         }
-        file.write(writer.take()).await?;
+        receiver.flush().await?;
         read.page = page.next;
         // The consumer groups of a stream follow its items.
         if read.page.is_none()
@@ -261,13 +366,12 @@ async fn write_collection(
     }
 }
 
-/// Writes the blocks of a Bloom filter, and the lines before them.
-async fn write_blocks(
+/// Passes on the blocks of a Bloom filter, and the keys before them.
+async fn read_blocks(
     client: &Client,
     mut blocks: ReadBlocks,
     state: State<'_>,
-    file: &mut Destination,
-    writer: &mut Writer,
+    receiver: &mut impl Receiver,
 ) -> Result<(), Failure> {
     loop {
         let read = async |view, moment| {
@@ -283,8 +387,8 @@ async fn write_blocks(
         };
         blocks.after = Some((last.layer, last.block));
         for block in &page {
-            writer.block(block)?;
+            receiver.block(block)?;
         }
-        file.write(writer.take()).await?;
+        receiver.flush().await?;
     }
 }

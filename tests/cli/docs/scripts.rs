@@ -49,6 +49,7 @@ macro_rules! scripts {
 scripts! {
     bitmaps: Open, 1, [];
     collections: Open, 1, [];
+    copy: Open, 1, [];
     data: Open, 1, [];
     exits: Open, 1, [];
     export: Open, 1, [];

@@ -44,12 +44,10 @@ fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let argument = context(ContextKind::InvalidArg);
     match error.kind() {
-        ErrorKind::UnknownArgument if argument.starts_with('-') => {
-            let mut rows = OPTION_TIPS
-                .iter()
-                .filter(|(pattern, ..)| words.fit(pattern));
-            let row = rows.find(|(_, options, _)| options.split(' ').any(|it| it == argument));
-            row.map(|(.., tip)| (*tip).to_owned())
+        ErrorKind::UnknownArgument if argument.starts_with('-') => option_tip(&argument, words),
+        // In etcdctl, this option has no value.
+        ErrorKind::InvalidValue if argument.starts_with("--prefix ") => {
+            option_tip("--prefix", words)
         }
         ErrorKind::UnknownArgument
         | ErrorKind::InvalidSubcommand
@@ -66,6 +64,14 @@ fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
         }
         _ => None,
     }
+}
+
+fn option_tip(option: &str, words: &Words<'_>) -> Option<String> {
+    let mut rows = OPTION_TIPS
+        .iter()
+        .filter(|(pattern, ..)| words.fit(pattern));
+    let row = rows.find(|(_, options, _)| options.split(' ').any(|it| it == option));
+    row.map(|(.., tip)| (*tip).to_owned())
 }
 
 /// Returns the tip for a command in capitals.

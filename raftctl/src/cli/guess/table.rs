@@ -39,6 +39,8 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
 const LIST: &str =
     "`raftctl ls NS PREFIX` lists keys with their values; --keys-only omits the values";
 const DELETE_PREFIX: &str = "`raftctl del NS --prefix PREFIX` deletes all keys with a prefix";
+const COPY: &str = "`raftctl cp NS KEY TO_NS NEW_KEY` copies a key, and `raftctl cp NS --prefix P TO_NS NEW_P` all keys with a prefix; TO_NS is optional";
+const MOVE: &str = "`raftctl mv NS KEY TO_NS NEW_KEY` moves a key, and `raftctl mv NS --prefix P TO_NS NEW_P` all keys with a prefix; TO_NS is optional";
 const PUT_TTL: &str = "`raftctl put NS KEY VALUE --ttl 30s` stores a key that expires";
 const PUT_IF: &str = "`raftctl put NS KEY VALUE --if-absent` writes only a new key; see also --if-present and --if-revision";
 const RESTORE: &str = "`raftnoded restore --help` shows how to restore a backup; `raftctl undo NS KEY` reverts a change";
@@ -77,7 +79,8 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("decr|decrby|incrby ...", "`raftctl incr NS KEY -1` adds a number, which may be negative"),
     ("dbsize|size ...", "`raftctl count NS` counts keys; `raftctl ns ls` shows all sizes"),
     ("mset|multi|transaction ...", "`raftctl txn --help` shows how to change several keys at once"),
-    ("cp|copy|mv|rename ...", "`raftctl get NS KEY`, piped into `raftctl put NS KEY`, copies a value"),
+    ("clone|duplicate ...", COPY),
+    ("renamenx|migrate ...", MOVE),
     ("pfadd|pfcount|pfmerge ...", "`raftctl hll --help` shows how to count distinct elements"),
     ("monitor|subscribe|psubscribe|tail|follow|events ...", WATCH),
     ("apply|load ...", "`raftctl import NS FILE` reads keys from a file"),
@@ -89,6 +92,8 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("ns use|select|switch ...", NAMESPACE),
     ("ns|namespace add|new ...", CREATE),
     ("get ns|namespace|namespaces", "`raftctl ns ls` lists the namespaces"),
+    ("ns|namespace cp|copy|clone ...", "`raftctl cp NS TO_NS` copies all keys to another namespace"),
+    ("ns|namespace mv|move|rename ...", "`raftctl mv NS TO_NS` moves all keys to another namespace"),
     ("ns remove|drop ...", "`raftctl ns delete NS` deletes a namespace and all its keys"),
     ("namespace|namespaces|db|database|quota ...", "`raftctl ns --help` shows how to manage namespaces and their quotas"),
     ("describe ...", "see `raftctl ns describe NS`, `raftctl get NS KEY --meta` or `raftctl status --details`"),
@@ -143,6 +148,9 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("get ...", "--prefix --recurse --recursive -r --keys-only --keys --from-key", LIST),
     ("ls|list ...", "--recurse --recursive -r -R -l --keys --pattern --match", LIST),
     ("del|delete|rm ...", "--recurse --recursive -r --all", DELETE_PREFIX),
+    ("cp|copy ...", "--recurse --recursive -r -R -a --all --to --to-ns --to-namespace --to-prefix --dest --prefix", COPY),
+    ("mv|move|rename ...", "--recurse --recursive -r -R -a --all --to --to-ns --to-namespace --to-prefix --dest --prefix", MOVE),
+    ("cp|copy|mv|move|rename ...", "-f --force --overwrite --replace --no-clobber --skip-existing", "--on-conflict overwrite replaces existing keys, and --on-conflict skip keeps them"),
     ("get|ls|list ...", "--count-only --count", "`raftctl count NS PREFIX` counts keys"),
     ("get|ls|list ...", "--watch --follow", WATCH),
     ("get ...", "--print-value-only --raw", "`raftctl get NS KEY` prints only the value"),

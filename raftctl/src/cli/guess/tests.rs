@@ -41,6 +41,10 @@ fn other_guesses_get_a_tip() {
         ("FLUSHALL --yes", "--prefix"),
         ("--token=secret status", "--token-file"),
         ("member list -w json", "-o json"),
+        ("cp -r ns a/ b/", "cp NS --prefix P"),
+        ("rename ns a/ b/ --prefix", "mv NS --prefix P"),
+        ("mv ns a b --force", "--on-conflict overwrite"),
+        ("ns rename a b", "mv NS TO_NS"),
         ("ns creat a", "'create'"),
     ] {
         let hint = usage_failure(&parse(guess).unwrap_err()).hint().unwrap();

@@ -8,8 +8,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use bytes::Bytes;
 use clap::{Arg, ArgMatches, ColorChoice, FromArgMatches};
-use common::types::{Consistency, Grantee, ListAccess, ListNamespaces, ListSchedules};
+use common::{
+    Client,
+    types::{Consistency, Grantee, ListAccess, ListNamespaces, ListSchedules},
+};
 
 use super::{Invocation, keys};
 use crate::{
@@ -26,6 +30,8 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) enum Kind {
     Namespace,
     Key,
+    /// A later argument of `cp` or `mv`, whose meaning depends on how many follow.
+    KeyOrNamespace,
     Member,
     Schedule,
     User,
@@ -43,7 +49,10 @@ impl Kind {
         Some(
             match (path, argument.get_value_names()?.first()?.as_str()) {
                 (_, "NS") => Self::Namespace,
-                (_, "KEY" | "PREFIX") | ("hll merge", _) | ("export", "P") => Self::Key,
+                (_, "KEY" | "PREFIX") | ("hll merge", _) | ("export" | "cp" | "mv", "P") => {
+                    Self::Key
+                }
+                ("cp" | "mv", "NAME") => Self::KeyOrNamespace,
                 (_, "MEMBER") => Self::Member,
                 (_, "SCHEDULE") => Self::Schedule,
                 (_, "USER") | ("user set" | "user rm", "NAME") => Self::User,
@@ -74,22 +83,22 @@ impl Kind {
         current: &str,
     ) -> Option<Vec<String>> {
         let client = invocation.client();
+        let command = iter::successors(Some(typed), |it| Some(it.subcommand()?.1)).last()?;
+        let namespace = || command.try_get_one::<String>("namespace").ok().flatten();
         Some(match self {
-            Self::Namespace => {
-                let all = client.read(ListNamespaces, Consistency::STALE).await.ok()?;
-                all.into_iter().map(|namespace| namespace.name).collect()
-            }
-            Self::Key => {
-                let command =
-                    iter::successors(Some(typed), |it| Some(it.subcommand()?.1)).last()?;
-                let namespace: &String = command.try_get_one("namespace").ok()??;
-                let deadline = Instant::now() + TIMEOUT / 2;
-                let all = keys::folder(&client, namespace, current.as_bytes(), deadline)
-                    .await
-                    .ok()?;
-                all.into_iter()
-                    .filter_map(|key| String::from_utf8(key.into()).ok())
-                    .collect()
+            Self::Namespace => namespaces(&client).await?,
+            Self::Key => keys(&client, namespace()?, current).await?,
+            Self::KeyOrNamespace => {
+                // The names end with the current word. A prefix stands for the key.
+                let prefix = command.try_get_one::<Bytes>("prefix").ok()?;
+                let names = command.try_get_many::<Bytes>("names").ok()?;
+                let names = Vec::from_iter(prefix.into_iter().chain(names.into_iter().flatten()));
+                if let [_, to_namespace, _] = names[..] {
+                    return keys(&client, str::from_utf8(to_namespace).ok()?, current).await;
+                }
+                let (keys, namespaces) =
+                    tokio::join!(keys(&client, namespace()?, current), namespaces(&client));
+                keys.into_iter().chain(namespaces).flatten().collect()
             }
             Self::Member => {
                 let survey = invocation.look(&[]).await.ok()?;
@@ -122,6 +131,18 @@ impl Kind {
             Self::Context => return None,
         })
     }
+}
+
+async fn namespaces(client: &Client) -> Option<Vec<String>> {
+    let all = client.read(ListNamespaces, Consistency::STALE).await.ok()?;
+    Some(all.into_iter().map(|namespace| namespace.name).collect())
+}
+
+async fn keys(client: &Client, namespace: &str, current: &str) -> Option<Vec<String>> {
+    let deadline = Instant::now() + TIMEOUT / 2;
+    let all = keys::folder(client, namespace, current.as_bytes(), deadline).await;
+    let text = |key: Bytes| String::from_utf8(key.into()).ok();
+    Some(all.ok()?.into_iter().filter_map(text).collect())
 }
 
 /// Returns how to reach the cluster, with the options that were typed before the Tab.

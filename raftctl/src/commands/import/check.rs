@@ -29,9 +29,29 @@ use crate::{
 /// How long a member may take to tell its free space.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The options that decide what is checked.
+#[derive(Clone, Copy)]
+pub(crate) struct Rules<'a> {
+    pub(crate) namespace: &'a str,
+    pub(crate) on_conflict: OnConflict,
+    pub(crate) replace: bool,
+    pub(crate) dry_run: bool,
+}
+
+impl<'a> From<&'a Args> for Rules<'a> {
+    fn from(args: &'a Args) -> Self {
+        Self {
+            namespace: &args.namespace,
+            on_conflict: args.rule(),
+            replace: args.replace,
+            dry_run: args.dry_run,
+        }
+    }
+}
+
 /// A key that the namespace has.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Stored {
+pub(crate) struct Stored {
     size: u64,
     /// The hash of its value, and of whether it expires. A dry run compares it.
     content: u64,
@@ -39,9 +59,9 @@ pub(super) struct Stored {
     value_type: Option<ValueType>,
 }
 
-pub(super) struct Check<'a> {
+pub(crate) struct Check<'a> {
     client: &'a Client,
-    args: &'a Args,
+    rules: Rules<'a>,
     unit: Unit,
     user: String,
     grants: Vec<Grant>,
@@ -61,21 +81,22 @@ pub(super) struct Check<'a> {
 }
 
 impl<'a> Check<'a> {
-    pub(super) async fn start(
+    pub(crate) async fn start(
         client: &'a Client,
-        args: &'a Args,
+        rules: impl Into<Rules<'a>>,
         unit: Unit,
     ) -> Result<Self, Failure> {
+        let rules: Rules = rules.into();
         let Sender { user, grants } = client.read(WhoAmI, Consistency::Linearizable).await?;
         // A refused request would leave a line in the audit log.
         let may_describe = grants.iter().any(|grant| match grant {
             Grant::Read(scope) | Grant::Write(scope) | Grant::Manage(scope) => {
-                scope.covers(&args.namespace, b"")
+                scope.covers(rules.namespace, b"")
             }
             grant => *grant == Grant::Admin,
         });
         let space = match may_describe {
-            true => match client.describe_namespace(&args.namespace).await {
+            true => match client.describe_namespace(rules.namespace).await {
                 Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
                 space => Some(space?),
             },
@@ -92,11 +113,11 @@ impl<'a> Check<'a> {
         Ok(Self {
             needs_lookup: has_keys
                 && (has_quota
-                    || args.dry_run
-                    || args.replace
-                    || args.on_conflict == OnConflict::Fail),
+                    || rules.dry_run
+                    || rules.replace
+                    || rules.on_conflict == OnConflict::Fail),
             client,
-            args,
+            rules,
             unit,
             user: user.map(|(name, _)| name).unwrap_or_default(),
             grants,
@@ -109,21 +130,33 @@ impl<'a> Check<'a> {
         })
     }
 
+    /// Spares the lookups, if the caller knows that none of its keys exists.
+    pub(crate) fn assume_new_keys(&mut self) {
+        (self.has_keys, self.needs_lookup) = (false, false);
+    }
+
+    /// Whether the namespace has its own limit for values, which also applies to the elements of a collection.
+    pub(crate) fn limits_values(&self) -> bool {
+        let space = self.space.as_ref();
+        space.is_some_and(|it| it.settings.max_value_bytes.is_some())
+    }
+
     /// Returns what the namespace has under the key of each item. A key that cannot be read counts as missing.
-    pub(super) async fn lookup(&self, batch: &[Item]) -> Result<Vec<Option<Stored>>, Failure> {
+    pub(crate) async fn lookup(&self, batch: &[Item]) -> Result<Vec<Option<Stored>>, Failure> {
         let mut stored = vec![None; batch.len()];
         if !self.needs_lookup {
             return Ok(stored);
         }
         let is_readable = |item: &Item| {
-            (1..=MAX_KEY_BYTES).contains(&item.key.len()) && self.may(&item.key, false)
+            (1..=MAX_KEY_BYTES).contains(&item.key.len())
+                && self.may(self.rules.namespace, &item.key, false)
         };
         let is_wanted = |item: &Item| item.ends_key() && !item.is_block() && is_readable(item);
         let wanted = Vec::from_iter((0..batch.len()).filter(|it| is_wanted(&batch[*it])));
         let mut rest = &wanted[..];
         // The values of a whole batch might not fit into memory.
         while !rest.is_empty() {
-            let get = |index: &usize| Get::new(&self.args.namespace, batch[*index].key.clone());
+            let get = |index: &usize| Get::new(self.rules.namespace, batch[*index].key.clone());
             let keys = rest.iter().map(get).collect();
             let reply = self
                 .client
@@ -132,7 +165,7 @@ impl<'a> Check<'a> {
             for (index, entry) in rest.iter().zip(&reply.entries) {
                 stored[*index] = entry.as_ref().map(|entry| Stored {
                     size: entry.size,
-                    content: match self.args.dry_run {
+                    content: match self.rules.dry_run {
                         true => self.seed.hash_one((&entry.value, entry.ttl.is_some())),
                         false => 0,
                     },
@@ -141,7 +174,7 @@ impl<'a> Check<'a> {
             }
             rest = &rest[reply.entries.len().clamp(1, rest.len())..];
         }
-        if self.args.dry_run {
+        if self.rules.dry_run {
             self.add_types(batch, &mut stored).await?;
         }
         Ok(stored)
@@ -152,7 +185,7 @@ impl<'a> Check<'a> {
         let found = batch.iter().zip(stored);
         let mut found = Vec::from_iter(found.filter_map(|(item, it)| Some((item, it.as_mut()?))));
         while !found.is_empty() {
-            let get = |item: &Item| Step::GetType(Get::new(&self.args.namespace, item.key.clone()));
+            let get = |item: &Item| Step::GetType(Get::new(self.rules.namespace, item.key.clone()));
             let steps = ReadSteps(found.iter().map(|(item, _)| get(item)).collect());
             let results = match self.client.ask(steps, Consistency::Linearizable).await {
                 Err(Error::UpgradeRequired { .. }) => return Ok(()),
@@ -179,7 +212,7 @@ impl<'a> Check<'a> {
     }
 
     /// Checks a batch, given the result of [`Check::lookup`].
-    pub(super) fn batch(
+    pub(crate) fn batch(
         &mut self,
         batch: &[Item],
         stored: &[Option<Stored>],
@@ -187,7 +220,8 @@ impl<'a> Check<'a> {
         let before = self.space.as_ref().map(|space| (space.keys, space.bytes));
         for (item, stored) in batch.iter().zip(stored).filter(|it| !it.0.is_block()) {
             // A dry run lists such keys instead.
-            if stored.is_some() && self.args.rule() == OnConflict::Fail && !self.args.dry_run {
+            if stored.is_some() && self.rules.on_conflict == OnConflict::Fail && !self.rules.dry_run
+            {
                 return Err(self.unit.exists(item));
             }
             let checked = self.item(item, *stored);
@@ -213,12 +247,7 @@ impl<'a> Check<'a> {
     pub(super) async fn plan(mut self, plan: &Plan<'_>, reader: &Reader) -> Result<(), Failure> {
         // A transaction deletes first.
         for old in plan.deletes.iter().filter(|_| plan.is_small()) {
-            let freed = old.key.len() as u64 + old.size;
-            self.growth -= freed as i64;
-            if let Some(space) = &mut self.space {
-                space.keys = space.keys.saturating_sub(1);
-                space.bytes = space.bytes.saturating_sub(freed);
-            }
+            self.free(old.key.len() as u64 + old.size);
         }
         let stored = |size| Stored {
             size,
@@ -233,6 +262,26 @@ impl<'a> Check<'a> {
         self.finish(reader).await
     }
 
+    /// Counts a key of this size that is deleted to make room.
+    pub(crate) fn free(&mut self, bytes: u64) {
+        self.growth -= bytes as i64;
+        if let Some(space) = &mut self.space {
+            space.keys = space.keys.saturating_sub(1);
+            space.bytes = space.bytes.saturating_sub(bytes);
+        }
+    }
+
+    /// Fails unless the user may write or delete a key.
+    pub(crate) fn require_write(&self, namespace: &str, key: &[u8]) -> Result<(), Error> {
+        match self.may(namespace, key, true) {
+            true => Ok(()),
+            false => Err(Error::Forbidden {
+                user: self.user.clone(),
+                missing: Grant::Write(namespace.into()),
+            }),
+        }
+    }
+
     fn item(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Error> {
         let length = item.key.len();
         if length == 0 {
@@ -240,18 +289,14 @@ impl<'a> Check<'a> {
             return Err(Error::Invalid { message });
         } else if length > MAX_KEY_BYTES {
             return Err(Error::too_large("key", length, MAX_KEY_BYTES, "fixed"));
-        } else if !self.may(&item.key, true) {
-            return Err(Error::Forbidden {
-                user: self.user.clone(),
-                missing: Grant::Write(self.args.namespace.as_str().into()),
-            });
         }
+        self.require_write(self.rules.namespace, &item.key)?;
         let elements = item.collection.iter().flat_map(|part| &part.elements);
         let largest = elements
             .clone()
             .map(largest_value)
             .max()
-            .unwrap_or(item.value.len());
+            .unwrap_or(item.value_size());
         if self
             .largest
             .as_ref()
@@ -265,8 +310,9 @@ impl<'a> Check<'a> {
         }
         let filter = item.filter.as_ref().map_or(0, |part| part.filter.size());
         let size = std::mem::take(&mut self.parts_bytes) + filter + item.value.len() as u64;
+        let size = item.origin.map_or(size, |origin| origin.size);
         let is_skipped =
-            self.args.on_conflict == OnConflict::Skip && (stored.is_some() || item.is_repeat);
+            self.rules.on_conflict == OnConflict::Skip && (stored.is_some() || item.is_repeat);
         if is_skipped {
             return Ok(());
         }
@@ -286,10 +332,10 @@ impl<'a> Check<'a> {
         self.quota(Quota::Value, largest as u64, limit)
     }
 
-    fn may(&self, key: &[u8], writes: bool) -> bool {
+    fn may(&self, namespace: &str, key: &[u8], writes: bool) -> bool {
         self.grants.iter().any(|grant| match grant {
-            Grant::Write(scope) => scope.covers(&self.args.namespace, key),
-            Grant::Read(scope) => !writes && scope.covers(&self.args.namespace, key),
+            Grant::Write(scope) => scope.covers(namespace, key),
+            Grant::Read(scope) => !writes && scope.covers(namespace, key),
             grant => *grant == Grant::Admin,
         })
     }
@@ -298,7 +344,7 @@ impl<'a> Check<'a> {
         match limit.filter(|limit| wanted > *limit) {
             None => Ok(()),
             Some(limit) => Err(Error::Rejected(Rejection::QuotaExceeded {
-                namespace: self.args.namespace.clone(),
+                namespace: self.rules.namespace.to_owned(),
                 quota,
                 wanted,
                 limit,
@@ -306,13 +352,18 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Ends the check with what only the leader knows.
+    /// Ends the check of a source, whose settings may create the namespace.
     pub(super) async fn finish(self, reader: &Reader) -> Result<(), Failure> {
-        self.probe(reader.settings.is_some()).await?;
+        self.end(reader.settings.is_some()).await
+    }
+
+    /// Ends the check with what only the leader knows.
+    pub(crate) async fn end(self, creates_namespace: bool) -> Result<(), Failure> {
+        self.probe(creates_namespace).await?;
         let may_ask =
             |grant: &Grant| matches!(grant, Grant::Admin | Grant::Monitor | Grant::Operate);
         // A small import that a full cluster refuses fails at its first write.
-        let least = if self.args.dry_run {
+        let least = if self.rules.dry_run {
             0
         } else {
             MAX_DELETE_BYTES as i64
@@ -342,7 +393,7 @@ impl<'a> Check<'a> {
         let (needed, limit) = (self.growth.unsigned_abs(), details.max_memory_bytes);
         // Without a lookup, a key that is skipped counts as new, and an overwritten one frees nothing.
         let is_exact = self.needs_lookup || !self.has_keys;
-        let is_certain = is_exact || self.args.on_conflict == OnConflict::Overwrite;
+        let is_certain = is_exact || self.rules.on_conflict == OnConflict::Overwrite;
         if is_certain && status.store == "memory" && limit > 0 && needed > limit {
             let (needed, limit) = (size(needed), size(limit));
             return Some(format!(
@@ -359,7 +410,7 @@ impl<'a> Check<'a> {
         };
         let put = Put {
             condition: Some(Condition::Revision(Revision::MAX)),
-            ..Put::new(&self.args.namespace, item.key.clone(), vec![0; size])
+            ..Put::new(self.rules.namespace, item.key.clone(), vec![0; size])
         };
         match self.client.write(put).await {
             Err(error) if creates_namespace && error.code() == ErrorCode::NamespaceNotFound => {

@@ -19,7 +19,7 @@ use crate::formats::{Item, read::leases::Leases};
 const PARALLEL: usize = 32;
 
 /// Returns the revision that created a namespace, if it is for etcd clients.
-pub(super) async fn created(namespace: &str, client: &Client) -> Result<Option<Revision>, Error> {
+pub(crate) async fn created(namespace: &str, client: &Client) -> Result<Option<Revision>, Error> {
     let mut consistency = Consistency::Linearizable;
     let tenants = match client.etcd_tenants(consistency).await {
         // The import itself waits for a leader.

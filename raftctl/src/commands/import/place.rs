@@ -10,7 +10,7 @@ use crate::{
 /// What [`Item::line`] counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display)]
 #[strum(serialize_all = "lowercase")]
-pub(super) enum Unit {
+pub(crate) enum Unit {
     Line,
     File,
     Key,
@@ -33,7 +33,7 @@ impl Unit {
     }
 
     /// Returns the error for items that the cluster refuses.
-    pub(super) fn refused(self, items: &[Item], error: Error) -> Failure {
+    pub(crate) fn refused(self, items: &[Item], error: Error) -> Failure {
         let line = |item: Option<&Item>| item.map_or(0, |item| item.line);
         let place = match items {
             // Only lines can be found by their number.

@@ -10,10 +10,11 @@ use common::{
     client::Loader,
     protocol::TypedPut,
     types::{
-        AddItems, Comparison, Condition, Delete, Get, GetMany, LoadElements, LoadFilter, Put,
-        ReadElements, Revision, Run, Step,
+        self, AddItems, Comparison, Condition, Delete, Get, GetMany, LoadElements, LoadFilter,
+        Operator, Put, ReadElements, Revision, Run, Step,
     },
 };
+use indicatif::ProgressBar;
 use tokio::time::timeout;
 
 use super::{
@@ -40,23 +41,23 @@ const SILENCE: Duration = Duration::from_secs(5);
 const NAMED_KEYS: usize = 5;
 
 /// An import and its progress.
-pub(super) struct Import<'a> {
+pub(crate) struct Import<'a> {
     client: &'a Client,
     namespace: &'a str,
     on_conflict: OnConflict,
     unit: Unit,
-    pub(super) imported: u64,
-    pub(super) skipped: u64,
+    pub(crate) imported: u64,
+    pub(crate) skipped: u64,
     pub(super) deleted: u64,
     pub(super) unchanged: u64,
-    pub(super) revision: Option<Revision>,
+    pub(crate) revision: Option<Revision>,
     /// All lines up to this one are stored or skipped.
     line: u64,
     /// The first and last line of a batch that may be stored.
     in_doubt: Option<(u64, u64)>,
     /// Whether a transaction of `--replace` may be stored.
     is_change_in_doubt: bool,
-    pub(super) created_namespace: bool,
+    pub(crate) created_namespace: bool,
     /// The namespace, if it was created with the settings of an export.
     pub(super) configured: Option<Created>,
     /// Whether the source has the settings of a namespace.
@@ -95,11 +96,23 @@ enum Unfinished {
 
 impl<'a> Import<'a> {
     pub(super) fn new(client: &'a Client, args: &'a Args, reader: &Reader) -> Self {
+        let target = reader.target.clone();
+        Self::with(client, &args.namespace, args.rule(), reader.unit, target)
+    }
+
+    /// Creates an import whose caller supplies the batches.
+    pub(crate) fn with(
+        client: &'a Client,
+        namespace: &'a str,
+        on_conflict: OnConflict,
+        unit: Unit,
+        target: Target,
+    ) -> Self {
         Self {
             client,
-            namespace: &args.namespace,
-            on_conflict: args.rule(),
-            unit: reader.unit,
+            namespace,
+            on_conflict,
+            unit,
             imported: 0,
             skipped: 0,
             deleted: 0,
@@ -113,7 +126,7 @@ impl<'a> Import<'a> {
             has_settings: false,
             existing: Vec::new(),
             stores_types: true,
-            target: reader.target.clone(),
+            target,
             skipped_filter: None,
             unfinished: None,
             remains: None,
@@ -172,7 +185,7 @@ impl<'a> Import<'a> {
     }
 
     /// Writes a batch, in halves if it is too large.
-    pub(super) async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
+    pub(crate) async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
         let mut parts = vec![batch];
         while let Some(mut part) = parts.pop() {
             let (Some(first), Some(last)) = (part.first(), part.last()) else {
@@ -302,14 +315,7 @@ impl<'a> Import<'a> {
         items: &[Item],
     ) -> Result<Option<Revision>, Error> {
         let must_be_new = self.on_conflict != OnConflict::Overwrite;
-        let typed = |item: &Item| TypedPut {
-            put: Put {
-                lifetime: item.lifetime,
-                condition: must_be_new.then_some(Condition::Absent),
-                ..Put::new(self.namespace, item.key.clone(), item.value.clone())
-            },
-            value_type: item.value_type.filter(|_| self.stores_types),
-        };
+        let typed = |item: &Item| self.put(item, must_be_new.then_some(Condition::Absent));
         let as_etcd = || {
             etcd::put_all(
                 self.client,
@@ -330,6 +336,13 @@ impl<'a> Import<'a> {
                 }
                 reply => Some(reply.map(|it| (it.revision, vec![it]))?),
             },
+            ([only], [], [item]) if only.key == item.key && as_condition(only).is_some() => {
+                let put = self.put(item, as_condition(only));
+                match self.client.put_typed(put).await {
+                    Err(Error::Rejected(Rejection::ConditionFailed { .. })) => None,
+                    reply => Some(reply.map(|it| (it.revision, vec![it]))?),
+                }
+            }
             _ => {
                 let delete =
                     (!deletes.is_empty()).then(|| Delete::new(self.namespace, deletes.to_vec()));
@@ -342,6 +355,18 @@ impl<'a> Import<'a> {
             self.created_namespace |= replies.iter().any(|it| it.namespace_created);
             revision
         }))
+    }
+
+    /// Returns the write of a key with a value.
+    pub(crate) fn put(&self, item: &Item, condition: Option<Condition>) -> TypedPut {
+        TypedPut {
+            put: Put {
+                lifetime: item.lifetime,
+                condition,
+                ..Put::new(self.namespace, item.key.clone(), item.value.clone())
+            },
+            value_type: item.value_type.filter(|_| self.stores_types),
+        }
     }
 
     /// Writes a part of a Bloom filter. A filter from the same export gets the bits that it lacks, so an
@@ -460,6 +485,11 @@ impl<'a> Import<'a> {
         Ok(None)
     }
 
+    /// Gives up the collection whose further parts were to follow.
+    pub(crate) fn abandon_collection(&mut self) {
+        (self.unfinished, self.remains) = (None, None);
+    }
+
     /// Counts a key that exists.
     fn skip(&mut self, item: &Item) {
         self.skipped += 1;
@@ -492,7 +522,7 @@ impl<'a> Import<'a> {
     }
 
     /// Returns what an undo has to cover, if a write was confirmed.
-    pub(super) fn written(&self) -> Option<Written<'_>> {
+    pub(crate) fn written(&self) -> Option<Written<'_>> {
         let is_counted = !self.has_parts && !self.is_in_doubt();
         Some(Written {
             namespace: self.namespace,
@@ -506,12 +536,12 @@ impl<'a> Import<'a> {
     }
 
     /// Returns whether the import may have changed something.
-    pub(super) fn has_written(&self) -> bool {
+    pub(crate) fn has_written(&self) -> bool {
         self.imported + self.deleted > 0 || self.remains.is_some() || self.is_in_doubt()
     }
 
     /// Returns whether the outcome of a write is unknown.
-    pub(super) fn is_in_doubt(&self) -> bool {
+    pub(crate) fn is_in_doubt(&self) -> bool {
         self.in_doubt.is_some() || self.is_change_in_doubt
     }
 
@@ -533,17 +563,32 @@ impl<'a> Import<'a> {
         if let Some(lines) = self.in_doubt {
             text.push_str(&format!("; {} may be stored", self.unit.range(lines)));
         }
-        if let Some((key, remains)) = &self.remains {
-            let key = quote(key);
-            text.push_str(&match remains {
-                Remains::Deleted => format!("; the old value of key {key} was deleted"),
-                Remains::Filter => format!("; the Bloom filter {key} is incomplete"),
-                Remains::Draft => {
-                    format!("; a part of key {key} may stay in KEY:loading:... for an hour")
-                }
-            });
+        if let Some(remains) = self.remains() {
+            text.push_str(&format!("; {remains}"));
         }
         text
+    }
+
+    /// Describes what a key that takes several writes leaves behind if the import ends now.
+    pub(crate) fn remains(&self) -> Option<String> {
+        let (key, remains) = self.remains.as_ref()?;
+        let key = quote(key);
+        Some(match remains {
+            Remains::Deleted => format!("the old value of key {key} was deleted"),
+            Remains::Filter => format!("the Bloom filter {key} is incomplete"),
+            Remains::Draft => {
+                format!("a part of key {key} may stay in KEY:loading:... for an hour")
+            }
+        })
+    }
+}
+
+/// Returns the condition of a put that has the effect of a comparison of its key, if there is one.
+fn as_condition(comparison: &Comparison) -> Option<Condition> {
+    match comparison.target {
+        types::Target::Revision(Operator::Equal, 0) => Some(Condition::Absent),
+        types::Target::Revision(Operator::Equal, revision) => Some(Condition::Revision(revision)),
+        _ => None,
     }
 }
 
@@ -553,11 +598,21 @@ pub(super) async fn patiently<T>(
     reader: &Reader,
     output: &Output,
 ) -> T {
+    note_silence(request, "import", &reader.bar, output).await
+}
+
+/// Like [`patiently`], for any activity with a progress bar.
+pub(crate) async fn note_silence<T>(
+    request: impl Future<Output = T>,
+    activity: &str,
+    bar: &ProgressBar,
+    output: &Output,
+) -> T {
     tokio::pin!(request);
     if let Ok(reply) = timeout(SILENCE, &mut request).await {
         return reply;
     }
-    let text = "the cluster does not respond; the import retries until Ctrl-C";
-    reader.bar.suspend(|| output.note(text));
+    let text = format!("the cluster does not respond; the {activity} retries until Ctrl-C");
+    bar.suspend(|| output.note(&text));
     request.await
 }

@@ -1,0 +1,295 @@
+//! Looks at all keys before the first write, and refuses what cannot work. A dry run lists them.
+
+use bytes::Bytes;
+use common::{
+    Error, ErrorCode, Rejection,
+    types::{Consistency, GetRevision, List, Revision},
+};
+
+use super::{
+    Job,
+    route::{Route, Side, forms},
+    source::{self, Event, Left},
+};
+use crate::{
+    commands::import::{
+        OnConflict,
+        check::{Check, Rules},
+        place::Unit,
+    },
+    connection::folder,
+    formats::{Item, read::excerpt, shape::is_names_key},
+    output::{
+        Exit, Failure, Record, Table, Tone,
+        shell::word,
+        text::{counted, grouped, quote},
+    },
+};
+
+const CONFLICT_HINT: &str =
+    "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them";
+
+/// The source and the destination before the first write.
+#[derive(Default)]
+pub(super) struct Survey {
+    /// Later writes are those of other clients.
+    pub(super) revision: Revision,
+    pub(super) keys: u64,
+    /// The keys whose new name exists, if they were looked up.
+    existing: u64,
+    /// Whether the destination is known to have no keys.
+    pub(super) is_vacant: bool,
+    /// The new name of a collection or a Bloom filter.
+    pub(super) with_parts: Option<Bytes>,
+    /// Whether a key records the [shape](crate::formats::shape) of imported settings.
+    pub(super) has_names: bool,
+}
+
+pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
+    let (client, route, output) = (job.client, &job.route, job.output());
+    check_namespaces(job).await?;
+    let mut survey = Survey {
+        revision: client.read(GetRevision, Default::default()).await?,
+        is_vacant: is_vacant(job).await?,
+        ..Survey::default()
+    };
+    let rules = Rules {
+        namespace: &route.to.namespace,
+        on_conflict: job.args.on_conflict,
+        replace: false,
+        dry_run: job.args.dry_run,
+    };
+    let mut check = Check::start(client, rules, Unit::Key).await?;
+    if survey.is_vacant {
+        check.assume_new_keys();
+    }
+    let keys_only = job.is_rename() || !check.limits_values();
+    let left = match job.args.dry_run {
+        true => Left::listed(),
+        false => Left::default(),
+    };
+    let mut table = Table::default();
+    let take = async |event| {
+        let Event::Batch(batch) = event else {
+            return Ok(());
+        };
+        let stored = job.patiently(check.lookup(&batch)).await?;
+        let keys = batch.iter().zip(stored.iter().map(Option::is_some));
+        let keys = keys.filter(|(item, _)| item.ends_key() && !item.is_block());
+        for (item, exists) in keys.clone() {
+            survey.add(item, exists, &mut check, job)?;
+        }
+        check.batch(&batch, &stored)?;
+        job.bar.set_position(survey.keys);
+        if job.args.dry_run {
+            let records = Vec::from_iter(keys.map(|(item, exists)| row(item, exists, job)));
+            job.bar.suspend(|| output.list(&mut table, &records))?;
+        }
+        Ok(())
+    };
+    let seen = source::read(job, &[route.source()], keys_only, &left, take).await?;
+    if survey.keys + left.count() == 0 {
+        return Err(not_found(job, seen.at_destination).await);
+    }
+    job.patiently(check.end(false)).await?;
+    job.bar.finish_and_clear();
+    output.flush()?;
+    if seen.at_destination > 0 {
+        output.caution(&format!(
+            "the destination {} is a part of the source, so what it has is left out: {}",
+            quote(&route.to.name),
+            counted(seen.at_destination, "key")
+        ));
+    }
+    if seen.leased > 0 {
+        output.caution(&format!(
+            "a copy has no lease, so it expires even if its original is renewed; this applies to {}",
+            counted(seen.leased, "key")
+        ));
+    }
+    if job.args.dry_run {
+        left.warn(job);
+        survey.summarize(job);
+    }
+    Ok(survey)
+}
+
+impl Survey {
+    /// Counts a key, and checks what an import need not.
+    fn add(
+        &mut self,
+        item: &Item,
+        exists: bool,
+        check: &mut Check,
+        job: &Job,
+    ) -> Result<(), Failure> {
+        let route = &job.route;
+        let key = route.old_key(&item.key);
+        if route.lands_in_source(&item.key) {
+            let (key, new_key) = (excerpt(&key), excerpt(&item.key));
+            let message = format!("key {key} would become {new_key}, which is within the source");
+            let hint = "take two steps, through a prefix outside of both";
+            return Err(Failure::usage(message, hint));
+        }
+        if job.is_move()
+            && let Err(error) = check.require_write(&route.from.namespace, &key)
+        {
+            let failure = Failure::from(error);
+            let message = format!("key {} cannot be deleted: {failure}", excerpt(&key));
+            return Err(failure.with_message(message));
+        }
+        if exists && job.args.on_conflict == OnConflict::Fail && !job.args.dry_run {
+            return Err(conflict(&item.key, route));
+        }
+        if let Some(origin) = item.origin {
+            if job.is_rename() {
+                check.free(key.len() as u64 + origin.size);
+            }
+            if origin.has_parts {
+                self.with_parts.get_or_insert_with(|| item.key.clone());
+            }
+        }
+        self.has_names |= is_names_key(&key);
+        self.keys += 1;
+        self.existing += u64::from(exists);
+        Ok(())
+    }
+
+    fn summarize(&self, job: &Job) {
+        let (output, rule) = (job.output(), job.args.on_conflict);
+        let added = counted(self.keys - self.existing, "key");
+        let effect = match rule {
+            OnConflict::Skip => "skip",
+            OnConflict::Overwrite | OnConflict::Fail => "change",
+        };
+        output.note(&format!(
+            "nothing was written: the {} would add {added} and {effect} {}",
+            job.verb.noun(),
+            grouped(self.existing)
+        ));
+        if rule == OnConflict::Fail && self.existing > 0 {
+            output.shortfall(
+                "some keys exist, so it needs --on-conflict overwrite or --on-conflict skip",
+            );
+        }
+    }
+}
+
+/// Returns the error for a new name that is taken.
+pub(super) fn conflict(key: &[u8], route: &Route) -> Failure {
+    let (key, namespace) = (excerpt(key), &route.to.namespace);
+    let message = format!("key {key} exists in namespace {namespace:?}");
+    Failure::new(Exit::PRECONDITION, "exists", message).with_hint(CONFLICT_HINT)
+}
+
+/// Describes a key for a dry run.
+fn row(item: &Item, exists: bool, job: &Job) -> Record {
+    let (action, tone) = match (exists, job.args.on_conflict) {
+        (false, _) => ("add", Tone::Good),
+        (true, OnConflict::Skip) => ("skip", Tone::Dim),
+        (true, OnConflict::Overwrite | OnConflict::Fail) => ("change", Tone::Warning),
+    };
+    let record = Record::new().field("action", action).tone(tone);
+    let record = record.field("key", &job.route.old_key(&item.key));
+    record.field("new_key", &item.key).tone(Tone::Accent)
+}
+
+/// Returns the first key with a prefix.
+async fn first(namespace: &str, prefix: &Bytes, job: &Job<'_>) -> Result<Option<Bytes>, Error> {
+    let list = List {
+        namespace: namespace.to_owned(),
+        prefix: prefix.clone(),
+        limit: 1,
+        keys_only: true,
+        ..List::default()
+    };
+    let page = job.client.read(list, Consistency::Linearizable).await?;
+    Ok(page.entries.into_iter().next().map(|entry| entry.key))
+}
+
+async fn is_vacant(job: &Job<'_>) -> Result<bool, Error> {
+    let Side { namespace, name } = &job.route.to;
+    match first(namespace, name, job).await {
+        Ok(first) => Ok(first.is_none_or(|key| !job.route.is_prefix && key != name)),
+        Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(true),
+        // The check of the keys has the better words for these.
+        Err(error) if matches!(error.code(), ErrorCode::Forbidden | ErrorCode::TooLarge) => {
+            Ok(false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Catches two words that were meant as two keys, or as a namespace and a key.
+async fn check_namespaces(job: &Job<'_>) -> Result<(), Failure> {
+    let Route { from, to, .. } = &job.route;
+    if job.args.prefix.is_some() || !job.route.is_whole_namespace() {
+        return Ok(());
+    }
+    let is_missing = |found: &Result<_, Error>| matches!(found, Err(error) if error.code() == ErrorCode::NamespaceNotFound);
+    let name = Bytes::from(to.namespace.clone());
+    let found = first(&from.namespace, &name, job).await;
+    let is_key = |key: &Bytes| key.get(name.len()).is_none_or(folder::is_separator);
+    match found {
+        Err(error) if error.code() == ErrorCode::NamespaceNotFound => {
+            Err(Failure::from(error).with_other_hint(&forms(&job.command())))
+        }
+        Ok(Some(key)) if is_key(&key) && is_missing(&first(&to.namespace, &to.name, job).await) => {
+            let (name, source) = (&to.namespace, &from.namespace);
+            let message = format!("{name:?} is no namespace, but a key or folder of {source:?}");
+            let hint = format!(
+                "{}, after `{} ns create {}`",
+                forms(&job.command()),
+                job.invocation.program,
+                word(name)
+            );
+            Err(Failure::usage(message, hint))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns the error for a source without keys.
+async fn not_found(job: &Job<'_>, at_destination: u64) -> Failure {
+    let Side { namespace, name } = &job.route.from;
+    let failure = Failure::key_not_found(namespace, name);
+    let failure = match job.route.is_prefix {
+        false => failure,
+        true if at_destination > 0 => {
+            return failure.retold("all keys of the source are within the destination".to_owned());
+        }
+        true if name.is_empty() => failure.retold(format!("namespace {namespace:?} has no keys")),
+        true => failure.retold(format!(
+            "no key begins with {} in namespace {namespace:?}",
+            quote(name)
+        )),
+    };
+    match as_prefix(job).await {
+        Some(meant) => failure.with_hint(format!(
+            "for all keys that begin with {}, use `{}`",
+            quote(&meant.from.name),
+            meant.command(&job.command())
+        )),
+        None => failure,
+    }
+}
+
+/// Returns the route that the user means if the source is a folder, or ends with a wildcard.
+async fn as_prefix(job: &Job<'_>) -> Option<Route> {
+    let mut meant = job.route.clone();
+    meant.is_prefix = true;
+    for name in [&mut meant.from.name, &mut meant.to.name] {
+        name.truncate(name.len() - usize::from(name.ends_with(b"*")));
+    }
+    let found = first(&meant.from.namespace, &meant.from.name, job).await;
+    let key = found.ok()??;
+    // The prefix `app` would also select `apple`.
+    let next = key.get(meant.from.name.len()).copied();
+    if let Some(separator) = next.filter(folder::is_separator) {
+        meant.from.name = key.slice(..=meant.from.name.len());
+        if !folder::is_named_like(&meant.to.name) {
+            meant.to.name = [&meant.to.name[..], &[separator]].concat().into();
+        }
+    }
+    Some(meant)
+}
