@@ -11,7 +11,9 @@ use tokio::{
 
 use super::{
     exec::{Running, done},
-    put, single,
+    put,
+    scripting::write_program,
+    single,
 };
 use crate::harness::{
     cluster::{Cluster, Raftctl, Terminal, wait_for},
@@ -351,6 +353,10 @@ async fn process_1_reaps_orphans_and_forwards_sigterm() {
         let ended = run(line, &["sh", "-c", script]).await;
         assert_eq!(ended, (Some(143), String::new()));
     }
+    let job = cluster.directory().join("job");
+    write_program(&job, b"echo $PPID");
+    let ended = run("exec default", &[job.to_str().expect("path")]).await;
+    assert_eq!(ended, (Some(0), "1\n".to_owned()));
     let init = cluster.directory().join("init");
     std::os::unix::fs::symlink("/bin/sh", &init).expect("link");
     let init = init.to_str().expect("path");

@@ -1,7 +1,7 @@
 //! `raftctl ls`.
 
 use bytes::Bytes;
-use common::types::{List, Moment, Revision};
+use common::types::{Entry, List, Moment, Revision};
 
 use super::{
     Invocation,
@@ -11,7 +11,10 @@ use crate::{
     cli::args::{PastArgs, ReadArgs, bytes, parse_page},
     connection::typo,
     operations::state::read,
-    output::{Failure, Format, Record, Table, Tone, Value, text::base64},
+    output::{
+        Exit, Failure, Format, Output, Record, Table, Tone, Value,
+        text::{base64, quote},
+    },
 };
 
 /// The default limit on a terminal, where nobody reads thousands of rows.
@@ -22,6 +25,9 @@ Lists keys in order. Keys written while a long list is printed may be missing, u
 --revision or --at names one state for the whole list. On a terminal, long lines are cut.
 
 If --limit leaves more keys, the token for --page is printed on stderr.
+
+The table has a header, even in a pipe, so a script needs -o plain or -0. Plain output escapes tabs, \
+newlines and backslashes. -0 prints the exact keys in any format, and fails at a key with a zero byte.
 
 Plain output: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. With --keys-only: KEY.";
 
@@ -53,9 +59,12 @@ pub(crate) struct Args {
     /// Continue a list that ended at --limit
     #[arg(long, value_name = "TOKEN", value_parser = parse_token)]
     page: Option<(Option<Revision>, Bytes)>,
-    /// Print only the keys
+    /// Print only the keys; with -o plain, there is no header
     #[arg(long)]
     keys_only: bool,
+    /// Print only the keys, with a zero byte after each, for xargs -0
+    #[arg(short = '0', long)]
+    null: bool,
     /// List in descending order
     #[arg(long)]
     reverse: bool,
@@ -85,6 +94,23 @@ fn parse_token(text: &str) -> Result<(Option<Revision>, Bytes), String> {
     }
 }
 
+/// Prints keys with a zero byte after each.
+///
+/// # Errors
+/// If a key has a zero byte: a script would take its parts for other keys.
+fn print_exact_keys(entries: &[Entry], output: &Output) -> Result<(), Failure> {
+    for Entry { key, .. } in entries {
+        if key.contains(&0) {
+            let message = format!("-0 cannot print key {}, which has a zero byte", quote(key));
+            return Err(Failure::new(Exit::ERROR, "unprintable_key", message)
+                .with_hint("use --keys-only -o plain, which escapes it"));
+        }
+        output.raw(key)?;
+        output.raw([0])?;
+    }
+    Ok(())
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
@@ -108,7 +134,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         end: args.end.clone(),
         page,
         reverse: args.reverse,
-        keys_only: args.keys_only,
+        keys_only: args.keys_only || args.null,
         ..List::default()
     };
     let mut table = Table::default();
@@ -119,7 +145,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let reply = read(&client, list.clone(), moment, consistency).await?;
         // More changes may still get a recent date.
         moment = moment.and(Some(Moment::Revision(reply.revision)));
-        let records = reply.entries.iter().map(|listed| match args.keys_only {
+        let records = reply.entries.iter().map(|listed| match list.keys_only {
             true => Record::new()
                 .json("namespace", &args.namespace)
                 .field("key", &listed.key)
@@ -131,7 +157,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 .json("lease", listed.lease.map(Value::Id)),
             false => entry(&args.namespace, listed),
         });
-        output.list(&mut table, &records.collect::<Vec<_>>())?;
+        // An exact key could control a terminal.
+        match args.null && output.style().height.is_none() {
+            true => print_exact_keys(&reply.entries, output)?,
+            false => output.list(&mut table, &records.collect::<Vec<_>>())?,
+        }
         output.flush()?;
         printed += reply.entries.len() as u64;
         let is_last = reply.next.is_none() || limit == Some(printed);
@@ -147,7 +177,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                     None => base64(&next),
                 });
             }
-            if printed == 0 && output.format() == Format::Table {
+            if printed == 0 && !args.null && output.format() == Format::Table {
                 output.note("no keys");
                 typo::note_pattern(&args.namespace, &list.prefix, output);
             }

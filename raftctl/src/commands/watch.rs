@@ -43,6 +43,8 @@ with another one. On exit, it prints the --from-rev that resumes it.
 TYPE is put, delete, expire or namespace_deleted. With --initial, the current keys come first, as \
 entry records, then ready. With --resync, resync means that all current keys follow again.
 
+To wait until one key exists, use `raftctl get NS KEY --wait 30s`.
+
 Plain output: TYPE, KEY, VALUE, REVISION, VERSION, CREATE_REVISION, PREVIOUS.
 
 --exec runs a shell command for each change, one at a time, instead of printing it. The command \

@@ -16,3 +16,4 @@ pub(crate) mod prefix;
 pub(crate) mod saved;
 pub(crate) mod tenure;
 pub(crate) mod typo;
+pub(crate) mod wait;

@@ -4,6 +4,8 @@
 //! lines below it are its output, stdout and stderr together. `...` matches any text in a line, or any
 //! number of lines if it is alone. A command without such lines must succeed.
 //!
+//! A block that starts with `#!` is a script for later commands. Its second line, `# NAME`, names the file.
+//!
 //! Each page gets a new shell, and a new cluster like that of `make demo`. The first two guides share a shell,
 //! and start their own members.
 
@@ -11,7 +13,7 @@ use std::{env, net::TcpListener, process::Command};
 
 use futures::future::join_all;
 
-use super::{Page, scripts, shell::Shell};
+use super::{Block, Page, scripts, shell::Shell};
 use crate::harness::{
     cluster::{Cluster, program},
     skip,
@@ -59,11 +61,31 @@ impl Step {
     }
 }
 
-/// Returns the commands in the `console` blocks of a page, in order.
+/// Returns the step that saves a block, if it is a script.
+fn save_script(page: &Page, block: &Block) -> Option<Step> {
+    let text = &block.text;
+    let name = text
+        .strip_prefix("#!")?
+        .lines()
+        .nth(1)?
+        .strip_prefix("# ")?;
+    Some(Step {
+        place: format!("{}:{}", page.path.display(), block.line),
+        command: format!(
+            "cat > '{name}' <<'END_OF_SCRIPT' && chmod +x '{name}'\n{text}END_OF_SCRIPT"
+        ),
+        expected: Vec::new(),
+    })
+}
+
+/// Returns the commands of a page, in order.
 pub(super) fn steps(page: &Page) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    let blocks = page.blocks.iter();
-    for block in blocks.filter(|block| block.language == "console") {
+    for block in &page.blocks {
+        if block.language != "console" {
+            steps.extend(save_script(page, block));
+            continue;
+        }
         for (number, line) in (block.line..).zip(block.text.lines()) {
             let place = format!("{}:{number}", page.path.display());
             if let Some(command) = line.strip_prefix("$ ") {
