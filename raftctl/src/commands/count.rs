@@ -9,8 +9,11 @@ use crate::{
     output::{Failure, Record, Value},
 };
 
+const DETAILS: &str = "Prints only the number, so a script can capture it.";
+
 /// The arguments of `raftctl count`.
 #[derive(clap::Args, Debug)]
+#[command(after_help = DETAILS)]
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]

@@ -1,11 +1,14 @@
 //! `raftctl incr`.
 
+use std::slice;
+
 use common::types::Lifetime;
 
 use super::Invocation;
 use crate::{
     cli::args::{KeyArgs, LifetimeArgs},
     connection::typo,
+    operations::types::lookout::Change,
     output::{Failure, Value},
 };
 
@@ -13,6 +16,8 @@ const DETAILS: &str = "\
 The value is a decimal number between -2^63 and 2^63-1. Whitespace around it is ignored, so a \
 number written through a pipe works. A missing key counts as 0. An existing counter keeps \
 its TTL, so --ttl limits how often something happens in a window of time.
+
+The default output is a sentence, even in a pipe or with --quiet. A script takes the first field of -o plain.
 
 Plain output: VALUE, REVISION, VERSION.";
 
@@ -41,10 +46,17 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Some(lifetime) => lifetime,
     };
     let increment = client.namespace(namespace).increment(key.clone(), args.by);
+    let lookout = invocation
+        .look_out(&client, namespace, slice::from_ref(key))
+        .await;
     let reply = increment.lifetime(lifetime).await?;
     if reply.namespace_created {
         typo::note_created(namespace, &client, &invocation.output).await;
     }
+    let created = Change::if_created(key, reply.version);
+    invocation
+        .report(lookout, reply.revision, created.as_slice())
+        .await;
     let record = args.at.record();
     let record = record
         .field("value", reply.value.to_string())

@@ -45,6 +45,7 @@ const BEFORE: &[(&str, &str)] = &[
 /// A part of an example that runs until Ctrl-C, and what it prints once it works.
 const ENDLESS: &[(&str, &str)] = &[
     ("raftctl watch config\n", "8080"),
+    ("watch config app/ -o plain", "8080"),
     ("--initial", "8080"),
     ("dir --watch", "reload.sh runs"),
     ("--follow", "lease"),

@@ -1,7 +1,8 @@
 //! The layout of the help and of the manual pages.
 //!
 //! `overview.txt` groups the commands by task. `examples.txt` has a section for each command, in which an indented
-//! line continues an example. `tests/cli/help` runs all of them.
+//! line continues an example. If scripts capture the output of a command, its first example has the form for them,
+//! because the default is a table or a sentence. `tests/cli/help` runs all examples.
 
 use std::ffi::OsString;
 
@@ -12,7 +13,8 @@ use super::{Cli, words::Words};
 const OVERVIEW: &str = include_str!("overview.txt");
 const EXAMPLES: &str = include_str!("examples.txt");
 
-const FOOTER: &str = "`raftctl help options` lists the global options, such as -e and --json.";
+const FOOTER: &str =
+    "`raftctl help options` lists the global options, such as -o plain for scripts.";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -29,6 +31,7 @@ Output formats:
   plain  for scripts: one record per line, fields separated by tabs, no header
   json   for programs: one object per line
 
+The default is table, even in a pipe. Choose another with -o, as in -o plain, or with RAFTCTL_OUTPUT. \
 Data goes to stdout, everything else to stderr.
 
 In plain output, a missing field is `-`. Keys and values escape a backslash as \\\\, a tab as \

@@ -60,8 +60,12 @@ gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-cha
 If a duration reaches back further than the namespace, the namespace counts as empty then, so the \
 undo deletes the keys. That needs the preview: with --yes, the exit code is 4.
 
-A key is skipped if its previous value would have expired or was purged. So is a key with a \
-lease, which may be a lock. But a KEY that you name is reverted if it keeps its lease.
+An expired key does not come back. A restored value expires when it would have without the change, \
+and is skipped if that time has passed or its lease has ended. A purged value is skipped, too.
+
+An undo neither frees a lock nor gives one back: it skips each key that has or had a lease, such as \
+those of `raftctl lock`, `elect` and `register`. But a KEY that you name is reverted if it keeps its \
+lease. A Redis lock has only a TTL, so it is reverted like any key; keep it outside the prefix.
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
 changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, merge, \
@@ -430,6 +434,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if let Some(count) = evictions.count().await {
         output.shortfall(&cluster::evictions(&args.namespace, count));
     }
+    report::note_shapes(&args.namespace, &reply, &client, invocation).await;
     undo.offer_rest(&reply, &client, invocation).await;
     if changed(&reply) > 0 {
         let (scope, prefix) = (undo.scope.clone(), prefix.clone());
