@@ -38,7 +38,7 @@ pub(crate) static VIEW: Kind = Kind {
     },
     empty: (
         "There are no backup schedules.",
-        "`raftctl backup schedule set` creates one.",
+        "`raftctl backup schedule set NAME URL --every 1d` creates one.",
     ),
     interval: INTERVAL,
     load: |source| Box::pin(load(source)),

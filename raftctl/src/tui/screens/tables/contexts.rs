@@ -27,7 +27,10 @@ pub(crate) static VIEW: Kind = Kind {
     keys: keys! {
         "Enter" "switch" "" "show this cluster" Run::View(switch);
     },
-    empty: ("There are no contexts.", "`raftctl login` saves one."),
+    empty: (
+        "There are no contexts.",
+        "`raftctl login HOST:PORT` saves one.",
+    ),
     interval: INTERVAL,
     load: |source| Box::pin(async move { load(&source) }),
 };

@@ -27,7 +27,10 @@ pub(crate) static VIEW: Kind = Kind {
         "Enter"  "keys"   ""             "list the keys of the lease"    Run::View(list_keys);
         "Ctrl-d" "revoke" "revoke lease" "delete the lease and its keys" Run::Change(revoke);
     },
-    empty: ("There are no leases.", "`raftctl lease grant` creates one."),
+    empty: (
+        "There are no leases.",
+        "`raftctl lease grant 30s` creates one.",
+    ),
     interval: INTERVAL,
     load: |source| Box::pin(load(source)),
 };

@@ -47,7 +47,7 @@ pub(crate) static VIEW: Kind = Kind {
         "Enter"  "details" ""             "show the whole row"            Run::View(details);
         "Ctrl-d" "release" "release lock" "take the lock from its holder" Run::Change(release);
     },
-    empty: ("Nobody holds a lock.", "`raftctl lock` takes one."),
+    empty: ("Nobody holds a lock.", "`raftctl lock NS NAME` takes one."),
     interval: INTERVAL,
     load: |source| Box::pin(load(source)),
 };

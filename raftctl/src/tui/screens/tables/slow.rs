@@ -36,7 +36,7 @@ pub(crate) static VIEW: Kind = Kind {
     },
     empty: (
         "No request was slow.",
-        "`raftnoded --slow-request` sets the limit.",
+        "`raftnoded --slow-request 1s` sets the limit.",
     ),
     interval: INTERVAL,
     load: |source| Box::pin(load(source)),

@@ -28,7 +28,7 @@ pub(crate) static VIEW: Kind = Kind {
     },
     empty: (
         "There are no tokens.",
-        "In a secured cluster, `raftctl token new` creates one.",
+        "In a secured cluster, `raftctl token new USER` creates one.",
     ),
     interval: INTERVAL,
     load: |source| Box::pin(load(source)),

@@ -31,7 +31,7 @@ pub(crate) static VIEW: Kind = Kind {
     },
     empty: (
         "There are no users.",
-        "In a secured cluster, `raftctl user add` creates one.",
+        "In a secured cluster, `raftctl user add NAME read:NS` creates one.",
     ),
     interval: INTERVAL,
     load: |source| Box::pin(async move { Ok(listing(&source.read(ListAccess).await?)) }),
