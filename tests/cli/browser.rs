@@ -43,7 +43,7 @@ async fn keys_are_browsed_searched_and_sorted_through_a_failover() {
     screen.press("j");
     screen.expect("host  primary.internal");
     screen.press("\r");
-    screen.expect("number  5432");
+    screen.expect("text     5432");
     screen.press("\x1b[D");
     screen.expect("▌db/ ");
     for first in ["▌db/host", "▌db/port", "▌mode"] {
@@ -52,7 +52,7 @@ async fn keys_are_browsed_searched_and_sorted_through_a_failover() {
     }
     screen.press("s/host\r");
     screen.expect("1 match ");
-    screen.expect("text    primary.internal");
+    screen.expect("text     primary.internal");
 
     let leader = cluster.leader().await;
     cluster.member(leader).kill();

@@ -1,4 +1,4 @@
-//! The table views of the dashboard, and users with few grants, on a terminal of 80x24.
+//! The first screen and the table views of the dashboard, and users with few grants, on a terminal of 80x24.
 
 use std::{ffi::OsStr, fs, time::Duration};
 
@@ -36,6 +36,31 @@ fn expect_row(screen: &Screen, words: &[&str]) {
         };
         screen.text().lines().any(has_all)
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_overview_has_the_changed_keys_and_the_log_has_the_expired_ones() {
+    let cluster = start(1, &[]).await;
+    wait_for_level(&cluster).await;
+    run(&cluster, &["ns", "create", "cache", "--history", "off"]);
+    run(&cluster, &["put", "cache", "page", "secret", "--ttl", "1h"]);
+    run(&cluster, &["put", "shop", "cart/1", "secret"]);
+    let mut screen = open_as(&cluster, &run(&cluster, &["user", "add", "ops", "admin"]));
+    expect_row(&screen, &["put", "cache", "page"]);
+    expect_row(&screen, &["put", "shop", "cart/1"]);
+    assert!(!screen.text().contains("secret"), "{}", screen.text());
+
+    run(&cluster, &["del", "shop", "cart/1"]);
+    run(
+        &cluster,
+        &["put", "cache", "brief", "secret", "--ttl", "2s"],
+    );
+    expect_row(&screen, &["delete", "shop", "cart/1"]);
+    expect_row(&screen, &["expire", "cache", "brief"]);
+    screen.press("3");
+    expect_row(&screen, &["expire", "cache", "brief"]);
+    expect_row(&screen, &["expire", "(none", "expired)"]);
+    quit(screen);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -170,6 +195,12 @@ async fn users_with_few_grants_see_their_keys_and_are_never_refused() {
         }
         quit(screen);
     }
+    run(&cluster, &["put", "shop", "prices", "3"]);
+    let add = ["user", "add", "watcher", "monitor", "read:shop/cart/"];
+    let screen = open_as(&cluster, &run(&cluster, &add));
+    expect_row(&screen, &["put", "shop", "cart/1"]);
+    assert!(!screen.text().contains("prices"), "{}", screen.text());
+    quit(screen);
     // The lines are in order, so a refusal would come before this one.
     run(&cluster, &["user", "add", "last-user", "monitor"]);
     let lines = wait_for("the last audit line", async || {

@@ -105,27 +105,30 @@ const MOVE: &[Binding] = keys! {
     "g Home"        "" "" "first row"                            View(|it| it.end(false));
     "G End"         "" "" "last row"                             View(|it| it.end(true));
     "Tab"           "" "" "next pane or screen"                  View(|it| it.next_pane(1));
-    "Shift-Tab"     "" "" "next pane or previous screen"         View(|it| it.next_pane(Screen::ALL.len() - 1));
-    "z"             "" "zoom" "enlarge or shrink the pane"       View(Dashboard::zoom);
-    "Esc"           "" "" "go back, or remove the filter"        View(Dashboard::back);
+    "Shift-Tab"     "" "" "previous pane or screen"              View(|it| it.next_pane(Screen::ALL.len() - 1));
+    "z"             "" "zoom" "zoom the pane in or out"          View(Dashboard::zoom);
+    "Esc"           "" "" "go back, or end a filter"             View(Dashboard::back);
 };
 
 const FIND: &[Binding] = keys! {
     "/" "filter"  "filter"        "filter the rows by a text"     View(Dashboard::filter);
-    ":" "command" ""              "find a view, namespace or command" View(|it| it.overlay = Some(Overlay::Palette(Palette::default())));
+    ":" "command" ""              "find a namespace or command"       View(|it| it.overlay = Some(Overlay::Palette(Palette::default())));
     "n" ""        "next match"    "next row that matches"         View(|it| it.search(true));
     "N" ""        "previous match" "previous row that matches"    View(|it| it.search(false));
     "s" ""        "sort"          "sort by the next column"       View(|it| it.view().0.table().sort());
     "S" ""        "reverse"       "reverse the order"             View(|it| it.view().0.table().reverse());
 };
 
-const GENERAL: &[Binding] = keys! {
+const SCREENS: &[Binding] = keys! {
     "1"     ""       "overview"    "members, load, leaders, events" Show(Screen::Overview);
     "2"     ""       "members"     "one member in full"         Show(Screen::Members);
     "3"     ""       "raft"        "elections and the log"      Show(Screen::Raft);
     "4"     ""       "namespaces"  "namespaces"                 Show(Screen::Namespaces);
     "5"     ""       "browser"     "keys of a namespace"        Show(Screen::Browser);
     "6"     ""       "watch"       "changes as they happen"     Show(Screen::Watch);
+};
+
+const GENERAL: &[Binding] = keys! {
     "Space" "freeze" "freeze"      "freeze or resume"           View(Dashboard::freeze);
     "+ ="   ""       "faster"      "refresh more often"         View(|it| it.set_interval(true));
     "-"     ""       "slower"      "refresh less often"         View(|it| it.set_interval(false));
@@ -161,20 +164,20 @@ const USEFUL_WITH_MARKS: &[&str] = &[":", "Ctrl-d", "t", "x", "m"];
 
 /// Returns the screens and the views.
 pub(crate) fn places() -> impl Iterator<Item = &'static Binding> {
-    GENERAL.iter().chain(VIEWS).filter(|key| key.is_place())
+    SCREENS.iter().chain(VIEWS)
 }
 
 /// Returns the keys of the current screen, in the order of the footer. Some may not be offered.
 pub(crate) fn all(it: &Dashboard) -> impl Iterator<Item = &'static Binding> + use<> {
     let (_, own) = it.screen.keys(it.tables.kind);
-    let general = || [FIND, MOVE, GENERAL].into_iter().flatten();
+    let general = || [FIND, MOVE, SCREENS, GENERAL].into_iter().flatten();
     // A key of the screen takes the place of the general one.
     let chosen = |key: &'static Binding| own.iter().find(|it| it.keys == key.keys).unwrap_or(key);
     let is_new = |key: &&Binding| general().all(|it| it.keys != key.keys);
     let others = own[1..].iter().filter(is_new);
     // The first key of a screen opens the selected row.
     let mut keys: Vec<&Binding> = own[..1].iter().chain(FIND.iter().map(chosen)).collect();
-    keys.extend(others.chain(MOVE.iter().chain(GENERAL).map(chosen)));
+    keys.extend(others.chain(MOVE.iter().chain(SCREENS).chain(GENERAL).map(chosen)));
     keys.extend(VIEWS);
     keys.into_iter()
 }
@@ -212,9 +215,10 @@ pub(crate) fn footer(it: &Dashboard, width: u16) -> Vec<(&'static str, &'static 
 pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)> {
     let screen = it.screen;
     let general = [
-        ("Views", VIEWS),
         ("Move", MOVE),
         ("Find", FIND),
+        ("Screens", SCREENS),
+        ("Views", VIEWS),
         ("Everywhere", GENERAL),
     ];
     let others = Screen::VARIANTS
@@ -233,7 +237,12 @@ pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)>
         is_allowed.then(|| section(screen, screen.keys(it.tables.kind)))
     };
     let mut sections = Vec::from_iter(own(screen));
-    sections.extend(general.map(|keys| section(screen, keys)));
+    let (_, taken) = screen.keys(it.tables.kind);
+    for (title, mut keys) in general.map(|keys| section(screen, keys)) {
+        // A key of the screen takes the place of the general one.
+        keys.retain(|key| key.keys.is_empty() || taken.iter().all(|it| it.keys != key.keys));
+        sections.push((title, keys));
+    }
     sections.extend(others.filter_map(own));
     sections
 }

@@ -35,9 +35,13 @@ pub(crate) fn of_member(
     };
     let is_new = before.is_some_and(|before| before.id != 0 && before.id != after.id);
     let before = before.filter(|before| before.id == after.id);
-    let restarted = before.is_some_and(|before| after.uptime < before.uptime);
+    // A node that starts alone without its data gets the id 1.
+    let has_moved = before.is_some_and(|before| before.cluster_id != after.cluster_id);
+    // The process before may have run for less time than this one took to start.
+    let restarted = before.is_some_and(|it| after.uptime < it.uptime.max(away.unwrap_or_default()));
     let mut events = Vec::from_iter(match (away.map(rounded), restarted) {
-        _ if is_new => Some((theme::PLAIN, format!("{name} started as a new node"))),
+        _ if is_new => Some((theme::WARNING, format!("{name} started as a new node"))),
+        _ if has_moved => Some((theme::WARNING, format!("{name} started in another cluster"))),
         (Some(_), _) if before.is_none() => Some((theme::GOOD, format!("{name} is up"))),
         (Some(away), true) => Some((theme::GOOD, format!("{name} restarted, back after {away}"))),
         (Some(away), false) => Some((theme::GOOD, format!("{name} back after {away}"))),

@@ -6,6 +6,7 @@
 //! - [`screens`] has one file per screen, with its state, keys and drawing. [`Shared`] has their common state.
 //! - [`bindings`] generates help, footer and command palette from the keys that the screens declare.
 //! - [`monitor`] has the state of the cluster and its history, and [`requests`] has all requests to it.
+//! - [`changes`] finds the recent changes of all namespaces.
 //! - [`trouble`] says what fails, and what to do.
 //! - [`rights`] knows which requests the token allows.
 //! - [`widgets`] has the table, chart, dialog and others. They know nothing about raftnode.
@@ -16,6 +17,7 @@
 mod alarms;
 mod bindings;
 mod canary;
+mod changes;
 mod dashboard;
 mod dialogs;
 mod event_loop;

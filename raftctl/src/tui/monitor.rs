@@ -45,6 +45,10 @@ pub(crate) struct Probe {
     pub(crate) down_since: Option<Instant>,
     /// The load of the last second.
     pub(crate) rates: Rates,
+    /// The last status that tells which member this is. One that reads its data has no id yet.
+    identified: Option<MemberStatus>,
+    /// Since when it has been down, or reading its data.
+    away_since: Option<Instant>,
     details: MemberDetails,
     activity: Activity,
     /// The time and the counters of the last sample.
@@ -126,7 +130,8 @@ pub(crate) struct Monitor {
     /// The names of all members, also of those that were removed since.
     names: BTreeMap<NodeId, String>,
     pub(crate) samples: VecDeque<Sample>,
-    sampled: Option<Instant>,
+    /// The time of the last sample.
+    pub(crate) sampled: Option<Instant>,
     /// By term.
     pub(crate) elections: BTreeMap<u64, Election>,
     /// The oldest first.
@@ -293,6 +298,24 @@ impl Monitor {
         all
     }
 
+    /// Returns whether the load of any namespace was measured.
+    pub(crate) fn has_traffic(&self) -> bool {
+        let mut members = self.members();
+        members.any(|(_, probe, _)| !probe.rates.namespaces.is_empty())
+    }
+
+    /// Returns the writes that the members have counted in each namespace since they started.
+    pub(crate) fn all_writes(&self) -> BTreeMap<&str, u64> {
+        let mut all: BTreeMap<&str, u64> = BTreeMap::new();
+        for (_, probe, _) in self.members() {
+            for counted in &probe.activity.namespaces {
+                let sum = all.entry(&counted.name).or_default();
+                *sum = sum.saturating_add(counted.writes);
+            }
+        }
+        all
+    }
+
     fn sample(&mut self) {
         for probe in self.probes.values_mut() {
             let Some(replied) = probe.replied else {
@@ -361,7 +384,7 @@ impl Monitor {
         let down_since = probe.down_since;
         match result {
             Ok((status, activity)) => {
-                let before = probe.status.replace(status);
+                probe.status = Some(status);
                 // One slow reply does not make a slow member.
                 let average = |known: Duration| (known * 3 + took) / 4;
                 probe.round_trip = Some(probe.round_trip.map_or(took, average));
@@ -372,17 +395,11 @@ impl Monitor {
                 }
                 let probe = self.probes.entry(address.to_owned()).or_default();
                 probe.activity = activity;
-                let status = probe.status.clone();
-                let counted = self.members().any(|(counted, ..)| counted == address);
-                if let Some(status) = status.filter(|_| counted) {
-                    let away = down_since.map(|since| self.since(since));
-                    for (style, text) in events::of_member(before.as_ref(), &status, away) {
-                        self.add_event(style, text);
-                    }
-                }
+                self.report_status(address);
             }
             Err(reason) => {
                 probe.down_since = down_since.or(Some(now));
+                probe.away_since.get_or_insert(now);
                 let was_up = down_since.is_none() && probe.status.is_some();
                 let text = format!("{} is down ({reason})", self.name_at(address));
                 if let Some(probe) = self.probes.get_mut(address) {
@@ -394,6 +411,31 @@ impl Monitor {
             }
         }
         self.assemble();
+    }
+
+    /// Adds the events that the last status of a member shows.
+    fn report_status(&mut self, address: &str) {
+        let is_counted = self.members().any(|(counted, ..)| counted == address);
+        let Some(probe) = self.probes.get_mut(address) else {
+            return;
+        };
+        let Some(status) = &probe.status else {
+            return;
+        };
+        // A node without data is ready at once. So this one may still turn out to be the same member.
+        if status.id == 0 && !status.ready {
+            probe.away_since.get_or_insert(self.now);
+            return;
+        }
+        let before = probe.identified.replace(status.clone());
+        let away = probe.away_since.take();
+        let away = away.map(|since| self.now.saturating_duration_since(since));
+        // Several nodes without data share the id 0.
+        if is_counted || status.id == 0 {
+            for (style, text) in events::of_member(before.as_ref(), status, away) {
+                self.add_event(style, text);
+            }
+        }
     }
 
     fn name_at(&self, address: &str) -> String {
@@ -524,6 +566,7 @@ impl Monitor {
     fn start_over(&mut self, cluster_id: &str) {
         for probe in self.probes.values_mut() {
             probe.status.take_if(|it| it.cluster_id != cluster_id);
+            probe.identified.take_if(|it| it.cluster_id != cluster_id);
         }
         self.survey = None;
         self.names.clear();

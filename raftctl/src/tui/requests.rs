@@ -14,8 +14,8 @@ use common::{
     client::{Observer, Route, Start, Watch, WatchItem, WatchOptions},
     protocol::{Browse, BrowsePage},
     types::{
-        ActivityRequest, Consistency, Count, Cursor, Event, Get, Moment, ReadQuery, Revision,
-        ValueType, WatchTarget, WhoAmI,
+        ActivityRequest, Consistency, Count, Cursor, Event, Get, MAX_LOG_TAIL, Moment, ReadQuery,
+        Revision, ValueType, WatchTarget, WhoAmI,
     },
 };
 use futures::{StreamExt, TryStreamExt};
@@ -41,9 +41,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The number of changes in a page of a history.
 const HISTORY_PAGE: u32 = 500;
-
-/// The entries of the log that are read.
-const LOG: u32 = 100;
 
 /// The log is read at most this often: it costs the leader more than anything else.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,12 +81,6 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    /// Returns the type of the edited text: the old one, if that admits it.
-    pub(crate) fn new_type(&self) -> Option<ValueType> {
-        let text = self.text.as_deref().unwrap_or_default();
-        self.value_type.filter(|it| it.admits(text))
-    }
-
     /// Returns the text for the editor. JSON on one line is indented.
     pub(crate) fn shown(&self) -> Bytes {
         let text = self.text.as_ref().unwrap_or(&self.original);
@@ -413,21 +404,31 @@ async fn poll(
     replies: Sender<Reply>,
 ) {
     let mut log_read: Option<Instant> = None;
+    // The settings with which the log was last read, and its last index then. An idle log is not read again.
+    let mut logged: Option<(PollSettings, u64)> = None;
     let mut timeout = MEMBER_TIMEOUT;
     loop {
         let wanted = polling.borrow_and_update().clone();
         let began = Instant::now();
         let due = log_read.is_none_or(|at| began - at >= LOG_INTERVAL);
-        let log = due && wanted.log.as_deref() == Some(route.address());
+        logged.take_if(|(settings, _)| *settings != wanted);
+        let log = due && logged.is_none() && wanted.log.as_deref() == Some(route.address());
         if log {
             log_read = Some(began);
         }
         let request = ActivityRequest {
-            log_tail: if log { LOG } else { 0 },
+            log_tail: if log { MAX_LOG_TAIL } else { 0 },
             namespaces: wanted.namespaces,
             ..ActivityRequest::default()
         };
         let result = observer.report(request, timeout).await;
+        let end = result.as_ref().ok().map(|(it, _)| it.status.last_log);
+        logged.take_if(|(_, index)| Some(*index) != end);
+        if let Ok((_, activity)) = &result
+            && let Some(last) = activity.log.last()
+        {
+            logged = Some((wanted.clone(), last.index));
+        }
         // After a failure, the next request needs a new connection. A distant member takes longer for that.
         timeout = if result.is_ok() {
             MEMBER_TIMEOUT

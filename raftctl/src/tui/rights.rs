@@ -5,6 +5,7 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use common::{
     Error,
     transport::Credentials,
@@ -162,6 +163,18 @@ impl Rights {
     pub(crate) fn scopes(&self) -> impl Iterator<Item = &Scope> {
         let grants = self.sender().into_iter().flat_map(|it| &it.grants);
         grants.filter_map(keys)
+    }
+
+    /// Returns the prefixes that the user may read in a namespace. None of them contains another.
+    pub(crate) fn prefixes(&self, namespace: &str) -> Vec<Bytes> {
+        if !self.cannot_read(namespace, b"") {
+            return vec![Bytes::new()];
+        }
+        let granted = self.scopes().filter_map(|it| prefix_in(it, namespace));
+        let mut prefixes: Vec<Bytes> = granted.map(Bytes::from).collect();
+        prefixes.sort();
+        prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
+        prefixes
     }
 
     /// Returns the shortest prefix that the user may read in a namespace. It is empty if there is none.

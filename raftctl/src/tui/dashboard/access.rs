@@ -104,6 +104,9 @@ impl Dashboard {
         let missing = match run {
             Run::View(_) | Run::Show(Screen::Namespaces) => None,
             Run::Show(Screen::Overview | Screen::Members | Screen::Raft) => plain(&Grant::Monitor),
+            Run::Show(Screen::ChangedKeys) => {
+                plain(&Grant::Monitor).or_else(|| scoped("read", Rights::reads_nothing, None))
+            }
             Run::Show(Screen::Browser | Screen::History | Screen::Elements | Screen::Watch) => {
                 scoped("read", Rights::reads_nothing, None)
             }
@@ -186,6 +189,8 @@ impl Dashboard {
         };
         match self.screen {
             Screen::Overview | Screen::Members | Screen::Raft => grant(&Grant::Monitor),
+            Screen::ChangedKeys if rights.reads_nothing(None) => Some("read:NS".to_owned()),
+            Screen::ChangedKeys => grant(&Grant::Monitor),
             Screen::Namespaces => None,
             Screen::Browser | Screen::History | Screen::Elements => {
                 let (namespace, prefix) = self.browsed()?;

@@ -32,8 +32,7 @@ impl Dashboard {
             ..area
         };
         if self.screen == Screen::Overview {
-            let listed = self.namespaces.listed.as_deref().unwrap_or_default();
-            self.overview.rank(listed, self.shared.shown());
+            self.overview.rank(&self.namespaces, self.shared.shown());
         }
         let body = trouble::draw_banner(buffer, body, &self.shared);
         let body = alarms::draw(buffer, body, &self.shared.monitor);
@@ -87,7 +86,13 @@ impl Dashboard {
         };
         match &mut overlay {
             Overlay::Help(pane) => {
-                help::draw(buffer, body, pane, bindings::help(self));
+                // Banners and alarms must not push the keys of the screen out of sight.
+                let area = if body.height < help::LINES {
+                    area
+                } else {
+                    body
+                };
+                help::draw(buffer, area, pane, bindings::help(self));
             }
             Overlay::Palette(palette) => {
                 let suggestions = self.suggestions(palette.input.text());

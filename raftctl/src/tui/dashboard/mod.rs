@@ -83,6 +83,8 @@ pub(crate) struct Dashboard {
     /// The screens to which Esc returns, the next one at the end.
     trail: Vec<Screen>,
     tabs: Vec<(Rect, Screen)>,
+    /// The id of the cluster whose changes are known.
+    cluster_id: String,
     pub(crate) mouse: bool,
     pub(crate) quit: bool,
     /// The cluster whose dashboard replaces this one.
@@ -117,6 +119,7 @@ impl Dashboard {
             undoable: Default::default(),
             trail: Vec::new(),
             tabs: Vec::new(),
+            cluster_id: String::new(),
             mouse: true,
             quit: false,
             next: None,
@@ -127,6 +130,7 @@ impl Dashboard {
     pub(crate) fn view(&mut self) -> (&mut dyn View, &mut Shared) {
         let view: &mut dyn View = match self.screen {
             Screen::Overview => &mut self.overview,
+            Screen::ChangedKeys => &mut self.overview.changed,
             Screen::Members => &mut self.members,
             Screen::Raft => &mut self.raft,
             Screen::Namespaces => &mut self.namespaces,
@@ -145,10 +149,15 @@ impl Dashboard {
         shared.monitor.tick(now, clock);
         shared.message.take_if(|it| now - it.2 >= MESSAGE_TIME);
         let thawed = shared.frozen.is_none();
-        let log = (self.screen == Screen::Raft && thawed).then(|| shared.monitor.log_address());
+        let reads_changes = match self.screen.tab() {
+            Screen::Overview => thawed && !shared.rights.reads_nothing(None),
+            screen => thawed && screen == Screen::Raft,
+        };
+        let log = reads_changes.then(|| shared.monitor.log_address());
         let polling = PollSettings {
             interval: shared.settings.interval,
-            namespaces: matches!(self.screen, Screen::Overview | Screen::Namespaces),
+            namespaces: reads_changes
+                || matches!(self.screen, Screen::Overview | Screen::Namespaces),
             log: log.flatten(),
         };
         if shared.rights.should_ask(now) {
@@ -162,7 +171,7 @@ impl Dashboard {
         let ranks = self.screen == Screen::Overview && thawed;
         // The palette completes the names of namespaces.
         let completes = matches!(self.overlay, Some(Overlay::Palette(_)));
-        if is_ready && (self.namespaces.listed.is_none() || completes || ranks) {
+        if is_ready && (self.namespaces.listed.is_none() || completes || ranks || reads_changes) {
             self.namespaces.read_list(shared);
         }
         if is_ready && thawed {
@@ -173,6 +182,26 @@ impl Dashboard {
         } else if thawed {
             let (view, shared) = self.view();
             view.update(shared);
+            if reads_changes {
+                self.read_changes();
+            }
+        }
+    }
+
+    /// Continues to read the changes of all namespaces, for the overview or the log.
+    fn read_changes(&mut self) {
+        let shared = &mut self.shared;
+        let (Some(listed), Some(survey)) = (&self.namespaces.listed, &shared.monitor.survey) else {
+            return;
+        };
+        // After a restore, the known revisions mean nothing.
+        if !survey.cluster_id.is_empty() && survey.cluster_id != self.cluster_id {
+            self.cluster_id.clone_from(&survey.cluster_id);
+            (self.overview.changed, self.raft.expiries) = Default::default();
+        }
+        match self.screen {
+            Screen::Raft => self.raft.expiries.read(shared, listed, &self.raft.log),
+            _ => self.overview.changed.read(shared, listed, &self.raft.log),
         }
     }
 

@@ -46,7 +46,7 @@ impl Dashboard {
         match view.pane() {
             Some(pane) => pane.focused = !pane.focused,
             None => {
-                let screens = self.screen as usize + screens;
+                let screens = self.screen.tab() as usize + screens;
                 self.show_screen(Screen::ALL[screens % Screen::ALL.len()]);
             }
         }
@@ -197,6 +197,13 @@ impl Dashboard {
             self.members.table.select_id(row.id);
         }
         self.show_screen(Screen::Members);
+    }
+
+    /// Opens the selected one of the changed keys.
+    pub(crate) fn open_changed_key(&mut self) {
+        if let Some((namespace, key)) = self.overview.changed.key(&self.shared) {
+            self.visit(namespace, &key);
+        }
     }
 
     /// Opens the key of the selected log entry.

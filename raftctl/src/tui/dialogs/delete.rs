@@ -7,7 +7,7 @@ use common::{
     Client, Error,
     types::{
         Comparison, Delete, DeletePrefix, Irreversible, Operation, Operator, Revision, Target, Txn,
-        TxnResult,
+        TxnResult, WatchTarget,
     },
 };
 
@@ -15,9 +15,11 @@ use super::{
     Preview, Question, Sent, inform,
     selection::{Census, OUTDATED, Purpose, Selection, per_request},
     undo::Action,
+    value::{look_out, show_notices},
 };
 use crate::{
     connection::patience::for_many_keys,
+    operations::types::lookout::Change,
     output::Failure,
     tui::{Dashboard, text::counted, widgets::dialog::Dialog},
 };
@@ -132,21 +134,31 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
     let action =
         Action::new(format!("delete of {title}"), namespace, target).of(&selection.targets);
     it.undoable.begin(namespace);
+    let named = |target: &WatchTarget| match target {
+        WatchTarget::Key(key) => Some(key.clone()),
+        WatchTarget::Prefix(prefix) => Change::folder(prefix),
+    };
+    let keys = Vec::from_iter(selection.targets.iter().filter_map(named));
+    let namespace = namespace.clone();
     let delete = async move {
+        let lookout = look_out(&client, &namespace, &keys).await;
         let mut done: Vec<(u64, Revision)> = Vec::new();
         for step in steps {
             match step.run(&client).await {
                 Ok((0, _)) => {}
                 Ok(step) => done.push(step),
-                Err(error) => return (done, Some(error)),
+                Err(error) => return (done, Vec::new(), Some(error)),
             }
         }
-        (done, None)
+        let changes = Change::deletes(&keys, done.iter().map(|it| it.0).sum());
+        let revision = done.last().map_or(0, |it| it.1);
+        let notices = lookout.notices(revision, &changes).await;
+        (done, notices, None)
     };
     let requests = &mut it.shared.requests;
     Ok(Some(requests.run_with_id(
         delete,
-        move |it, id, (done, error)| {
+        move |it, id, (done, notices, error)| {
             let mut deleted = 0;
             for &(keys, revision) in &done {
                 deleted += keys;
@@ -167,6 +179,7 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
                 )),
             };
             on_deleted(it, id, result);
+            show_notices(it, &notices);
         },
     )))
 }

@@ -1,6 +1,7 @@
 //! The screens, one file each: its state, its keys, its drawing.
 
 pub(crate) mod browser;
+pub(crate) mod changed;
 pub(crate) mod history;
 pub(crate) mod members;
 pub(crate) mod namespaces;
@@ -35,6 +36,9 @@ pub(crate) enum Screen {
     History,
     /// The elements of a collection: a part of the browser, too.
     Elements,
+    /// A part of the overview.
+    #[strum(serialize = "Changed keys")]
+    ChangedKeys,
     /// One of the [`tables`]. It has no number key.
     Table,
 }
@@ -47,6 +51,7 @@ impl Screen {
     pub(crate) fn tab(self) -> Self {
         match self {
             Self::History | Self::Elements => Self::Browser,
+            Self::ChangedKeys => Self::Overview,
             screen => screen,
         }
     }
@@ -63,6 +68,7 @@ impl Screen {
             Self::Watch => watch::KEYS,
             Self::History => history::KEYS,
             Self::Elements => browser::elements::KEYS,
+            Self::ChangedKeys => changed::KEYS,
             Self::Table => return (view.title, view.keys),
         };
         (self.into(), keys)

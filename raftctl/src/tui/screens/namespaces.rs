@@ -33,10 +33,10 @@ use crate::{
 };
 
 pub(super) const KEYS: &[Binding] = keys! {
-    "Enter"  "browse"  ""                  "open the namespace in the browser"    Run::Read(|it| it.browse_selected());
+    "Enter"  "browse"  ""                  "open it in the browser"               Run::Read(|it| it.browse_selected());
     "a"      "create"  ""                  "create a namespace"                   Run::Create(dialogs::create_namespace);
     "e"      "settings" "settings"         "change quotas and default TTL"        Run::Manage(dialogs::set_namespace);
-    "Ctrl-d" "delete"  "delete namespace"  "delete the namespace and its keys"    Run::Manage(dialogs::delete_namespace);
+    "Ctrl-d" "delete"  "delete namespace"  "delete it and its keys"               Run::Manage(dialogs::delete_namespace);
     "w"      "watch"   "watch namespace"   "watch the namespace"                  Run::Read(|it| it.watch_selected());
 };
 
@@ -69,6 +69,8 @@ pub(crate) struct Namespaces {
     pub(crate) current: Option<String>,
     /// None before the first reply.
     pub(crate) listed: Option<Vec<NamespaceInfo>>,
+    /// The number of lists that have arrived.
+    pub(crate) lists: u64,
     error: Option<String>,
     requested: Option<Instant>,
     /// The oldest date of each history, by namespace.
@@ -85,6 +87,7 @@ impl Namespaces {
             Ok(mut listed) => {
                 listed.sort_by(|one, other| one.name.cmp(&other.name));
                 self.listed = Some(listed);
+                self.lists += 1;
                 self.error = None;
             }
             Err(reason) => self.error = Some(reason),

@@ -1,13 +1,15 @@
-//! Screen 1: members, load, capacity, leaders, events. On a short terminal, the events are hidden last.
+//! Screen 1: members, changed keys, load, capacity, leaders, events. On a short terminal, the events are hidden last.
 
-use common::types::{NamespaceInfo, NodeId, OperationKind};
+use std::time::Instant;
+
+use common::types::{NodeId, OperationKind};
 use ratatui::{
     buffer::Buffer,
     layout::{Constraint, Layout, Rect},
     text::{Line, Span},
 };
 
-use super::{View, members, usage};
+use super::{Screen, View, changed::ChangedKeys, members, namespaces::Namespaces, usage};
 use crate::tui::{
     Shared,
     bindings::{Binding, Run, keys},
@@ -24,6 +26,7 @@ use crate::tui::{
 
 pub(super) const KEYS: &[Binding] = keys! {
     "Enter"  "open"       ""                "show the member in full"       Run::View(|it| it.open_member());
+    "c"      "keys"       "changed keys"    "select a changed key"          Run::Read(|it| it.show_screen(Screen::ChangedKeys));
     "T"      "transfer"   ""                "transfer leadership"           Run::Operate(dialogs::transfer);
     "a"      "add member" ""                "add a member"                  Run::Operate(dialogs::add_member);
     "p"      "promote"    "promote member"  "make the learner a voter"      Run::Operate(dialogs::promote_member);
@@ -34,51 +37,100 @@ pub(super) const KEYS: &[Binding] = keys! {
 const WIDE: u16 = 100;
 
 /// The minimum height of a chart.
-const CHART: u16 = 6;
+const CHART: u16 = 4;
+
+/// The minimum height of the changed keys.
+const CHANGED: u16 = 6;
+
+/// The height of the leaders.
+const LEADERS: u16 = 4;
+
+const HALVES: [Constraint; 2] = [Constraint::Fill(1); 2];
 
 #[derive(Default)]
 pub(crate) struct Overview {
     pub(crate) table: Table,
+    pub(crate) changed: ChangedKeys,
     busiest: Vec<(String, usage::Load)>,
+    /// The list of namespaces and the sample that `busiest` comes from.
+    ranked: (u64, Option<Instant>),
 }
 
 impl Overview {
-    /// Finds the busiest namespaces for the next frame.
-    pub(crate) fn rank(&mut self, listed: &[NamespaceInfo], monitor: &Monitor) {
-        self.busiest = usage::busiest(listed, monitor);
+    /// Finds the busiest namespaces for the next frame. Sorting thousands of them takes too long for every frame.
+    pub(crate) fn rank(&mut self, namespaces: &Namespaces, monitor: &Monitor) {
+        let sources = (namespaces.lists, monitor.sampled);
+        if std::mem::replace(&mut self.ranked, sources) != sources {
+            let listed = namespaces.listed.as_deref().unwrap_or_default();
+            self.busiest = usage::busiest(listed, monitor);
+        }
     }
 
-    /// Draws the panels between the members and the events. The charts get the rows that are left.
-    fn draw_load(&self, buffer: &mut Buffer, area: Rect, monitor: &Monitor, members: u16) {
-        let lists = members.max(height(self.busiest.len() + 3).min(area.height / 3));
-        let has_all = area.width >= WIDE && area.height >= CHART + lists;
-        let lists = if has_all { lists } else { 0 };
-        let leaders = if area.height >= CHART + lists.max(4) + 4 {
-            4
+    /// Draws the namespaces, the capacity and the leaders at the bottom, as far as they fit. Returns the rest.
+    fn draw_details(
+        &self,
+        buffer: &mut Buffer,
+        area: Rect,
+        monitor: &Monitor,
+        members: u16,
+    ) -> Rect {
+        let free = area.height.saturating_sub(2 * CHART);
+        let lists = members.max(height(self.busiest.len() + 3).min(area.height / 4));
+        let lists = if area.width >= WIDE && free >= lists {
+            lists
         } else {
             0
         };
-        let heights = [
-            Constraint::Fill(1),
-            Constraint::Length(lists),
-            Constraint::Length(leaders),
-        ];
-        let [charts, lists, leaders] = Layout::vertical(heights).areas(area);
-        if has_all {
-            draw_charts(buffer, charts, monitor);
-            let [busiest, capacity] = Layout::horizontal([Constraint::Fill(1); 2]).areas(lists);
+        let leaders = if free >= lists.max(CHART) + LEADERS {
+            LEADERS
+        } else {
+            0
+        };
+        let heights = [area.height - lists - leaders, lists, leaders];
+        let [rest, lists, leaders] = Layout::vertical(heights.map(Constraint::Length)).areas(area);
+        if lists.height > 0 {
+            let [busiest, capacity] = Layout::horizontal(HALVES).areas(lists);
             usage::draw_busiest(buffer, busiest, &self.busiest, monitor);
             usage::draw_capacity(buffer, capacity, monitor);
-        } else {
-            let [writes, busiest] = Layout::horizontal([Constraint::Fill(1); 2]).areas(charts);
-            let [_, p99] = last_latency(monitor, OperationKind::Put);
-            let panel = Panel::new("Writes").about(format!("p99 {p99}"));
-            draw_history(buffer, writes, monitor, panel, |it| it.writes, "/s");
-            usage::draw_busiest(buffer, busiest, &self.busiest, monitor);
         }
         if leaders.height > 0 {
             let inner = Panel::new("Leaders").draw(buffer, leaders);
             draw_leaders(buffer, inset(inner, 1), monitor);
+        }
+        rest
+    }
+
+    /// Draws the changed keys and the load. On a narrow terminal, the keys get the whole width and most rows.
+    fn draw_activity(&self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
+        let monitor = shared.shown();
+        let keys = Some(&self.changed).filter(|_| !shared.rights.reads_nothing(None));
+        if area.width >= WIDE {
+            let [left, right] = Layout::horizontal(HALVES).areas(area);
+            let charts = match keys {
+                Some(keys) => {
+                    keys.draw_panel(buffer, left, shared);
+                    Layout::vertical(HALVES).areas(right)
+                }
+                None => [left, right],
+            };
+            return draw_charts(buffer, charts, monitor);
+        }
+        let load = match keys {
+            None => area.height,
+            Some(_) if area.height < CHANGED + CHART => 0,
+            Some(_) => CHART.max(area.height / 3),
+        };
+        let heights = [area.height - load, load].map(Constraint::Length);
+        let [upper, load] = Layout::vertical(heights).areas(area);
+        if let Some(keys) = keys {
+            keys.draw_panel(buffer, upper, shared);
+        }
+        if load.height > 0 {
+            let [writes, busiest] = Layout::horizontal(HALVES).areas(load);
+            let [_, p99] = last_latency(monitor, OperationKind::Put);
+            let panel = Panel::new("Writes").about(format!("p99 {p99}"));
+            draw_history(buffer, writes, monitor, panel, |it| it.writes, "/s");
+            usage::draw_busiest(buffer, busiest, &self.busiest, monitor);
         }
     }
 }
@@ -112,16 +164,17 @@ impl View for Overview {
         let members = (count + 3).min((area.height / 2).max(5));
         let left = area.height - members;
         let events = height(monitor.events.len() + monitor.elections.len() + 2);
-        let events = match left.saturating_sub(CHART) {
-            ..4 => left,
-            free => events.clamp(4, free.min((left / 4).max(8))),
+        let events = match left.saturating_sub(CHANGED) {
+            ..3 => left,
+            free => events.clamp(3, free.min((left / 4).max(5))),
         };
         let heights = [members, left - events, events].map(Constraint::Length);
-        let [members, load, events] = Layout::vertical(heights).areas(area);
+        let [members, middle, events] = Layout::vertical(heights).areas(area);
         let inner = members::panel(&self.table).draw(buffer, members);
         members::table(&mut self.table, buffer, inner, monitor, true);
-        if load.height > 0 {
-            self.draw_load(buffer, load, monitor, members.height);
+        if middle.height > 0 {
+            let rest = self.draw_details(buffer, middle, monitor, members.height);
+            self.draw_activity(buffer, rest, shared);
         }
         let inner = Panel::new("Events").about("UTC").draw(buffer, events);
         draw_events(buffer, inset(inner, 1), monitor);
@@ -135,17 +188,17 @@ fn last_latency(monitor: &Monitor, kind: OperationKind) -> [String; 2] {
 }
 
 /// Draws the rates of writes and reads. A high area has their latencies below them.
-fn draw_charts(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
-    let halves = Layout::horizontal([Constraint::Fill(1); 2]).areas::<2>(area);
+fn draw_charts(buffer: &mut Buffer, areas: [Rect; 2], monitor: &Monitor) {
+    let has_latencies = areas.iter().all(|area| area.height >= 5 * CHART / 2);
     let charts = [
         ("Writes", "Put latency", OperationKind::Put),
         ("Reads", "Get latency", OperationKind::Get),
     ];
-    for (area, (title, lower_title, kind)) in halves.into_iter().zip(charts) {
+    for (area, (title, lower_title, kind)) in areas.into_iter().zip(charts) {
         let [p50, p99] = last_latency(monitor, kind);
         let rate = |it: &Sample| if kind.is_write() { it.writes } else { it.reads };
         let panel = Panel::new(title).about(format!("p50 {p50}  p99 {p99}"));
-        if area.height < 2 * CHART + 2 {
+        if !has_latencies {
             draw_history(buffer, area, monitor, panel, rate, "/s");
             continue;
         }

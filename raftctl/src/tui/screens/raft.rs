@@ -1,4 +1,5 @@
-//! Screen 3: elections, the growth of the log, the last log entries.
+//! Screen 3: elections, the growth of the log, the last log entries. Adjacent `expire` entries that have removed
+//! no key share a row.
 
 use bytes::Bytes;
 use common::types::{Election, ElectionCause, LogLine};
@@ -12,6 +13,7 @@ use super::{View, overview::draw_history};
 use crate::tui::{
     Shared,
     bindings::{Binding, Run, keys},
+    changes::expiries::Expiries,
     dialogs,
     monitor::Monitor,
     text::{self, escape, grouped, pad, size},
@@ -41,7 +43,8 @@ pub(crate) struct Raft {
     table: Table,
     elections: Pane,
     /// The last entries, the newest first.
-    log: Vec<LogLine>,
+    pub(crate) log: Vec<LogLine>,
+    pub(crate) expiries: Expiries,
     /// The member whose log that is.
     of: String,
 }
@@ -58,9 +61,46 @@ impl Raft {
     /// Returns namespace and key of the selected entry.
     pub(crate) fn key(&mut self, shared: &Shared) -> Option<(String, Bytes)> {
         let item = self.selected(shared)?.item;
-        let entry = &self.log[item];
-        let key = entry.key.clone().unwrap_or_default();
-        Some((entry.namespace.clone()?, key))
+        let (namespace, key) = self.place(&self.log[item]);
+        Some((namespace?.to_owned(), key.cloned().unwrap_or_default()))
+    }
+
+    /// Returns the namespace and the first key of an entry.
+    fn place<'a>(&'a self, entry: &'a LogLine) -> (Option<&'a str>, Option<&'a Bytes>) {
+        match self.expiries.removed_by(entry) {
+            Some((namespace, key)) => (Some(namespace), Some(key)),
+            None => (entry.namespace.as_deref(), entry.key.as_ref()),
+        }
+    }
+
+    /// Returns the entries in the row that begins at a position of the log.
+    fn folded(&self, item: usize) -> &[LogLine] {
+        let rest = &self.log[item..];
+        let is_idle = |it: &&LogLine| it.term == rest[0].term && self.expiries.is_idle(it);
+        &rest[..rest.iter().take_while(is_idle).count().max(1)]
+    }
+
+    fn cells(&self, row: &Row, shared: &Shared) -> Vec<Cell> {
+        let entries = self.folded(row.item);
+        let entry = &entries[0];
+        let operation = match entries.len() {
+            1 => entry.operation.clone(),
+            count => format!("{} ×{count}", entry.operation),
+        };
+        let (key, style) = match self.expiries.is_idle(entry) {
+            false => (row.name.as_str(), theme::PLAIN),
+            true if shared.rights.cannot_read("", b"") => ("(none that you may read)", theme::DIM),
+            true => ("(none expired)", theme::DIM),
+        };
+        let sizes = entries.iter().map(|it| it.size);
+        vec![
+            (entry.index.to_string(), style),
+            (entry.term.to_string(), theme::DIM),
+            (operation, style),
+            (escape(self.place(entry).0.unwrap_or("")), theme::DIM),
+            (key.to_owned(), style),
+            (size(sizes.fold(0, u64::saturating_add)), theme::DIM),
+        ]
     }
 }
 
@@ -74,18 +114,22 @@ impl View for Raft {
     }
 
     fn rows(&self, _shared: &Shared) -> Vec<Row> {
-        self.table
-            .arrange(self.log.iter().enumerate().map(|(item, entry)| Row {
+        let (mut rows, mut item) = (Vec::new(), 0);
+        while let Some(entry) = self.log.get(item) {
+            let count = self.folded(item).len();
+            let (namespace, key) = self.place(entry);
+            // A folded row grows at its newer end.
+            let oldest = self.log[item + count - 1].index;
+            rows.push(Row {
                 item,
-                id: Bytes::copy_from_slice(&entry.index.to_be_bytes()),
-                name: escape(entry.key.as_deref().unwrap_or_default()),
-                about: format!(
-                    "{} {}",
-                    entry.operation,
-                    entry.namespace.as_deref().unwrap_or("")
-                ),
+                id: Bytes::copy_from_slice(&oldest.to_be_bytes()),
+                name: key.map(escape).unwrap_or_default(),
+                about: format!("{} {}", entry.operation, namespace.unwrap_or("")),
                 ..Row::default()
-            }))
+            });
+            item += count;
+        }
+        self.table.arrange(rows.into_iter())
     }
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
@@ -127,19 +171,10 @@ impl View for Raft {
             };
             return message(buffer, inner, text, "");
         }
-        let cells = |row: &Row| -> Vec<Cell> {
-            let entry = &self.log[row.item];
-            vec![
-                (entry.index.to_string(), theme::PLAIN),
-                (entry.term.to_string(), theme::DIM),
-                (entry.operation.clone(), theme::PLAIN),
-                (entry.namespace.clone().unwrap_or_default(), theme::DIM),
-                (row.name.clone(), theme::PLAIN),
-                (size(entry.size), theme::DIM),
-            ]
-        };
-        let (table, focused) = (&mut self.table, !self.elections.focused);
+        let (mut table, focused) = (std::mem::take(&mut self.table), !self.elections.focused);
+        let cells = |row: &Row| self.cells(row, shared);
         table.draw(buffer, inner, COLUMNS, &rows, focused, cells);
+        self.table = table;
     }
 }
 

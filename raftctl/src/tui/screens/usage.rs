@@ -159,7 +159,7 @@ pub(super) fn draw_busiest(
     let titles = line("name", &[], ["writes/s", "reads/s", "keys", "bytes"]);
     put(buffer, inner, 0, Span::styled(titles, theme::DIM));
     // A rate needs two samples, and most other screens take none.
-    let is_measured = !monitor.all_traffic().is_empty();
+    let is_measured = monitor.has_traffic();
     let rate = |rate| match is_measured {
         true => text::rate(rate),
         false => "-".to_owned(),

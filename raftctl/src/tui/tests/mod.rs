@@ -2,6 +2,7 @@
 
 mod actions;
 mod browser;
+mod changes;
 mod collections;
 mod fuzz;
 pub(super) mod history;
@@ -420,6 +421,7 @@ fn the_cluster_under_load() {
     test(|it| {
         it.snapshot("connecting");
         it.work();
+        it.change_keys();
         it.snapshot("overview");
         it.press("<Down><Enter>");
         it.snapshot("members");
@@ -474,6 +476,9 @@ fn help_palette_and_dialogs() {
         it.work();
         it.press("?");
         it.snapshot("help");
+        it.press("<Esc>5?");
+        compare("help_browser", &it.text(SIZES[1]));
+        it.press("<Esc>1?");
         it.press("<Esc>:tra");
         it.snapshot("palette");
         it.press("<Esc>jj<Ctrl-d>");
@@ -487,6 +492,7 @@ fn help_palette_and_dialogs() {
 fn a_failover_is_visible_on_every_screen() {
     test(|it| {
         it.work();
+        it.change_keys();
         let mut electing = after_failover();
         for status in &mut electing {
             (status.role, status.leader) = (Role::Candidate, None);
@@ -635,10 +641,15 @@ fn no_size_and_no_content_breaks_a_frame() {
             change
         };
         let changes: Vec<_> = hostile.iter().map(change).collect();
+        it.press("1");
+        it.dashboard.namespaces.on_list(Ok(namespaces()));
+        it.wait(0);
+        it.latest(Ok(changes.iter().map(|it| it.event.clone()).collect()));
+        it.shows(r"\x1b[2J");
         let mut plan = history::plan();
         (plan.keys[0].0, plan.user) = (hostile[2].clone().into(), Some(hostile[2].clone()));
         for keys in [
-            "1", "2", "3", "4", "5", "5<Enter>", "6", "?", "<Esc>:", "<Esc>/x", "<Esc>1a",
+            "1", "c", "2", "3", "4", "5", "5<Enter>", "6", "?", "<Esc>:", "<Esc>/x", "<Esc>1a",
             "<Esc>5H", "<Enter>", "U",
         ] {
             it.press(keys);
@@ -687,6 +698,78 @@ impl Tester {
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), count, "{names:?}");
+    }
+}
+
+#[test]
+fn the_help_starts_with_all_keys_of_the_view_on_one_screen() {
+    let check = |it: &mut Tester| {
+        let (title, keys) = it.dashboard.screen.keys(it.dashboard.tables.kind);
+        it.press("?");
+        for size in [(80, 24), (160, 48)] {
+            let frame = it.text(size);
+            let mut lines = frame.lines().skip_while(|line| !line.contains("┌ Keys"));
+            assert!(lines.nth(1).unwrap().contains(title), "{frame}");
+            let words = frame.split_whitespace().collect::<Vec<_>>().join(" ");
+            for key in keys.iter().filter(|key| !key.keys.is_empty()) {
+                let entry = format!(" {} {} ", key.keys, key.about);
+                assert!(words.contains(&entry), "no {entry:?} in\n{frame}");
+            }
+        }
+        it.press("<Esc>");
+    };
+    // Alarms and the banner of an outage take rows away.
+    let mut troubled = statuses();
+    troubled[0].alarms = ["a", "b", "c", "d", "e"].map(str::to_owned).to_vec();
+    for (statuses, down) in [(statuses(), &[][..]), (troubled[..1].to_vec(), &[2, 3])] {
+        test(|it| {
+            it.poll(statuses, down);
+            for &screen in Screen::VARIANTS {
+                it.dashboard.show_screen(screen);
+                check(it);
+            }
+            for view in bindings::VIEWS {
+                view.run(&mut it.dashboard);
+                check(it);
+            }
+        });
+    }
+}
+
+#[test]
+fn only_a_member_without_its_data_is_a_new_node() {
+    // A member has no id until it has read its data. One without data is ready at once.
+    let starting = |ready| MemberStatus {
+        role: Role::Forming,
+        name: "n3".to_owned(),
+        client_address: cluster::tests::member(3).client_address,
+        ready,
+        ..MemberStatus::default()
+    };
+    let back = |id, cluster_id: &str| MemberStatus {
+        id,
+        cluster_id: cluster_id.to_owned(),
+        uptime: Duration::from_secs(1),
+        ..statuses().remove(2)
+    };
+    let own = &statuses()[0].cluster_id;
+    for (last, event) in [
+        (back(3, own), "n3 restarted, back after 3s"),
+        (back(4, own), "n3 started as a new node"),
+        (starting(true), "n3 started as a new node"),
+        (back(3, "ab"), "n3 started in another cluster"),
+    ] {
+        test(|it| {
+            it.poll(statuses(), &[]);
+            it.poll(Vec::new(), &[3]);
+            for status in [starting(false), starting(false), last] {
+                it.wait(1000);
+                it.poll(vec![status], &[]);
+            }
+            let events = it.dashboard.shared.monitor.events.iter();
+            let texts = Vec::from_iter(events.map(|it| &*it.text));
+            assert_eq!(texts[..2], ["n3 is down (Connection refused)", event]);
+        });
     }
 }
 

@@ -65,7 +65,7 @@ fn nothing_is_live_during_an_outage_and_no_latency_is_zero() {
         it.press("1");
         let frame = it.text((160, 48));
         let title = frame.lines().find(|it| it.contains("Put latency")).unwrap();
-        assert!(title.contains(" - ┐┌"), "{frame}");
+        assert!(title.ends_with(" - ┐"), "{frame}");
     });
 }
 

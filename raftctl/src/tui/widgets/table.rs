@@ -139,6 +139,8 @@ pub(crate) struct Table {
     pub(crate) marked: BTreeSet<Bytes>,
     /// Whether the selection stays at the top while it is there, as in a log that grows at the top.
     pub(crate) follows: bool,
+    /// Whether it shows only its first rows, without titles and without a selection.
+    is_passive: bool,
     selected: Option<Bytes>,
     at: usize,
     /// The first row on the screen.
@@ -150,6 +152,14 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// Returns a table that takes no input, for a small panel.
+    pub(crate) fn passive() -> Self {
+        Self {
+            is_passive: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the rows that pass the filter, in order.
     pub(crate) fn arrange(&self, rows: impl Iterator<Item = Row>) -> Vec<Row> {
         let mut rows: Vec<Row> = rows.filter(|row| row.contains(&self.filter)).collect();
@@ -277,7 +287,7 @@ impl Table {
         cells: impl Fn(&Row) -> Vec<Cell>,
     ) {
         self.columns = columns;
-        self.area = below(area, 1);
+        self.area = below(area, (!self.is_passive).into());
         let height = usize::from(self.area.height);
         let at = self.position(rows);
         if self.selected.is_none() && !self.follows {
@@ -310,12 +320,14 @@ impl Table {
         let head: Vec<Cell> = (0..columns.len())
             .map(|at| self.title(columns, at))
             .collect();
-        write(area.y, &head);
+        if !self.is_passive {
+            write(area.y, &head);
+        }
         for (line, cells) in self.area.rows().zip(&shown) {
             write(line.y, cells);
         }
         let line = self.area.rows().nth(at - self.offset);
-        if let Some(line) = line.filter(|_| !rows.is_empty()) {
+        if let Some(line) = line.filter(|_| !rows.is_empty() && !self.is_passive) {
             put(buffer, line, 0, Span::styled("▌", theme::LEADER));
             buffer.set_style(line, [theme::BOLD, theme::SELECTED][usize::from(focused)]);
         }

@@ -99,9 +99,11 @@ async fn latest(
     let differences = changes.map(|change| {
         let (event, mut difference) = (change.event, Difference::default());
         difference.key = event.key;
-        difference.before = event
-            .previous
-            .map(|it| entry(it.value, change.lacks_previous));
+        // A history shows a deleted collection as an empty value.
+        difference.before = event.previous.map(|it| {
+            let lacks_value = change.lacks_previous || it.value.is_empty();
+            entry(it.value, lacks_value)
+        });
         difference.after =
             (event.kind == EventKind::Put).then(|| entry(event.value, change.lacks_value));
         difference

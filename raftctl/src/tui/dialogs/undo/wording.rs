@@ -10,7 +10,7 @@ use common::{
 use super::{Plan, Subject};
 use crate::{
     operations::undo::{self, Changes},
-    output::{Failure, diff::Kind, error::arguments, shell::word},
+    output::{Failure, diff::Kind, shell::word},
     tui::{
         dialogs::Preview,
         text::{self, counted, escape, grouped},
@@ -199,11 +199,9 @@ pub(super) fn refusal(error: Error) -> String {
             later,
         } => format!(
             "Revision {later} changed {} again, and an undo never overwrites a later change.\n\
-             `raftctl get {} --revision {}` reads the earlier value.\n\
+             The history of the key shows its changes.\n\
              `raftctl undo {} --revision {undone} --keep-newer` restores all other keys of the revision.",
             text::key(&key, 40),
-            arguments(&namespace, &key),
-            undone.saturating_sub(1),
             word(&namespace)
         ),
         Error::PreviewOutdated { key, later, .. } => format!(

@@ -26,7 +26,7 @@ use crate::tui::{
 
 const COLUMNS: &[Column] = &[
     Column::name("key", 14).grows(),
-    Column::text("type", 6).spare(2),
+    Column::text("type", 7).spare(2),
     Column::text("value", 18).grows(),
     Column::number("size", 8).spare(3).sorts_down(),
     Column::number("ttl", 7).spare(1).sorts(),

@@ -37,7 +37,7 @@ pub(crate) const KEYS: &[Binding] = keys! {
     "y"      ""       "copy"        "copy the member, field or id"         Run::View(|it| it.copy_element(Listed::name));
     "Ctrl-d" "delete" "delete element" "delete the element"                Run::Write(dialogs::element::delete);
     "u"      ""       "undo"        "undo your last change"                Run::Write(dialogs::undo::last);
-    "v"      "form"   "form"        "show the value as text, JSON or hex"  Run::View(|it| it.browser.elements.detail.next_form());
+    "v"      "form"   "form"        "show as text, JSON or hex"            Run::View(|it| it.browser.elements.detail.next_form());
     "]"      ""       ""            "next page"                            Run::View(|it| _ = it.browser.elements.turn(true));
     "["      ""       ""            "previous page"                        Run::View(|it| _ = it.browser.elements.turn(false));
     "Left"   ""       ""            "return to the keys"                   Run::View(|it| it.show_screen(Screen::Browser));
