@@ -27,7 +27,7 @@ pub(super) fn is_closed(
             "token",
             "this node cannot join, because an earlier start has created a cluster of one in its data \
              directory. To join, give a new --data-dir. To start that cluster instead, omit --join and \
-             --token",
+             --token. To run beside it, use the command of `raftctl members invite --same-machine`",
         )),
         // A cluster of one has no other member that would have to change, too.
         Some(known) if known.is_solitary() => Ok(exposed.is_some() || given.ca.is_some()),

@@ -1,6 +1,9 @@
 //! The definition of each setting: flag, environment variable, key of the file and default.
 //!
 //! clap fills [`Options`] from flags and `RAFTNODED_*`, and serde from the file.
+//!
+//! The flags for the name, the data directory and the addresses may be repeated, and the last one counts. So they can
+//! be added to any printed command.
 
 use std::{
     path::{Path, PathBuf},
@@ -73,28 +76,28 @@ macro_rules! options {
 
 options! {
     /// Name of this member [default: the name in the data directory, or the host name]
-    #[arg(value_name = "NAME")]
+    #[arg(value_name = "NAME", overrides_with = "name")]
     name / "RAFTNODED_NAME": String,
     /// Address for clients. If other machines can reach it, a new cluster is secured: it uses TLS and
     /// requires tokens [default: the addresses of the last start, or 127.0.0.1:7420; with --token or
     /// --insecure, the address that reaches --join]
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "listen")]
     listen / "RAFTNODED_LISTEN": String = "127.0.0.1:7420".to_owned(),
     /// Like --listen, for the command line of the Python package. --peers may then list the --ip of
     /// the others, without names. Members use the port that is 10000 higher
     #[arg(value_name = "HOST:PORT")]
     ip / "RAFTNODED_IP": String,
     /// Address that clients use, if it differs from --listen
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "advertise")]
     advertise / "RAFTNODED_ADVERTISE": String,
     /// Additional address for HTTP only
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "http_listen")]
     http_listen / "RAFTNODED_HTTP_LISTEN": String,
     /// Additional address for /livez, /readyz and /metrics only. It needs neither TLS nor a token
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "health_listen")]
     health_listen / "RAFTNODED_HEALTH_LISTEN": String,
     /// Additional address for the Redis protocol only, for example port 6379
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "redis_listen")]
     redis_listen / "RAFTNODED_REDIS_LISTEN": String,
     /// Namespaces of the Redis databases 0, 1, 2, ... Other numbers select the namespace with that
     /// name [default: default]
@@ -105,13 +108,13 @@ options! {
     cors / "RAFTNODED_CORS": Origins,
     /// Address for other members [default: this member's address in --peers, or port 7421 on the host
     /// of --listen]
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "peer_listen")]
     peer_listen / "RAFTNODED_PEER_LISTEN": String = "127.0.0.1:7421".to_owned(),
     /// Address that other members use, if it differs from --peer-listen
-    #[arg(value_name = "HOST:PORT")]
+    #[arg(value_name = "HOST:PORT", overrides_with = "peer_advertise")]
     peer_advertise / "RAFTNODED_PEER_ADVERTISE": String,
     /// Data directory of this member [default: $STATE_DIRECTORY, or $XDG_STATE_HOME/raftnoded]
-    #[arg(value_name = "DIR", visible_alias = "volume", short_alias = 'v')]
+    #[arg(value_name = "DIR", visible_alias = "volume", short_alias = 'v', overrides_with = "data_dir")]
     data_dir / "RAFTNODED_DATA_DIR": PathBuf,
     /// Without NAME: --store rocksdb. With NAME: use this folder in --volume (-v) as the data directory
     #[arg(short = 'd', value_name = "NAME", num_args = 0..=1)]
@@ -126,7 +129,7 @@ options! {
     /// Join an existing cluster through one of these members: HOST:PORT,... Ignored after joining
     #[arg(value_name = "LIST")]
     join / "RAFTNODED_JOIN": Addresses,
-    /// Wait for "raftctl members add". Ignored after joining
+    /// Wait for "raftctl members add HOST:PORT". Ignored after joining
     #[arg(value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     wait / "RAFTNODED_WAIT": bool = false,
     /// With --join or --wait: stay a learner, which has all data and does not vote
@@ -208,7 +211,9 @@ options! {
     #[arg(value_name = "FILE")]
     token_file / "RAFTNODED_TOKEN_FILE": PathBuf,
     /// Create a secured cluster with this certificate authority, from "raftnoded ca new" or your own:
-    /// key and certificate in PEM. With --peers, give the same file to each member. Ignored afterwards
+    /// key and certificate in PEM. With --peers, give the same file to each member. An open cluster of
+    /// one member becomes secured for good, and its clients then need tokens. An open cluster of several
+    /// members ignores it and stays open. A secured cluster keeps its CA
     #[arg(value_name = "FILE")]
     ca / "RAFTNODED_CA": PathBuf,
     /// More names and IP addresses by which clients call this member: for its certificate, and for HTTP on a

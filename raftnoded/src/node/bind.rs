@@ -4,7 +4,13 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-use super::{Node, ignored::ignored_settings, ports::Ports, systemd};
+use super::{
+    Node,
+    collision::{Wait, Wanted},
+    ignored::ignored_settings,
+    ports::Ports,
+    systemd,
+};
 use crate::{
     config::{self, Config, Fsync, remembered},
     data_dir::{
@@ -35,7 +41,7 @@ impl Node {
         let directory = open_directory(&config).await?;
         let mut identity =
             directory.identity(config.name.as_deref(), &config.default_name, config.store)?;
-        let ports = Ports::open(&config).await?;
+        let ports = open_ports(&config).await?;
         let has_unsaved = save_settings(&config, &directory, &mut identity)?;
         let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
         let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
@@ -123,13 +129,31 @@ fn check_new_member(config: &Config) -> Result<(), Failure> {
 
 /// Locks the data directory, and converts it if it has an old format.
 async fn open_directory(config: &Config) -> Result<Arc<DataDirectory>, Failure> {
-    let (path, segment_bytes) = (config.data_dir.clone(), config.log_segment.0 as u32);
-    let opening = tokio::task::spawn_blocking(move || {
-        let directory = DataDirectory::open(&path)?;
-        compat::convert_in_place(&directory, segment_bytes).map(|()| Arc::new(directory))
-    });
-    let opened = opening.await;
-    opened.map_err(|error| Failure::io("open", &config.data_dir)(error.into()))?
+    let mut wait = Wait::new(config, Wanted::Directory);
+    loop {
+        let (path, segment_bytes) = (config.data_dir.clone(), config.log_segment.0 as u32);
+        let opening = tokio::task::spawn_blocking(move || {
+            let Some(directory) = DataDirectory::try_open(&path)? else {
+                return Ok(None);
+            };
+            compat::convert_in_place(&directory, segment_bytes).map(|()| Some(directory))
+        });
+        let opened = opening.await;
+        match opened.map_err(|error| Failure::io("open", &config.data_dir)(error.into()))?? {
+            Some(directory) => return Ok(Arc::new(directory)),
+            None => wait.pause().await?,
+        }
+    }
+}
+
+async fn open_ports(config: &Config) -> Result<Ports, Failure> {
+    let mut wait = Wait::new(config, Wanted::Ports);
+    loop {
+        match Ports::try_open(config).await? {
+            Some(ports) => return Ok(ports),
+            None => wait.pause().await?,
+        }
+    }
 }
 
 /// Stores the addresses and the settings. Returns whether a full disk has prevented that.

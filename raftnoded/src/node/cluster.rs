@@ -104,8 +104,19 @@ impl Node {
             rejoin: self.config.rejoin,
             token: self.config.join_token.clone(),
         };
-        let grant = formation::join(&self.peers, request, members).await?;
-        self.admitted(grant)
+        match formation::join(&self.peers, request, members).await {
+            Ok(grant) => self.admitted(grant),
+            // The cluster cannot tell a member that has lost its data from another node with the same name.
+            Err(error @ FormationError::Wiped { .. }) => {
+                let (name, lost) = (&self.identity.name, Failure::from(error));
+                let message = format!(
+                    "the cluster already has a member {name}; to add this node beside it, give another --name. \
+                     Otherwise: {lost}"
+                );
+                Err(Failure::new(lost.exit_code, message))
+            }
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn admitted(&self, grant: JoinGrant) -> Result<Membership, Failure> {
@@ -172,6 +183,11 @@ impl Node {
         let has_run_alone = |it: &Membership| it.is_solitary() && it.log_begun && it.replaces == 0;
         self.identity.membership.as_ref().is_some_and(has_run_alone)
             && (self.config.wait || !self.other_members().is_empty())
+    }
+
+    /// Returns whether this node will wait until an operator adds it.
+    pub(crate) fn waits_to_be_added(&self) -> bool {
+        self.config.wait && self.identity.membership.is_none()
     }
 
     pub(super) fn member_info(&self) -> MemberInfo {

@@ -10,6 +10,7 @@
 
 mod bind;
 mod cluster;
+mod collision;
 mod ignored;
 mod ports;
 mod repair;

@@ -1,15 +1,20 @@
 //! The ports of a member, and the addresses at which others reach them.
 
-use std::{io, mem, net::SocketAddr, time::Instant};
+use std::{io, net::SocketAddr};
 
 use tokio::net::TcpListener;
 
 use crate::{
     config::Config,
-    data_dir::identity::{RELEASE_TIMEOUT, RETRY_EVERY, SECOND_NODE},
     process::failure::{Failure, PORT},
     service::Protocol,
 };
+
+/// An address on which another process listens.
+pub(super) struct Taken {
+    pub(super) setting: &'static str,
+    pub(super) address: SocketAddr,
+}
 
 pub(super) struct Ports {
     pub(super) clients: TcpListener,
@@ -21,26 +26,26 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    pub(super) async fn open(config: &Config) -> Result<Self, Failure> {
-        let clients = listen(config.listen, "listen").await?;
+    /// Returns `None` if one of the ports is in use.
+    pub(super) async fn try_open(config: &Config) -> Result<Option<Self>, Failure> {
+        let Some(clients) = listen(config.listen, "listen").await? else {
+            return Ok(None);
+        };
         let mut special = Vec::new();
-        for (address, setting, protocol) in [
-            (config.http_listen, "http-listen", Protocol::Http),
-            (config.health_listen, "health-listen", Protocol::Health),
-            (config.redis_listen, "redis-listen", Protocol::Redis),
-        ] {
-            if let Some(address) = address {
-                special.push((listen(address, setting).await?, protocol));
-            }
+        for (setting, address, protocol) in special_ports(config) {
+            let Some(listener) = listen(address, setting).await? else {
+                return Ok(None);
+            };
+            special.push((listener, protocol));
         }
         let peers = listen(config.peer_listen, "peer-listen").await?;
-        Ok(Self {
+        Ok(peers.map(|peers| Self {
             client_address: advertised(config.advertise.as_ref(), &clients),
             peer_address: advertised(config.peer_advertise.as_ref(), &peers),
             clients,
             special,
             peers,
-        })
+        }))
     }
 
     /// Returns the address of the Redis port. It has the advertised host of the client port, unless it has its own.
@@ -55,26 +60,50 @@ impl Ports {
     }
 }
 
-/// Binds a port. Another process gets some seconds to release it.
-async fn listen(address: SocketAddr, setting: &str) -> Result<TcpListener, Failure> {
-    let deadline = Instant::now() + RELEASE_TIMEOUT;
-    let mut logged = false;
-    loop {
-        match TcpListener::bind(address).await {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
-                if !mem::replace(&mut logged, true) {
-                    tracing::info!(%address, "waiting for another process to release the port");
-                }
-                tokio::time::sleep(RETRY_EVERY).await;
-            }
-            Err(error) => {
-                let message = format!(
-                    "cannot listen on {address}: {error}; is another raftnoded running? Give another --{setting}. \
-                     {SECOND_NODE}"
-                );
-                return Err(Failure::new(PORT, message));
-            }
-            Ok(listener) => return Ok(listener),
+/// Returns the settings of the ports that serve only one protocol.
+fn special_ports(config: &Config) -> Vec<(&'static str, SocketAddr, Protocol)> {
+    let all = [
+        ("http-listen", config.http_listen, Protocol::Http),
+        ("health-listen", config.health_listen, Protocol::Health),
+        ("redis-listen", config.redis_listen, Protocol::Redis),
+    ];
+    all.into_iter()
+        .filter_map(|(setting, address, protocol)| Some((setting, address?, protocol)))
+        .collect()
+}
+
+/// Returns all addresses on which a node listens, with their settings.
+pub(super) fn wanted(config: &Config) -> Vec<(&'static str, SocketAddr)> {
+    let mut all = vec![
+        ("listen", config.listen),
+        ("peer-listen", config.peer_listen),
+    ];
+    all.extend(special_ports(config).into_iter().map(|it| (it.0, it.1)));
+    all
+}
+
+/// Returns those that are in use.
+pub(super) async fn taken(config: &Config) -> Vec<Taken> {
+    // The listeners stay open, because two settings may have the same address.
+    let (mut open, mut taken) = (Vec::new(), Vec::new());
+    for (setting, address) in wanted(config) {
+        let result = listen(address, setting).await;
+        if matches!(result, Ok(None)) {
+            taken.push(Taken { setting, address });
+        }
+        open.push(result);
+    }
+    taken
+}
+
+/// Binds a port. Returns `None` if it is in use.
+async fn listen(address: SocketAddr, setting: &str) -> Result<Option<TcpListener>, Failure> {
+    match TcpListener::bind(address).await {
+        Ok(listener) => Ok(Some(listener)),
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Ok(None),
+        Err(error) => {
+            let message = format!("cannot listen on {address}: {error}. Give another --{setting}");
+            Err(Failure::new(PORT, message))
         }
     }
 }

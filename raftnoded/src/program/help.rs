@@ -37,7 +37,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Python package options", "ip database timeout"),
 ];
 
-/// The settings on the first page, in one line each.
+/// The settings on the first page, in a line or two.
 const SUMMARIES: &[(&str, &str)] = &[
     ("name", "Name of this member [default: the host name]"),
     (
@@ -61,7 +61,10 @@ const SUMMARIES: &[(&str, &str)] = &[
         "peers",
         "Create a cluster of these members: NAME=HOST:PORT,...",
     ),
-    ("ca", "Certificate authority for a new secured cluster"),
+    (
+        "ca",
+        "CA that secures a new cluster, or an open cluster of one. A larger open cluster ignores it",
+    ),
     ("insecure", "Create an open cluster: no TLS, no tokens"),
     ("max_memory", "Memory for data [default: 50 to 75 % of all]"),
     ("backup_dir", "Shared folder for backups with file:// URLs"),

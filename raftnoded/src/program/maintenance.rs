@@ -48,19 +48,24 @@ create a cluster on each. The command that starts the member gets the other sett
 The backup is verified before anything is written. The new cluster has a new id, and members of the old one \
 cannot take part. Its revisions come from the date, so check the clock first. They are higher than all earlier \
 ones, and watchers must read again. Leases keep their remaining time, which starts with the first start. \
-Backup schedules are paused; `raftctl backup schedule resume` continues them. Old tokens no longer work, \
+Backup schedules are paused; `raftctl backup schedule resume NAME` continues one. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
 A backup that exceeds --max-memory needs --store rocksdb. One from a pipe needs disk space for a second copy. \
 --latest and --before replay a kept log, for which a large state needs room in $TMPDIR.
 
-With a URL, give the credentials in the environment, as for `raftctl backup schedule`.";
+A URL takes credentials from the environment, as for `raftctl backup schedule`.";
 
 const EXTRACT_DETAILS: &str = "\
 Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR, and \
-the replay of a log needs it for all namespaces. \
-Expired keys are omitted, and other keys have their remaining TTL. Keys of a lease get its TTL, because leases \
-belong to the old cluster.
+the replay of a log needs it for all namespaces.
+
+Keys that had expired at the time of the backup are omitted. The others have the TTL that was left then, which \
+starts again at the import. So a key that has expired since the backup comes back.
+
+Leases and locks belong to the old cluster. A key of a lease gets the time that its lease had left as a TTL. So the \
+key of a lock or an election is printed, but holds nothing after an import. A Redis lock is only a key with a TTL, \
+so it blocks again until that ends.
 
 FILE may also be the data directory of a stopped member, even a damaged one. It is not changed. If anything in it \
 is unreadable, the command prints the rest, names what is lost, and exits with 3. --salvage does the same for a \
@@ -397,7 +402,7 @@ pub(super) fn run_restore(
         };
         print(&format!(
             "old tokens no longer work, {unless}\n\
-             `raftctl token ls` lists them until you remove them with `raftctl token rm`\n\
+             `raftctl {local} token ls` lists them until you remove them with `raftctl {local} token rm ID`\n\
              users keep their rights; if needed, create a token for each user: \
              raftctl {local} token new USER\n",
         ));

@@ -333,6 +333,11 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
         tracing::warn!("{text}");
         print_nonblocking(&mut stdout, &format!("{text}\n"));
     }
+    if node.waits_to_be_added() {
+        let address = shell::quoted(&client);
+        let text = format!("to add this node to your cluster: raftctl members add {address}\n");
+        print_nonblocking(&mut stdout, &text);
+    }
     let mut ready = node.ready();
     tokio::spawn(async move {
         if ready.wait_for(|ready| *ready).await.is_ok() {

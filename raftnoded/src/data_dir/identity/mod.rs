@@ -112,9 +112,14 @@ pub(crate) struct OwnAddresses {
     pub(crate) peer_advertise: Option<String>,
 }
 
-/// Advice for a node that collides with another one. It names all settings, so that one failed start is enough.
-pub(crate) const SECOND_NODE: &str = "A second node on this machine needs its own --name, --data-dir, --listen and \
-    --peer-listen; `raftctl members invite` prints a command that has them";
+/// Says that another process has locked a data directory.
+pub(crate) fn in_use(path: &Path) -> String {
+    format!(
+        "the data directory {} is in use by another process; stop that one, or give this one a \
+         separate --data-dir",
+        path.display()
+    )
+}
 
 /// The cluster that a member belongs to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -270,12 +275,7 @@ impl DataDirectory {
                 return Ok(opened);
             }
             if Instant::now() >= deadline {
-                let message = format!(
-                    "the data directory {} is in use by another process; stop that one, or give this \
-                     one a separate --data-dir. {SECOND_NODE}",
-                    path.display()
-                );
-                return Err(Failure::new(DATA, message));
+                return Err(Failure::new(DATA, in_use(path)));
             }
             if !logged {
                 tracing::info!(

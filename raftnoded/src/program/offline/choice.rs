@@ -298,7 +298,7 @@ impl Search<'_> {
                 "The last good state is {mark}: {}",
                 self.command_for(mark.revision.saturating_add(1))
             ),
-            None => "Without a sound copy, `raftnoded extract FILE --salvage` prints the keys that are still readable"
+            None => "Without a sound copy, `raftnoded extract FILE --namespace NS --salvage` prints the keys that are still readable"
                 .to_owned(),
         };
         let problems: String = problems.iter().map(|it| format!("\n- {it}")).collect();

@@ -80,7 +80,7 @@ pub(super) fn warn_of_omitted(settings: &Settings, namespace: &str) {
         let _ = writeln!(
             io::stderr(),
             "warning: the output lacks the settings of namespace {namespace:?}: {omitted}; with --settings, \
-             `raftctl import` creates the namespace with them"
+             `raftctl import NS` creates the namespace with them"
         );
     }
 }

@@ -264,7 +264,8 @@ fn unreadable(error: SnapshotError, source: &Source) -> Failure {
     if let SnapshotError::Format(FormatError::Corrupt { .. } | FormatError::Truncated { .. }) =
         error
     {
-        let advice = "Without a sound copy, `raftnoded extract --salvage` prints the keys that are still readable";
+        let advice = "Without a sound copy, `raftnoded extract FILE --namespace NS --salvage` prints the keys that \
+                      are still readable";
         return Failure::new(DATA, format!("{failure}. {advice}"));
     }
     failure

@@ -92,8 +92,7 @@ pub(super) async fn member_status(call: Call, body: Incoming) -> Result<Response
 pub(super) async fn alarm(call: Call, body: Incoming) -> Result<Response, Status> {
     let (AlarmRequest { action, alarm }, _) = call.receive_plain(body).await?;
     if action == ACTIVATE {
-        let advice =
-            "an alarm cannot be raised; to stop writes, lower a quota with `raftctl ns set`";
+        let advice = "an alarm cannot be raised; to stop writes, lower a quota with `raftctl ns set NS --max-bytes SIZE`";
         return Err(Status::own(Code::Unimplemented, advice));
     }
     let state = member_state(&call).await?;

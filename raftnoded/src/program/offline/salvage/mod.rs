@@ -168,7 +168,7 @@ fn print_remains(
     }
     let had = had.map(|it| format!(" of about {it}")).unwrap_or_default();
     let message = format!(
-        "the output may be incomplete or outdated. It has {printed}{had} keys, and `raftctl import` accepts it. Keep \
+        "the output may be incomplete or outdated. It has {printed}{had} keys, and `raftctl import NS` accepts it. Keep \
          {place}, because:{lines}"
     );
     Err(Failure::new(DATA, message))
@@ -211,7 +211,7 @@ fn lock(
         "has an old format; use `raftnoded recover`"
     } else {
         match DataDirectory::try_open(data_dir) {
-            Ok(None) => "is in use; stop its member, or use `raftctl export`",
+            Ok(None) => "is in use; stop its member, or use `raftctl export NS`",
             lock => return Ok((identity, lock.ok().flatten())),
         }
     };
