@@ -265,16 +265,8 @@ async fn a_closed_cluster_finds_nodes_by_their_ports_for_clients() {
 }
 
 #[tokio::test]
-async fn the_printed_invitation_replaces_a_lost_member() {
-    replace_by_invitation(closed::start(3, &[]).await).await;
-}
-
-#[tokio::test]
-async fn the_printed_invitation_works_in_an_open_cluster() {
-    replace_by_invitation(Cluster::start(&[]).await).await;
-}
-
-async fn replace_by_invitation(mut cluster: Cluster) {
+async fn a_script_adds_its_own_options_to_an_invitation_of_a_closed_cluster() {
+    let mut cluster = closed::start(3, &[]).await;
     cluster.settled().await;
     let (leader, lost) = (cluster.leader().await, cluster.follower().await);
     let name = cluster.members()[lost].name().to_owned();

@@ -1,6 +1,7 @@
 //! `raftctl members invite`: prints the command that starts a new member.
 
 use std::{
+    io::{self, IsTerminal},
     net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs},
     path::Path,
     time::Duration,
@@ -11,8 +12,12 @@ use common::types::Member;
 use super::{Invocation, token};
 use crate::{
     cluster::{MemberReport, Survey, label},
+    connection::local,
     output::{Exit, Failure, Record, shell::option},
 };
+
+/// The ports of a node without `--listen` and `--peer-listen`.
+const DEFAULT_PORTS: [u16; 2] = [7420, 7421];
 
 /// How long the token of a new node is valid.
 const INVITATION: Duration = Duration::from_secs(3600);
@@ -23,8 +28,8 @@ pub(crate) struct Args {
     /// Let the node take the name and the place of a member that is lost
     #[arg(long, value_name = "MEMBER")]
     replace: Option<String>,
-    /// Choose a free name, ports and data directory, for a node beside a member on this machine. An open
-    /// cluster on loopback implies it
+    /// Choose a free name, ports and data directory, for a node beside a member on this machine. A cluster
+    /// on loopback implies it. If that is secured, a script gets them only if a member has the defaults
     #[arg(long)]
     same_machine: bool,
 }
@@ -37,8 +42,8 @@ pub(super) async fn run(
     let output = &invocation.output;
     let old = args.replace.as_ref().map(|name| cluster.find(name));
     let old = old.transpose()?;
-    let contact = contact(cluster, old)?;
-    let mut command = format!("raftnoded{}", option("join", &contact.peer_address));
+    let contacts = contacts(cluster, old)?;
+    let mut command = format!("raftnoded{}", option("join", contacts.join(",")));
     if let Some(old) = old {
         let name = label(&old.member);
         command += &format!("{} --rejoin", option("name", name));
@@ -51,25 +56,24 @@ pub(super) async fn run(
             ));
         }
     }
-    let is_loopback = resolve(&contact.peer_address).is_some_and(|it| it.ip().is_loopback());
-    // Scripts add their own options to the commands that earlier releases have printed, so those stay.
-    let is_here = args.same_machine || (is_loopback && !cluster.is_closed && old.is_none());
+    let is_loopback = is_on_loopback(cluster, contacts[0]);
+    let is_here = args.same_machine || (is_loopback && needs_own_place(cluster));
+    let mut is_exposed = !is_loopback;
     if is_here {
-        command += &place_here(cluster, old)?;
+        let place = Place::find(cluster, old.map(|old| &old.member))?;
+        is_exposed |= !place.client.ip().is_loopback();
+        command += &place.options();
     }
     if cluster.is_closed {
         let ca = token::authority(invocation).await?;
         let token = token::create(ca, None, "", Some(INVITATION), invocation).await?;
         command += &option("token", token.reveal());
-    } else if !is_loopback {
+    } else if is_exposed {
         command += " --insecure";
     }
-    let place = match (is_here, is_loopback) {
-        (true, _) => "in another terminal on this machine",
-        (false, true) => {
-            "with an empty data directory, and add the node's --listen and --peer-listen"
-        }
-        (false, false) => "on the machine of the new member",
+    let place = match is_here || is_loopback {
+        true => "in another terminal on this machine",
+        false => "on the machine of the new member",
     };
     let time = if cluster.is_closed { " within 1 h" } else { "" };
     output.note(&format!("run this{time} {place}"));
@@ -82,64 +86,132 @@ pub(super) async fn run(
     output.print_as(&record, || format!("{command}\n"))
 }
 
-/// Returns the member through which the node joins. That cannot be the one that it replaces.
-fn contact<'a>(cluster: &'a Survey, old: Option<&MemberReport>) -> Result<&'a Member, Failure> {
+/// Returns the addresses through which the node joins: at least one, and the leader first. The others help if the
+/// leader fails before the node starts. The member that it replaces is none of them.
+fn contacts<'a>(cluster: &'a Survey, old: Option<&MemberReport>) -> Result<Vec<&'a str>, Failure> {
     let leader = cluster.leader()?;
-    if old.is_none_or(|old| old.member.id != leader.id) {
-        return Ok(leader);
-    }
-    let mut others = cluster.membership();
-    let other = others.find(|it| it.member.id != leader.id && it.member.voter && it.is_up());
-    other.map(|it| &it.member).ok_or_else(|| {
+    let others = cluster
+        .membership()
+        .filter(|it| it.member.id != leader.id && it.member.voter && it.is_up());
+    let members = [leader].into_iter().chain(others.map(|it| &it.member));
+    let members = members.filter(|it| old.is_none_or(|old| old.member.id != it.id));
+    let addresses = Vec::from_iter(members.map(|it| it.peer_address.as_str()));
+    if addresses.is_empty() {
         let message = format!("{} is the only voter", label(leader));
-        Failure::new(Exit::PRECONDITION, "only_voter", message)
-            .with_hint("add another member first: `raftctl members invite`")
+        return Err(Failure::new(Exit::PRECONDITION, "only_voter", message)
+            .with_hint("add another member first: `raftctl members invite`"));
+    }
+    Ok(addresses)
+}
+
+/// Returns whether only nodes on this machine can reach a member.
+fn is_on_loopback(cluster: &Survey, address: &str) -> bool {
+    // `raftnoded init` advertises the host name, which is often a loopback address only on its own machine.
+    let is_host_name = address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:");
+    resolve(address).is_some_and(|it| it.ip().is_loopback()) && !(cluster.is_closed && is_host_name)
+}
+
+/// Returns whether a new node of a cluster on loopback gets a [`Place`].
+///
+/// Scripts combine their own options with the short command of a closed cluster. So they still get that one, unless a
+/// member has one of the defaults that it would use.
+fn needs_own_place(cluster: &Survey) -> bool {
+    if !cluster.is_closed || io::stdout().is_terminal() {
+        return true;
+    }
+    let host = rustix::system::uname();
+    let in_default_directory = local::access(None).map_or_else(|_| Vec::new(), |it| it.endpoints);
+    cluster.membership().map(|seen| &seen.member).any(|member| {
+        member.name.as_bytes() == host.nodename().to_bytes()
+            || in_default_directory.contains(&member.client_address)
+            || ports(member).any(|port| DEFAULT_PORTS.contains(&port))
     })
 }
 
-/// Returns the options that keep a node apart from the members on this machine.
-fn place_here(cluster: &Survey, old: Option<&MemberReport>) -> Result<String, Failure> {
-    let members: Vec<&Member> = cluster.membership().map(|seen| &seen.member).collect();
-    let (client, peer) = free_addresses(&members).ok_or_else(|| {
-        let message = "no member has an address of this machine";
-        Failure::new(Exit::PRECONDITION, "no_local_member", message)
-            .with_hint("run this on the machine of a member, or add --listen and --peer-listen to the command of another invitation")
-    })?;
-    let directory = |name: &str| format!("raftnode-{name}");
-    let is_free = |name: &String| {
-        members.iter().all(|it| it.name != *name) && !Path::new(&directory(name)).exists()
-    };
-    let mut names = (members.len() + 1..usize::MAX).map(|number| format!("n{number}"));
-    let name = names.find(is_free).unwrap_or_default();
-    let options = [
-        old.is_none().then(|| option("name", &name)),
-        Some(option("listen", client.to_string())),
-        Some(option("peer-listen", peer.to_string())),
-        Some(option("data-dir", directory(&name))),
-    ];
-    Ok(options.into_iter().flatten().collect())
+/// What keeps a node apart from the members on this machine.
+struct Place {
+    /// `None` if it takes the name of the member that it replaces.
+    name: Option<String>,
+    client: SocketAddr,
+    peer: SocketAddr,
+    directory: String,
+}
+
+impl Place {
+    fn find(cluster: &Survey, old: Option<&Member>) -> Result<Self, Failure> {
+        let members: Vec<&Member> = cluster.membership().map(|seen| &seen.member).collect();
+        // With the addresses of the old member, clients need no change.
+        let inherited = old.and_then(addresses).filter(|(client, peer)| {
+            can_bind(client.ip(), client.port()) && can_bind(peer.ip(), peer.port())
+        });
+        let (client, peer) = inherited.or_else(|| free_addresses(&members)).ok_or_else(|| {
+            let message = "no member has an address of this machine";
+            Failure::new(Exit::PRECONDITION, "no_local_member", message)
+                .with_hint("run this on the machine of a member, or add --listen and --peer-listen to the command of another invitation")
+        })?;
+        let directory = |name: &str| format!("raftnode-{name}");
+        let is_unused = |name: &String| !Path::new(&directory(name)).exists();
+        let label = match old {
+            Some(old) => {
+                let numbered = (2..usize::MAX).map(|number| format!("{}-{number}", old.name));
+                [old.name.clone()]
+                    .into_iter()
+                    .chain(numbered)
+                    .find(is_unused)
+            }
+            None => (members.len() + 1..usize::MAX)
+                .map(|number| format!("n{number}"))
+                .find(|name| is_unused(name) && members.iter().all(|it| it.name != *name)),
+        };
+        let label = label.unwrap_or_default();
+        Ok(Self {
+            directory: directory(&label),
+            name: old.is_none().then_some(label),
+            client,
+            peer,
+        })
+    }
+
+    fn options(&self) -> String {
+        let options = [
+            self.name.as_ref().map(|name| option("name", name)),
+            Some(option("listen", self.client.to_string())),
+            Some(option("peer-listen", self.peer.to_string())),
+            Some(option("data-dir", &self.directory)),
+        ];
+        options.into_iter().flatten().collect()
+    }
 }
 
 /// Returns free addresses for clients and for members, after those of a member on this machine.
 fn free_addresses(members: &[&Member]) -> Option<(SocketAddr, SocketAddr)> {
-    let can_bind = |ip: IpAddr, port: u16| TcpListener::bind((ip, port)).is_ok();
-    let addresses = |it: &&Member| Some((resolve(&it.client_address)?, resolve(&it.peer_address)?));
-    let all: Vec<_> = members.iter().filter_map(addresses).collect();
-    let (client, peer) = all
-        .iter()
-        .find(|(client, peer)| can_bind(client.ip(), 0) && can_bind(peer.ip(), 0))?;
+    let mut all = members.iter().copied().filter_map(addresses);
+    let (client, peer) =
+        all.find(|(client, peer)| can_bind(client.ip(), 0) && can_bind(peer.ip(), 0))?;
     // A member that is down needs its ports again.
-    let is_taken = |port| {
-        all.iter()
-            .any(|it| it.0.port() == port || it.1.port() == port)
-    };
+    let taken = Vec::from_iter(members.iter().copied().flat_map(ports));
     let next = |ip: IpAddr, after: u16| {
         let mut ports = after.checked_add(1)?..=u16::MAX;
-        let port = ports.find(|port| !is_taken(*port) && can_bind(ip, *port))?;
+        let port = ports.find(|port| !taken.contains(port) && can_bind(ip, *port))?;
         Some(SocketAddr::new(ip, port))
     };
     let client = next(client.ip(), client.port())?;
     Some((client, next(peer.ip(), client.port())?))
+}
+
+/// Returns the addresses of a member for clients and for members.
+fn addresses(member: &Member) -> Option<(SocketAddr, SocketAddr)> {
+    resolve(&member.client_address).zip(resolve(&member.peer_address))
+}
+
+fn ports(member: &Member) -> impl Iterator<Item = u16> {
+    let both = [&member.client_address, &member.peer_address];
+    both.into_iter()
+        .filter_map(|address| address.rsplit_once(':')?.1.parse().ok())
+}
+
+fn can_bind(ip: IpAddr, port: u16) -> bool {
+    TcpListener::bind((ip, port)).is_ok()
 }
 
 fn resolve(address: &str) -> Option<SocketAddr> {

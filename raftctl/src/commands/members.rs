@@ -48,6 +48,9 @@ pub(crate) enum Command {
     Compare(compare::Args),
     /// Add a node that was started with `raftnoded --wait`
     ///
+    /// Start the node first. `raftctl members invite` is shorter: it prints a command for a node that
+    /// joins by itself, and needs no `add`.
+    ///
     /// The node joins as a learner and becomes a voter once it has caught up. The command first
     /// shows the effect on the quorum, then waits. If the wait times out, the exit code is 7, and
     /// the cluster still completes the change.
@@ -68,8 +71,9 @@ pub(crate) enum Command {
     },
     /// Print the command that starts a new member
     ///
-    /// Run it on the machine of the new member. In a secured cluster, it has a token that is valid for 1 h,
-    /// and for several nodes.
+    /// Run it on the machine of the new member, which then joins by itself. You can add options, such as
+    /// another --name or --data-dir. In a secured cluster, it has a token that is valid for 1 h, and for
+    /// several nodes.
     ///
     /// Plain output: COMMAND.
     Invite(invite::Args),

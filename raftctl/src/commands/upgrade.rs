@@ -43,7 +43,7 @@ fn status(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure> {
     output.print_as(&record, || {
         let table = Table::default().part(&members(), output.style());
         let next = match upgrade.advice() {
-            Some(advice) => format!("next step: {}", escape(advice)),
+            Some(advice) => format!("next step: {}", escape(output.advice(&advice))),
             None => {
                 "no upgrade is in progress; to start one, restart a member with a newer release"
                     .to_owned()

@@ -86,7 +86,7 @@ impl Drop for Running<'_> {
         self.output.remark(&match self.revision {
             _ if self.has_ended => return,
             Some(revision) => format!("interrupted, but the cluster finishes the {name} as revision {revision}"),
-            None => format!("interrupted, but the cluster finishes the {name} if it has begun; see `raftctl history`"),
+            None => format!("interrupted, but the cluster finishes the {name} if it has begun; see `raftctl history NS`"),
         });
     }
 }

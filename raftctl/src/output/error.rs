@@ -401,7 +401,7 @@ fn hint(error: &Error) -> Option<String> {
             Rejection::NamespaceExists { namespace } => {
                 let name = name(namespace);
                 &format!(
-                    "`raftctl ns describe {name}` shows its settings, `raftctl ns set {name}` changes them"
+                    "`raftctl ns describe {name}` shows its settings, `raftctl ns set --help` how to change them"
                 )
             }
             Rejection::ScheduleNotFound { .. } => {
@@ -456,6 +456,10 @@ fn hint(error: &Error) -> Option<String> {
                  that is kept"
         ),
         Error::BackupNotFound | Error::ViewNotFound => "run the command again",
+        // Nodes on one machine have the same default name.
+        Error::MemberExists { what, name, .. } if what == name => {
+            "start the new node again with another --name; `raftctl members ls` shows the members"
+        }
         Error::MemberNotFound { .. } | Error::MemberExists { .. } => {
             "`raftctl members ls` shows the members"
         }
@@ -507,19 +511,11 @@ fn hint(error: &Error) -> Option<String> {
             history_command(namespace, "")
         ),
         Error::ValueNotKept { .. } => {
-            "read a later revision, or only other keys; `raftctl ls --keys-only` needs no values"
+            "read a later revision, or only other keys; `raftctl ls NS --keys-only` needs no values"
         }
-        Error::UndoConflict {
-            namespace,
-            key,
-            undone,
-            ..
-        } => {
+        Error::UndoConflict { namespace, key, .. } => {
             let (history, key) = (history_command(namespace, " --diff"), argument(key, "KEY"));
-            let (name, before) = (name(namespace), undone.saturating_sub(1));
-            &format!(
-                "`{history} {key}` shows the changes, `raftctl get {name} {key} --revision {before}` the old value; --to {before} instead of --revision also discards later changes"
-            )
+            &format!("`{history} {key}` shows the changes")
         }
         Error::PreviewOutdated { .. } => {
             "stop that writer or narrow the prefix, then preview again"

@@ -100,6 +100,8 @@ pub(crate) struct Output {
     stderr_color: bool,
     quiet: bool,
     verbose: bool,
+    /// The options that have chosen the cluster, each after a space.
+    access: String,
     out: RefCell<BufWriter<Stdout>>,
 }
 
@@ -117,8 +119,24 @@ impl Output {
             stderr_color: colored(AutoStream::choice(&io::stderr())),
             quiet,
             verbose,
+            access: String::new(),
             out: RefCell::new(BufWriter::with_capacity(64 * 1024, io::stdout())),
         }
+    }
+
+    /// Sets the options that have chosen the cluster. Advice for people repeats them.
+    pub(crate) fn with_access(self, access: String) -> Self {
+        Self { access, ..self }
+    }
+
+    /// Returns a text whose commands reach the same cluster as this one.
+    pub(crate) fn advice(&self, text: &str) -> String {
+        shell::with_access(text, &self.access)
+    }
+
+    /// Returns a line for stderr.
+    fn line(&self, label: &str, text: &str) -> String {
+        format!("{label} {}\n", escape_for_terminal(&self.advice(text)))
     }
 
     pub(crate) fn format(&self) -> Format {
@@ -228,7 +246,7 @@ impl Output {
     /// Prints a note on stderr.
     pub(crate) fn note(&self, text: &str) {
         if !self.quiet {
-            to_stderr(&format!("note: {}\n", escape_for_terminal(text)));
+            to_stderr(&self.line("note:", text));
         }
     }
 
@@ -254,7 +272,7 @@ impl Output {
     fn labeled(&self, label: &str, text: &str) {
         to_stderr(&match self.format {
             Format::Json => format!("{}\n", serde_json::json!({ label: text })),
-            Format::Table | Format::Plain => format!("{label}: {}\n", escape_for_terminal(text)),
+            Format::Table | Format::Plain => self.line(&format!("{label}:"), text),
         });
     }
 
@@ -309,8 +327,7 @@ impl Output {
             return print_json_failure(failure);
         }
         let line = |tone: Tone, word: &str, text: &str| {
-            let word = tone.paint(word, self.stderr_color);
-            format!("{word} {}\n", escape_for_terminal(text))
+            self.line(&tone.paint(word, self.stderr_color), text)
         };
         let mut text = line(Tone::Bad, "error:", &failure.to_string());
         if let Some(hint) = failure.hint() {

@@ -2,6 +2,7 @@
 
 mod files;
 mod help;
+mod neighbours;
 mod original;
 mod printed;
 

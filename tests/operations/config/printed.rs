@@ -31,7 +31,7 @@ pub(super) fn paste(home: &Path, line: &str) -> String {
 }
 
 /// Returns the rest of the line after `label`.
-fn after(label: &str, output: &str) -> Option<String> {
+pub(super) fn after(label: &str, output: &str) -> Option<String> {
     let (line, _) = output.split_once(label)?.1.split_once('\n')?;
     Some(line.to_owned())
 }
@@ -68,6 +68,10 @@ impl Running {
 
     pub(super) fn output(&self) -> String {
         fs::read_to_string(&self.output).expect("output")
+    }
+
+    pub(super) fn log(&self) -> String {
+        fs::read_to_string(&self.log).expect("log")
     }
 
     /// Waits until the member is ready. Returns the command that it suggests.

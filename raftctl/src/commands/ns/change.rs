@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-const UNREAD: &str = "not all settings could be read; `raftctl ns describe` shows them";
+const UNREAD: &str = "not all settings could be read; `raftctl ns describe NS` shows them";
 
 impl SettingsArgs {
     /// Checks the options, and returns their command.
@@ -96,7 +96,7 @@ pub(super) async fn create(
     }
     let Configured { space, is_complete } = created.map_err(|error| {
         let done = format!("namespace {name:?} was created without some of its settings");
-        failure(error, &done, "add them with `raftctl ns set`")
+        failure(error, &done, "add them; `raftctl ns set --help` shows how")
     })?;
     let info = &space.info;
     let (id, revision) = (info.id, info.create_revision);
@@ -151,7 +151,7 @@ pub(super) async fn set(
 /// Converts an error. If an older cluster has made a part of the change, `done` says so, and `resume` completes it.
 fn failure(error: ConfigureError, done: &str, resume: &str) -> Failure {
     let hint = if error.is_refusal() {
-        "check with `raftctl ns describe` which settings it has; the same change would be refused again"
+        "check with `raftctl ns describe NS` which settings it has; the same change would be refused again"
     } else {
         resume
     };
