@@ -41,25 +41,48 @@ pub(super) enum Format {
 
 /// The options of an export as configuration.
 #[derive(clap::Args, Debug)]
+#[command(group(clap::ArgGroup::new("configuration").multiple(true)))]
 pub(super) struct ConfigArgs {
     /// Write the values as configuration for other programs
-    #[arg(long, value_enum)]
-    pub(super) format: Option<Format>,
-    /// Write JSON or YAML with tables, lists, numbers, booleans and nulls
-    #[arg(long, requires = "format")]
+    #[arg(long, value_enum, group = "configuration")]
+    format: Option<Format>,
+    /// Write JSON or YAML with tables, lists, numbers, booleans and nulls; the name of FILE tells which
+    #[arg(long, group = "configuration")]
     nested: bool,
     /// Keep FILE current until Ctrl-C
-    #[arg(long, requires = "format", conflicts_with_all = ["revision", "at"])]
+    #[arg(long, requires = "configuration", conflicts_with_all = ["revision", "at"])]
     watch: bool,
     #[command(flatten)]
     reload: ReloadArgs,
     #[command(flatten)]
     pub(super) startup: StartupArgs,
     /// Permissions of the files, such as 640 [default: 600, or those of an existing file]
-    #[arg(long, value_name = "OCTAL", requires = "format", value_parser = parse_mode)]
+    #[arg(long, value_name = "OCTAL", requires = "configuration", value_parser = parse_mode)]
     mode: Option<u32>,
     #[command(flatten)]
     pub(super) select: SelectArgs,
+}
+
+impl ConfigArgs {
+    /// Returns the format, or `None` for JSON lines. Only `--nested` asks the name of the file, because scripts rely
+    /// on JSON lines under any name.
+    ///
+    /// # Errors
+    /// If `--nested` has no format.
+    pub(super) fn format(&self, path: Option<&Path>) -> Result<Option<Format>, Failure> {
+        if self.format.is_some() || !self.nested {
+            return Ok(self.format);
+        }
+        let name = path.map(|path| path.to_string_lossy().to_lowercase());
+        match name.as_deref().and_then(|name| name.rsplit_once('.')) {
+            Some((_, "json")) => Ok(Some(Format::Json)),
+            Some((_, "yaml" | "yml")) => Ok(Some(Format::Yaml)),
+            _ => Err(Failure::usage(
+                "--nested needs a format",
+                "add --format yaml or --format json, or name a file that ends in .yaml, .yml or .json",
+            )),
+        }
+    }
 }
 
 fn parse_mode(text: &str) -> Result<u32, &'static str> {

@@ -37,7 +37,7 @@ use select::SelectArgs;
 const DETAILS: &str = "\
 Exports all keys in order, as they were at one revision. FILE appears when it is complete. If the \
 leader changes, an export to a file restarts, and one to stdout continues from the history or \
-fails. Plain output with FILE: KEYS, REVISION.
+fails. Plain output with FILE: KEYS, REVISION. Without FILE, --verbose prints the revision.
 
 --revision and --at export a past state from the history. Keys whose TTL has passed since then are \
 omitted, with a warning.
@@ -56,6 +56,8 @@ bloom_b64, and its blocks follow. A collection has its type and length, and its 
   yaml     the same in YAML
   csv      a table of keys and values, in which no cell is a formula
   dir      a folder with one file for each key; it must have no other files
+
+--nested needs no --format if FILE ends in .json, .yaml or .yml.
 
 A key that the format cannot hold is an error. env, json, yaml and dir skip it with a warning \
 instead. An existing FILE keeps its permissions, owner, ACL and links.
@@ -85,7 +87,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "P", allow_hyphen_values = true, value_parser = bytes())]
     prefix: Option<Bytes>,
     /// Add the current settings of the namespace; `raftctl import` creates it with them
-    #[arg(long, conflicts_with = "format")]
+    #[arg(long, conflicts_with = "configuration")]
     settings: bool,
     #[command(flatten)]
     past: PastArgs,
@@ -100,7 +102,7 @@ impl Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    if let Some(format) = args.config.format {
+    if let Some(format) = args.config.format(args.path())? {
         return config::run(args, format, invocation).await;
     }
     if args.config.select != SelectArgs::default() {

@@ -26,7 +26,7 @@ const WATCH_LIMIT: Duration = Duration::from_secs(30);
 #[derive(clap::Args, Debug)]
 pub(super) struct ReloadArgs {
     /// Run this shell command after each write of FILE
-    #[arg(long, value_name = "CMD", requires = "format")]
+    #[arg(long, value_name = "CMD", requires = "configuration")]
     exec: Option<OsString>,
     /// Stop the command of --exec after this time [default: 30s with --watch]
     #[arg(long, value_name = "DURATION", requires = "exec", value_parser = duration(Duration::from_millis(100)..=Duration::MAX))]
