@@ -1,1 +1,45 @@
-//! `raftctl edit --prefix`.
+//! `raftctl edit --prefix` on a terminal. The script `import` has the cases without one.
+
+use std::fs;
+
+use super::{put, single};
+use crate::harness::cluster::Terminal;
+
+/// An editor that makes a syntax error, then corrects it while a colleague writes, and at last saves what it gets.
+const EDITOR: &str = r#"
+case $(cat "$1") in
+*Yours*) cp "$1" reopened ;;
+*[[]*) sed -i '$d' "$1" && raftctl -q put default app/host theirs ;;
+*) sed -i 's/db1/mine/; s/small/large/' "$1" && echo 'broken: [' >>"$1" ;;
+esac
+"#;
+
+#[tokio::test]
+async fn the_editor_opens_again_after_a_mistake_and_after_a_conflict() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "app/host", "db1").await;
+    put(&direct, "app/size", "small").await;
+    let folder = cluster.directory().join("edit");
+    fs::create_dir(&folder).expect("folder");
+    fs::write(folder.join("editor"), EDITOR).expect("script");
+
+    let mut terminal = Terminal::bash(cluster.address(0));
+    terminal.press(&format!(
+        "cd '{}' && TMPDIR=. EDITOR='sh editor' raftctl edit default --prefix app/; exit\r",
+        folder.display()
+    ));
+    terminal.expect("Edit the file again?");
+    terminal.press("y");
+    terminal.expect("conflicts with your edit of key \"app/host\"");
+    terminal.expect("with your other changes?");
+    terminal.press("y");
+    let (shown, code) = terminal.finish();
+    assert_eq!(code, 0, "{shown}");
+
+    let reopened = fs::read_to_string(folder.join("reopened")).expect("copy of the file");
+    let end = "#   \"host\": \"mine\"\nhost: theirs\nsize: large\n";
+    assert!(reopened.ends_with(end), "{reopened}");
+    let export = ["export", "default", "--prefix=app/", "--format=docker"];
+    raftctl.run(&export).prints("HOST=theirs\nSIZE=large\n");
+    assert_eq!(fs::read_dir(folder).expect("folder").count(), 2);
+}

@@ -6,7 +6,7 @@ use ::redis::cmd;
 
 use super::single;
 use crate::harness::{
-    cluster::{Access, Raftctl},
+    cluster::{Access, Raftctl, Terminal},
     etcd::Etcd,
     redis_server::Redis,
     skip,
@@ -106,6 +106,55 @@ async fn a_refused_file_stores_nothing_and_a_dry_run_says_why() {
         .run(&["-q", "import", "shop", path, "--on-conflict", "overwrite"])
         .is(0, "", warning);
     assert_eq!(pairs(&admin, "shop"), ["a/old=2", "b=2", "c=1", "d=1"]);
+}
+
+#[tokio::test]
+async fn a_large_replacement_overwrites_no_concurrent_write() {
+    let (cluster, raftctl, direct) = single().await;
+    let file = cluster.directory().join("keys.csv");
+    let path = file.to_str().expect("path in UTF-8");
+    // The comparisons of 300 such keys exceed a transaction.
+    let key = |number: u32| format!("{number:04000}");
+    let write = |rows: &str, value: &str| {
+        let long = (0..300).map(|number| format!("{},{value}\n", key(number)));
+        fs::write(
+            &file,
+            format!("key,value\n{rows}{}", String::from_iter(long)),
+        )
+        .expect("file");
+    };
+    // The namespace, the new value of the long keys, and whether the import is guarded.
+    for (namespace, value, is_guarded) in [
+        ("few", "old", false),
+        ("all", "new", false),
+        ("guarded", "old", true),
+    ] {
+        write("changed,old\ndeleted,old\nother,old\n", "old");
+        let first = raftctl.run(&["import", namespace, path, "-o", "plain"]);
+        let first = first.text();
+        let seen = first.trim().rsplit('\t').next().expect("revision");
+        write("changed,new\nother,new\nadded,new\n", value);
+        let mut arguments = vec!["-q", "import", namespace, path, "--replace"];
+        if is_guarded {
+            arguments.extend(["--unless-changed-since", seen]);
+        }
+        let mut terminal = Terminal::raftctl(cluster.address(0), &arguments);
+        terminal.expect("Continue?");
+        for key in ["added", "changed", "deleted"] {
+            direct.put(namespace, key, "theirs").await.expect("put");
+        }
+        terminal.press("y");
+        let (shown, code) = terminal.finish();
+        let (expected, other, message) = match is_guarded {
+            true => (4, "other=old", "key \"added\" was created in revision"),
+            false => (0, "other=new", "differs from the source (3 of this kind"),
+        };
+        assert!(code == expected && shown.contains(message), "{shown}");
+        let stored = pairs(&raftctl, namespace);
+        assert!(stored[..300].iter().all(|it| it.ends_with(value)));
+        let theirs = ["added=theirs", "changed=theirs", "deleted=theirs", other];
+        assert_eq!(stored[300..], theirs);
+    }
 }
 
 #[tokio::test]

@@ -44,6 +44,14 @@ pub(crate) struct State {
     pub(crate) revision: Revision,
 }
 
+impl State {
+    /// Returns the entry of a key, and its type.
+    pub(crate) fn get(&self, key: &[u8]) -> Option<(&Entry, Option<ValueType>)> {
+        let index = self.entries.binary_search_by_key(&key, |it| &it.key).ok()?;
+        Some((&self.entries[index], *self.types.get(index)?))
+    }
+}
+
 /// Whether a key is neither a sketch nor a collection.
 pub(crate) fn is_plain(entry: &Entry) -> bool {
     entry.bloom.is_none()
@@ -123,7 +131,8 @@ impl Prefix {
             }
             if bytes > MAX_BYTES {
                 let message = format!("the keys need more than {} of memory", size(MAX_BYTES));
-                let hint = "choose a longer prefix; `raftctl export` without --format has no limit";
+                let hint =
+                    "choose a longer prefix; `raftctl export NS` without --format has no limit";
                 return Err(Failure::new(Exit::LIMIT, "too_large", message).with_hint(hint));
             }
             list.page = page.next;

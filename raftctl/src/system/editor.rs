@@ -43,10 +43,7 @@ impl Draft {
         file.write_all(original).map_err(failed)?;
         let (_, path) = file.keep().map_err(|error| failed(error.error))?;
         let ended = run(&editor, &path).await;
-        let read = fs::read(&path);
-        let read =
-            read.map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error));
-        let mut text = read?;
+        let mut text = read(&path)?;
         // Editors add a newline to the last line.
         if !original.ends_with(b"\n") && text.ends_with(b"\n") {
             text.pop();
@@ -61,6 +58,32 @@ impl Draft {
         }
         // If the editor failed, the warning tells where the text is.
         ended.map(|()| Some(draft))
+    }
+
+    /// Opens the file in the editor again.
+    ///
+    /// # Errors
+    /// If the editor cannot be started or fails.
+    pub(crate) async fn reopen(&mut self) -> Result<(), Failure> {
+        run(&editor()?, &self.path).await?;
+        self.text = read(&self.path)?.into();
+        Ok(())
+    }
+
+    /// Replaces the text in one step, so that a full disk leaves the old one.
+    ///
+    /// # Errors
+    /// If the file cannot be written.
+    pub(crate) fn replace(&mut self, text: &[u8]) -> Result<(), Failure> {
+        let write = || {
+            let mut file = tempfile::NamedTempFile::with_prefix("raftctl-")?;
+            file.write_all(text)?;
+            file.persist(&self.path).map_err(io::Error::from)
+        };
+        let name = self.path.display();
+        write().map_err(|error| Failure::io(format!("cannot write {name}"), &error))?;
+        self.text = Bytes::copy_from_slice(text);
+        Ok(())
     }
 
     /// Keeps the file, prints the warning, and returns the path.
@@ -81,6 +104,10 @@ impl Drop for Draft {
             output::warning(&format!("your text is kept in {}", self.path.display()));
         }
     }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+    fs::read(path).map_err(|error| Failure::io(format!("cannot read {}", path.display()), &error))
 }
 
 /// Returns the warning for an edited text that the type of its key does not admit.

@@ -1,21 +1,23 @@
 //! `raftctl import`: writes keys from a file, a folder or Redis.
 
-mod check;
-mod etcd;
+pub(super) mod apply;
+pub(super) mod check;
+pub(super) mod etcd;
+mod guard;
 mod lists;
-mod place;
-mod plan;
+pub(super) mod place;
+pub(super) mod plan;
 mod preview;
-mod replace;
+pub(super) mod replace;
 mod settings;
 mod source;
-mod write;
+pub(super) mod write;
 
 use std::{path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 use clap::ValueEnum;
-use common::ErrorCode;
+use common::{ErrorCode, types::Revision};
 
 use self::{source::Source, write::Import};
 use super::Invocation;
@@ -29,7 +31,7 @@ use crate::{
 };
 
 /// How long to retry while the cluster does not respond, unless the user sets a timeout.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 const DETAILS: &str = "\
 Reads the output of `raftctl export`, .env, Java properties, INI, JSON, YAML, TOML, CSV, TSV, the \
@@ -38,7 +40,11 @@ formats would read the text differently, --format must choose. Nested names are 
 with /, and values stay as typed. For etcd, pipe in `etcdctl get --prefix / -w json`.
 
 --replace makes the prefix equal to the source. It shows the differences and writes only those, in \
-one transaction if they fit. `raftctl export --nested` turns the keys into JSON or YAML again.
+one transaction if they fit. `raftctl export NS FILE --nested` turns the keys into JSON or YAML again.
+
+Someone may change a key while you edit its export. To keep that change, pass the revision that \
+`raftctl export` has printed as --unless-changed-since. If the import would revert a later write or \
+delete, it writes nothing and exits with 4.
 
 JSON lines, JSON arrays and tables have the fields key and value, and optionally ttl (30s) or \
 ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an export or of \
@@ -80,6 +86,9 @@ pub(crate) struct Args {
     /// Make the keys with the prefix equal to the source; this deletes the others
     #[arg(long)]
     replace: bool,
+    /// With --replace: fail instead of reverting a change after this revision, such as that of an export
+    #[arg(long, value_name = "N", requires = "replace")]
+    unless_changed_since: Option<Revision>,
     /// Store the numbers, booleans and nulls of JSON, YAML and TOML as strings
     #[arg(long)]
     strings: bool,
@@ -108,7 +117,7 @@ pub(crate) struct Args {
 
 /// What to do if a key exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum OnConflict {
+pub(crate) enum OnConflict {
     Skip,
     Overwrite,
     Fail,
@@ -125,17 +134,7 @@ impl Args {
     }
 
     fn check(&self) -> Result<(), Failure> {
-        if let Some(prefix) = self
-            .prefix
-            .as_ref()
-            .filter(|it| it.last().is_some_and(|last| !last.is_ascii_punctuation()))
-        {
-            let hint = format!("use{}", option("prefix", [prefix, &b"/"[..]].concat()));
-            return Err(Failure::usage(
-                "the prefix must end with a separator, or it would also match its neighbours",
-                hint,
-            ));
-        }
+        self.prefix.as_deref().map_or(Ok(()), check_prefix)?;
         match self.replace && self.on_conflict == OnConflict::Skip {
             true => Err(Failure::usage(
                 "--replace cannot skip keys that exist",
@@ -144,6 +143,17 @@ impl Args {
             false => Ok(()),
         }
     }
+}
+
+/// Refuses a prefix that ends within a word.
+pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Failure> {
+    if prefix.last().is_none_or(u8::is_ascii_punctuation) {
+        return Ok(());
+    }
+    Err(Failure::usage(
+        "the prefix must end with a separator, or it would also match its neighbours",
+        format!("use{}", option("prefix", [prefix, b"/"].concat())),
+    ))
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {

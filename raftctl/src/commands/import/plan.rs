@@ -14,20 +14,28 @@ use crate::{
 };
 
 /// The keys of a source.
-pub(super) type Wanted = BTreeMap<Bytes, Item>;
+pub(crate) type Wanted = BTreeMap<Bytes, Item>;
 
 #[derive(Default)]
-pub(super) struct Plan<'a> {
+pub(crate) struct Plan<'a> {
     /// The keys to write, with what they replace.
-    pub(super) puts: Vec<(Item, Option<&'a Entry>)>,
-    pub(super) deletes: Vec<&'a Entry>,
+    pub(crate) puts: Vec<(Item, Option<&'a Entry>)>,
+    pub(crate) deletes: Vec<&'a Entry>,
     pub(super) unchanged: Vec<&'a Entry>,
     /// The keys that stay although the source lacks them, and why.
     pub(super) spared: Vec<(&'a Entry, &'static str)>,
 }
 
+/// The write or the delete of a key.
+#[derive(Clone, Copy)]
+pub(crate) struct Change<'a> {
+    pub(super) key: &'a Bytes,
+    pub(super) old: Option<&'a Entry>,
+    pub(super) new: Option<&'a Item>,
+}
+
 impl<'a> Plan<'a> {
-    pub(super) fn new(mut wanted: Wanted, state: &'a State) -> Self {
+    pub(crate) fn new(mut wanted: Wanted, state: &'a State) -> Self {
         let mut plan = Self::default();
         let knows_names = wanted.is_empty() || wanted.values().any(|it| it.is_leaf);
         for (old, &old_type) in state.entries.iter().zip(&state.types) {
@@ -74,12 +82,27 @@ impl<'a> Plan<'a> {
         plan
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.puts.is_empty() && self.deletes.is_empty()
     }
 
+    /// Returns the deletes, and then the writes.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Change<'_>> {
+        let deletes = self.deletes.iter().map(|old| Change {
+            key: &old.key,
+            old: Some(old),
+            new: None,
+        });
+        let puts = self.puts.iter().map(|(new, old)| Change {
+            key: &new.key,
+            old: *old,
+            new: Some(new),
+        });
+        deletes.chain(puts)
+    }
+
     /// Returns the keys that both the prefix and the source have.
-    pub(super) fn shared(&self) -> impl Iterator<Item = &'a Entry> {
+    fn shared(&self) -> impl Iterator<Item = &'a Entry> {
         self.unchanged
             .iter()
             .copied()
@@ -146,12 +169,7 @@ fn take(
         (None, Node::List(_) | Node::Table(_)) if !stored.is_empty() => {
             // `0` follows `/`.
             let [start, end] = [b"/", b"0"].map(|it| Bytes::from([&old.key, &it[..]].concat()));
-            let is_separate = |key: &Bytes| {
-                state
-                    .entries
-                    .binary_search_by_key(&key, |it| &it.key)
-                    .is_ok()
-            };
+            let is_separate = |key: &Bytes| state.get(key).is_some();
             let parts = wanted
                 .range(start.clone()..end)
                 .filter(|(key, it)| it.is_leaf && !is_separate(key));

@@ -1,23 +1,22 @@
 //! `raftctl import --replace`: makes a prefix equal to a source.
 //!
-//! Both are compared in memory. The transaction holds only if no key has changed since it was read.
+//! Both are compared in memory. No key is written or deleted if it has changed since it was read.
 
-use common::{
-    Client, Error, ErrorCode, Rejection,
-    types::{Comparison, Operator, Revision, Target},
-};
+use common::{Client, Error, ErrorCode, Rejection, types::Revision};
 
 use super::{
     Args, Invocation,
+    apply::{Applied, Writer},
     check::Check,
-    plan::{self, Plan, Wanted},
+    guard,
+    plan::{self, Change, Plan, Wanted},
     preview::change,
     source::Reader,
     write::{Import, patiently},
 };
 use crate::{
     connection::prefix::{MAX_BYTES, Prefix, State},
-    formats::{Batches, Item, read::excerpt, write::tree::Node},
+    formats::{Item, read::excerpt, write::tree::Node},
     output::{
         Exit, Failure, Output, Record, Table, Tally,
         text::{counted, escape, quote, size},
@@ -26,13 +25,10 @@ use crate::{
 };
 
 /// How often the changes are planned while other clients write.
-const ATTEMPTS: u32 = 5;
+pub(crate) const ATTEMPTS: u32 = 5;
 
 /// The number of changes that an import shows. A dry run shows all.
 const MAX_SHOWN: usize = 100;
-
-/// The number of keys in a delete. They fit at any length.
-const DELETE_BATCH: usize = 200;
 
 /// Shows the changes, and makes them unless this is a dry run.
 pub(super) async fn run(
@@ -56,6 +52,10 @@ pub(super) async fn run(
             plan::recognize_flat_export(&mut wanted, &state, &prefix.prefix);
         }
         let plan = Plan::new(wanted.clone(), &state);
+        if let Some(since) = args.unless_changed_since {
+            let check = guard::check(&plan, [since, state.revision], &prefix, invocation);
+            patiently(check, reader, output).await?;
+        }
         show(&plan, args, output)?;
         let check = async {
             Check::start(client, args, reader.unit)
@@ -92,22 +92,28 @@ pub(super) async fn run(
                 .confirm(format!("this deletes {keys} that the source lacks"))
                 .await?;
         }
-        if patiently(apply(&plan, import, args), reader, output).await? {
-            let prefix = Prefix {
-                client: client.with_timeout(invocation.timeout),
-                ..prefix
-            };
-            verify(&prefix, wanted, import.revision, output).await;
-            return Ok(());
+        let writer = Writer {
+            import,
+            client,
+            args,
+            output,
+        };
+        match patiently(writer.apply(&plan), reader, output).await? {
+            Applied::Whole => {
+                let prefix = Prefix {
+                    client: client.with_timeout(invocation.timeout),
+                    ..prefix
+                };
+                verify(&prefix, wanted, import.revision, output).await;
+                return Ok(());
+            }
+            Applied::Partly => return Ok(()),
+            Applied::Outdated => {
+                output.note("another client has changed the keys, so they are compared again");
+            }
         }
-        output.note("another client has changed the keys, so they are compared again");
     }
-    Err(Failure::new(
-        Exit::PRECONDITION,
-        ErrorCode::ConditionFailed.as_str(),
-        "other clients keep changing the keys",
-    )
-    .with_hint("try again, or choose a longer --prefix"))
+    Err(outpaced())
 }
 
 async fn collect(reader: &mut Reader, output: &Output) -> Result<Wanted, Failure> {
@@ -135,7 +141,8 @@ async fn collect(reader: &mut Reader, output: &Output) -> Result<Wanted, Failure
     Ok(wanted)
 }
 
-async fn read(prefix: &Prefix, output: &Output) -> Result<State, Failure> {
+/// Reads the keys. A missing namespace has none.
+pub(crate) async fn read(prefix: &Prefix, output: &Output) -> Result<State, Failure> {
     match prefix.read(None, output).await {
         Err(Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { .. }))) => {
             Ok(State::default())
@@ -144,37 +151,48 @@ async fn read(prefix: &Prefix, output: &Output) -> Result<State, Failure> {
     }
 }
 
-fn show(plan: &Plan, args: &Args, output: &Output) -> Result<(), Failure> {
-    let deletes = plan.deletes.iter().map(|old| (&old.key, None, Some(*old)));
-    let puts = plan
-        .puts
-        .iter()
-        .map(|(new, old)| (&new.key, Some(new), *old));
-    let records = deletes.chain(puts).map(|(key, new, old)| -> Record {
-        // Otherwise, a new type would look like no change.
-        let retyped =
-            new.filter(|new| new.is_leaf && old.is_some_and(|old| old.value == new.value));
-        let shown = retyped.map(|new| match Node::of(&new.value, new.value_type) {
-            Node::Text(_) => format!("{} (not a string)", escape(&new.value)),
-            _ => quote(&new.value),
-        });
-        change(key, new, old.is_some())
-            .field("before", old.map(|it| &it.value))
-            .shown(shown)
-            .may_cut()
+/// Creates the failure after [`ATTEMPTS`] plans.
+pub(crate) fn outpaced() -> Failure {
+    Failure::new(
+        Exit::PRECONDITION,
+        ErrorCode::ConditionFailed.as_str(),
+        "other clients keep changing the keys",
+    )
+    .with_hint("try again, or choose a longer --prefix")
+}
+
+fn record(Change { key, old, new }: Change) -> Record {
+    // Otherwise, a new type would look like no change.
+    let retyped = new.filter(|new| new.is_leaf && old.is_some_and(|old| old.value == new.value));
+    let shown = retyped.map(|new| match Node::of(&new.value, new.value_type) {
+        Node::Text(_) => format!("{} (not a string)", escape(&new.value)),
+        _ => quote(&new.value),
     });
+    change(key, new, old.is_some())
+        .field("before", old.map(|it| &it.value))
+        .shown(shown)
+        .may_cut()
+}
+
+/// Prints the first changes on stderr, unless the output is quiet.
+pub(crate) fn preview(plan: &Plan, limit: usize, output: &Output) {
+    if output.is_quiet() || plan.is_empty() {
+        return;
+    }
+    let records = Vec::from_iter(plan.changes().take(limit).map(record));
+    output.preview(|style| Table::default().part(&records, style));
+    if let more @ 1.. = plan.changes().count() - records.len() {
+        let more = counted(more as u64, "more change");
+        output.note(&format!("--dry-run would show {more}"));
+    }
+}
+
+fn show(plan: &Plan, args: &Args, output: &Output) -> Result<(), Failure> {
     if args.dry_run && !plan.is_empty() {
-        output.table(records)?;
+        output.table(plan.changes().map(record))?;
         output.flush()?;
-    } else if !output.is_quiet() && !plan.is_empty() {
-        let records = Vec::from_iter(records.take(MAX_SHOWN));
-        output.preview(|style| Table::default().part(&records, style));
-        if let more @ 1.. = plan.puts.len() + plan.deletes.len() - records.len() {
-            output.note(&format!(
-                "--dry-run would show {}",
-                counted(more as u64, "more change")
-            ));
-        }
+    } else {
+        preview(plan, MAX_SHOWN, output);
     }
     let mut warnings = Tally::default();
     for (old, reason) in &plan.spared {
@@ -184,46 +202,6 @@ fn show(plan: &Plan, args: &Args, output: &Output) -> Result<(), Failure> {
     }
     warnings.lines().for_each(|line| warning(&line));
     Ok(())
-}
-
-/// Makes the changes. Returns false, without a change, if another client was faster.
-async fn apply(plan: &Plan<'_>, import: &mut Import<'_>, args: &Args) -> Result<bool, Failure> {
-    let puts = Vec::from_iter(plan.puts.iter().map(|(new, _)| new.clone()));
-    let deletes = Vec::from_iter(plan.deletes.iter().map(|old| old.key.clone()));
-    let old = plan
-        .shared()
-        .chain(plan.deletes.iter().copied())
-        .map(|old| (&old.key, old.revision));
-    let new = plan
-        .puts
-        .iter()
-        .filter(|(_, old)| old.is_none())
-        .map(|(new, _)| (&new.key, 0));
-    let compare = old.chain(new).map(|(key, revision)| Comparison {
-        namespace: args.namespace.clone(),
-        key: key.clone(),
-        target: Target::Revision(Operator::Equal, revision),
-    });
-    // The comparisons count towards the size of the transaction, and one change matters more.
-    for compare in [compare.collect(), Vec::new()] {
-        match import.change(compare, &deletes, &puts).await {
-            Err(error) if error.code() == ErrorCode::TooLarge => {}
-            changed => return Ok(changed?),
-        }
-    }
-    if puts.len() + deletes.len() > 1 {
-        warning("the changes do not fit into one transaction, so watchers may see a part of them");
-    }
-    // The deletes come last, so that an interrupted import lacks no setting.
-    let mut batches = Batches::new(args.batch as usize);
-    for item in puts {
-        import.write(batches.push(item).unwrap_or_default()).await?;
-    }
-    import.write(batches.take()).await?;
-    for keys in deletes.chunks(DELETE_BATCH) {
-        import.change(Vec::new(), keys, &[]).await?;
-    }
-    Ok(true)
 }
 
 /// Warns of a key that another client has written just before the import. No comparison covers a new key.
@@ -241,9 +219,14 @@ async fn verify(prefix: &Prefix, wanted: Wanted, written: Option<Revision>, outp
         .chain(plan.deletes)
         .find(|old| Some(old.revision) < written)
     {
-        warning(&format!(
-            "another client wrote key {} during the import, so the prefix differs from the source",
-            excerpt(&old.key)
-        ));
+        warning(&overtaken(&old.key));
     }
+}
+
+/// Returns the warning for a key that has the value of another client.
+pub(super) fn overtaken(key: &[u8]) -> String {
+    format!(
+        "another client wrote key {} during the import, so the prefix differs from the source",
+        excerpt(key)
+    )
 }

@@ -1,6 +1,12 @@
 //! `raftctl edit`: opens a value in an editor, and writes it unless somebody else has changed it.
 
-use std::time::Duration;
+mod document;
+mod merge;
+mod prefix;
+#[cfg(test)]
+mod tests;
+
+use std::{slice, time::Duration};
 
 use bytes::Bytes;
 use common::{
@@ -14,18 +20,25 @@ use similar::TextDiff;
 
 use super::Invocation;
 use crate::{
-    cli::args::KeyArgs,
-    connection::typo,
+    cli::args::{KeyArgs, bytes},
+    connection::{
+        folder::{self, Takes},
+        typo,
+    },
+    operations::types::{kind::Edited, lookout::Change},
     output::{
         self, Exit, Failure, Record, Value,
         error::arguments,
         text::{escape, quote},
     },
-    system::editor::{Draft, not_text, type_lost},
+    system::editor::{Draft, not_text},
 };
 
 /// A longer search for differences is cut short.
 const DIFF_TIME: Duration = Duration::from_secs(1);
+
+const USAGE: &str =
+    "raftctl edit [OPTIONS] <NS> <KEY>\n       raftctl edit [OPTIONS] <NS> --prefix <P>";
 
 const DETAILS: &str = "\
 Opens the value in $VISUAL, $EDITOR or vi, and writes it when the editor exits. A missing key is \
@@ -35,20 +48,62 @@ the end is removed.
 If someone else changes the key in the meantime, nothing is written and the exit code is 4. The \
 differences are printed on stderr, and your text is kept in a file.
 
-Plain output: CHANGED (true or false), REVISION, VERSION.";
+--prefix opens all keys with the prefix as one YAML document, like a nested export. \
+It shows your changes and writes only those, in one transaction. A setting that you remove is deleted, \
+and an empty file cancels the edit. Changes that others make in the meantime stay. If one conflicts with \
+yours, or the YAML is invalid, nothing is written: a terminal offers the editor again, and otherwise \
+your text is kept in a file. Collections, binary values and keys with a lease are not shown, and stay.
+
+Plain output: CHANGED (true or false), REVISION, VERSION. With --prefix: CHANGED, REVISION, WRITTEN, \
+DELETED.";
 
 /// The arguments of `raftctl edit`.
 #[derive(clap::Args, Debug)]
-#[command(after_help = DETAILS)]
+#[command(override_usage = USAGE, after_help = DETAILS)]
 pub(crate) struct Args {
-    #[command(flatten)]
-    pub(crate) at: KeyArgs,
+    /// Namespace
+    #[arg(value_name = "NS")]
+    namespace: String,
+    /// Key
+    #[arg(required_unless_present = "prefix", value_parser = bytes())]
+    key: Option<Bytes>,
+    /// Edit all keys with this prefix as one YAML document, such as app/; '' is the whole namespace
+    #[arg(long, value_name = "P", conflicts_with = "key", allow_hyphen_values = true, value_parser = bytes())]
+    prefix: Option<Bytes>,
+}
+
+impl Args {
+    /// Returns the namespace and the key or prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        Some((&self.namespace, self.key.as_ref().or(self.prefix.as_ref())?))
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    let namespace = args.namespace.clone();
+    match args.key.clone() {
+        Some(key) => edit_key(&KeyArgs { namespace, key }, invocation).await,
+        None => {
+            prefix::run(
+                &namespace,
+                &args.prefix.clone().unwrap_or_default(),
+                invocation,
+            )
+            .await
+        }
+    }
+}
+
+async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let KeyArgs { namespace, key } = &args.at;
-    let client = invocation.connect_for(&args.at).await?;
+    let KeyArgs { namespace, key } = at;
+    let client = invocation.connect().await?;
+    if folder::is_named_like(key)
+        && !output.is_quiet()
+        && let Some(hint) = folder::hint(namespace, key, Takes::Prefix, &client).await
+    {
+        output.remark(&hint);
+    }
     let read = async || {
         let get = Get::new(namespace, key.clone());
         match client.get_typed(&get).await {
@@ -59,7 +114,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let record = |changed: bool, written: Option<(u64, u64)>| {
         let (revision, version) = written.unzip();
-        let record = args.at.record().field("changed", changed.to_string());
+        let record = at.record().field("changed", changed.to_string());
         record
             .field("revision", revision.map(Value::Id))
             .field("version", version)
@@ -81,13 +136,23 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             lifetime: Lifetime::Keep,
             ..Put::new(namespace, key.clone(), draft.text.clone())
         };
-        let value_type = old_type.filter(|it| it.admits(&draft.text));
+        let Edited {
+            value_type,
+            warning,
+        } = Edited::new(&original, old_type, &draft.text);
+        let lookout = invocation
+            .look_out(&client, namespace, slice::from_ref(key))
+            .await;
         match client.put_typed(TypedPut { put, value_type }).await {
             Ok(reply) => {
                 draft.discard();
-                if let (Some(lost), None) = (old_type, value_type) {
-                    output::warning(&type_lost(lost));
+                if let Some(warning) = warning {
+                    output::warning(&warning);
                 }
+                let created = Change::if_created(key, reply.version);
+                invocation
+                    .report(lookout, reply.revision, created.as_slice())
+                    .await;
                 if reply.namespace_created {
                     typo::note_created(namespace, &client, output).await;
                 }

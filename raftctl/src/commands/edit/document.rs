@@ -1,0 +1,203 @@
+//! The keys with a prefix as a YAML document, and the changes that an edit of it means.
+//!
+//! An export and its import do not always give the same keys: `a` beside `a/b` gains a key for their names. So an
+//! edit is compared with the import of the untouched document, and only what differs from that is a change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use common::types::{Entry, ValueType};
+
+use crate::{
+    commands::import::plan::{Plan, Wanted},
+    connection::prefix::{State, is_plain},
+    formats::{
+        Item,
+        read::{self, Event, Format, Options, Rule, Sink, excerpt},
+        shape::is_names_key,
+        write::yaml,
+    },
+    output::{Exit, Failure},
+};
+
+/// The new value of each key. `None` deletes it.
+pub(super) type Changes = BTreeMap<Bytes, Option<Item>>;
+
+/// The keys with a prefix at one revision.
+pub(super) struct Settings {
+    pub(super) prefix: Bytes,
+    /// The keys in the document.
+    pub(super) shown: State,
+    /// The other keys, each with the reason.
+    pub(super) hidden: BTreeMap<Bytes, &'static str>,
+}
+
+impl Settings {
+    pub(super) fn new(prefix: Bytes, state: State) -> Self {
+        let (mut shown, mut hidden) = (State::default(), BTreeMap::new());
+        for (entry, value_type) in state.entries.into_iter().zip(state.types) {
+            if let Some(reason) = reason_to_hide(&entry, &prefix) {
+                hidden.insert(entry.key, reason);
+            } else {
+                shown.entries.push(entry);
+                shown.types.push(value_type);
+            }
+        }
+        Self {
+            prefix,
+            shown,
+            hidden,
+        }
+    }
+
+    /// Returns the document as it would be after these changes.
+    pub(super) fn text(&self, changes: &Changes) -> String {
+        let stored = self.shown.entries.iter().zip(&self.shown.types);
+        let kept = stored
+            .filter(|(entry, _)| !changes.contains_key(&entry.key))
+            .map(|(entry, value_type)| (&entry.key, &entry.value, *value_type));
+        let written = changes.values().flatten();
+        let written = written.map(|item| (&item.key, &item.value, item.value_type));
+        let (pairs, types): (Vec<_>, Vec<_>) = kept
+            .chain(written)
+            .map(|(key, value, it)| ((key.slice(self.prefix.len()..), value.clone()), it))
+            .unzip();
+        match yaml::nested(&pairs, &types).content {
+            // No line could be added after it.
+            empty if empty == "{}\n" && changes.is_empty() => String::new(),
+            text => text,
+        }
+    }
+
+    /// Returns the changes that an import of this text would make, and the warnings about the text.
+    fn import(&self, text: &[u8]) -> Result<(Changes, Vec<String>), Failure> {
+        let (wanted, warnings) = parse(text, &self.prefix)?;
+        let plan = Plan::new(wanted, &self.shown);
+        let deletes = plan.deletes.iter().map(|old| (old.key.clone(), None));
+        let puts = plan.puts.into_iter();
+        let puts = puts.map(|(new, _)| (new.key.clone(), Some(new)));
+        Ok((deletes.chain(puts).collect(), warnings))
+    }
+}
+
+/// Settings that are open in the editor.
+pub(super) struct Document {
+    pub(super) settings: Settings,
+    /// What an import of the untouched text would change.
+    untouched: Changes,
+}
+
+impl Document {
+    /// # Errors
+    /// If the document of these settings cannot be read back.
+    pub(super) fn new(settings: Settings) -> Result<Self, Failure> {
+        let text = settings.text(&Changes::new());
+        let (untouched, _) = settings.import(text.as_bytes()).map_err(|failure| {
+            let message = format!("the keys do not form one YAML document ({failure})");
+            Failure::new(Exit::ERROR, "key_refused", message)
+                .with_hint("choose a longer --prefix, or edit one key at a time")
+        })?;
+        Ok(Self {
+            settings,
+            untouched,
+        })
+    }
+
+    /// Returns what the user has changed, and the warnings about the text.
+    ///
+    /// # Errors
+    /// If the text is invalid, or names a key that the document omits.
+    pub(super) fn changes(&self, text: &[u8]) -> Result<(Changes, Vec<String>), Failure> {
+        let (mut changes, warnings) = self.settings.import(text)?;
+        let keys = changes.keys().chain(self.untouched.keys());
+        let touched: BTreeSet<Bytes> = keys
+            .filter(|key| effect(&changes, key) != effect(&self.untouched, key))
+            .map(unit)
+            .collect();
+        changes.retain(|key, _| touched.contains(&unit(key)));
+        for item in changes.values_mut().flatten() {
+            if let Some(reason) = self.settings.hidden.get(&item.key) {
+                let (line, key) = (item.line, excerpt(&item.key));
+                let message = format!("line {line}: key {key} cannot be edited here: {reason}");
+                let failure = Failure::new(Exit::ERROR, "invalid_input", message);
+                return Err(failure.with_hint("remove the line, or choose another name"));
+            }
+            // A string that was marked as one stays marked.
+            if let Some((_, old @ Some(ValueType::Text))) = self.settings.shown.get(&item.key) {
+                item.value_type = item.value_type.or(old);
+            }
+        }
+        Ok((changes, warnings))
+    }
+}
+
+/// Whether a text has only comments and empty lines.
+pub(super) fn is_blank(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text);
+    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    lines.all(|line| matches!(line, "" | "---" | "...") || line.starts_with('#'))
+}
+
+fn reason_to_hide(entry: &Entry, prefix: &[u8]) -> Option<&'static str> {
+    if entry.lease.is_some() {
+        Some("it has a lease, so a running program owns it")
+    } else if !is_plain(entry) {
+        Some("it is a collection or a sketch")
+    } else if str::from_utf8(&entry.key[prefix.len()..]).is_err() {
+        Some("its name is not UTF-8")
+    } else if str::from_utf8(&entry.value).is_err() {
+        Some("its value is not UTF-8")
+    } else {
+        None
+    }
+}
+
+/// Returns whether a key is changed, and to which value and type.
+fn effect<'a>(changes: &'a Changes, key: &Bytes) -> Option<Option<(&'a Bytes, Option<ValueType>)>> {
+    let new = changes.get(key)?.as_ref();
+    Some(new.map(|item| (&item.value, item.value_type)))
+}
+
+/// Returns what a key has in common with those that must change together with it. The keys for the names of one
+/// table differ only in a checksum after their last `-`.
+fn unit(key: &Bytes) -> Bytes {
+    let dash = key.iter().rposition(|byte| *byte == b'-');
+    let end = dash.filter(|_| is_names_key(key));
+    key.slice(..end.unwrap_or(key.len()))
+}
+
+/// Reads a text as `import --replace` does. Returns its keys and the warnings.
+fn parse(text: &[u8], prefix: &Bytes) -> Result<(Wanted, Vec<String>), Failure> {
+    const BATCH: usize = 1000;
+    let (mut wanted, mut warnings) = (Wanted::new(), Vec::new());
+    let mut send = |event| {
+        match event {
+            Event::Batch(batch) => wanted.extend(batch.into_iter().map(|item| {
+                let key = Bytes::from([&prefix[..], &item.key].concat());
+                (key.clone(), Item { key, ..item })
+            })),
+            Event::Warning(text) => warnings.push(text),
+            _ => {}
+        }
+        true
+    };
+    let options = Options {
+        format: Some(Format::Yaml),
+        repeats: Some(Rule::Refuse),
+        ..Options::default()
+    };
+    let read = Sink::run(BATCH, &mut send, |sink| {
+        sink.target.is_replaced = true;
+        sink.target.records_names = true;
+        read::stream(text, &options, sink)
+    });
+    match read {
+        Ok(()) => Ok((wanted, warnings)),
+        // The hint of an import names options that an edit lacks.
+        Err(failure) if failure.code() == "exists" => {
+            let failure = Failure::new(Exit::ERROR, "invalid_input", failure.to_string());
+            Err(failure.with_hint("remove or rename one of them"))
+        }
+        Err(failure) => Err(failure),
+    }
+}

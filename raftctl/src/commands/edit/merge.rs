@@ -1,0 +1,87 @@
+//! Combines the changes of the user with those that others have made since the document was opened.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use common::types::ValueType;
+
+use super::document::{Changes, Settings};
+
+/// The changes of the user that the current keys lack.
+#[derive(Default)]
+pub(super) struct Merged {
+    /// Those that revert nothing.
+    pub(super) clean: Changes,
+    /// Those of keys or lists that somebody else has changed, too.
+    pub(super) conflicts: Changes,
+}
+
+pub(super) fn merge(changes: &Changes, seen: &Settings, now: &Settings) -> Merged {
+    let missing = changes.iter().filter(|(key, new)| {
+        let new = new.as_ref().map(|item| (&item.value, item.value_type));
+        now.hidden.contains_key(*key) || new != content(now, key)
+    });
+    let missing: Changes = missing
+        .map(|(key, new)| (key.clone(), new.clone()))
+        .collect();
+    let lists = contested_lists(changes, seen, now);
+    let (conflicts, clean) = missing.into_iter().partition(|(key, _)| {
+        now.hidden.contains_key(key)
+            || content(seen, key) != content(now, key)
+            || elements(key).any(|(list, _)| lists.contains(list))
+    });
+    Merged { clean, conflicts }
+}
+
+/// Returns the value and the type of a key. A write of the same value is no change that an edit could revert.
+fn content<'a>(settings: &'a Settings, key: &[u8]) -> Option<(&'a Bytes, Option<ValueType>)> {
+    let (entry, value_type) = settings.shown.get(key)?;
+    Some((&entry.value, value_type))
+}
+
+/// Returns the lists that cannot be merged key by key.
+///
+/// Removing an element renumbers those after it, so a change of the other side would reach the wrong one, or leave a
+/// gap. Two new elements with the same number would be mixed.
+fn contested_lists<'a>(
+    changes: &'a Changes,
+    seen: &'a Settings,
+    now: &'a Settings,
+) -> BTreeSet<&'a [u8]> {
+    let keys = |settings: &'a Settings| settings.shown.entries.iter().map(|entry| &entry.key);
+    let kept = keys(seen).filter(|key| !changes.contains_key(*key));
+    let written = changes.values().flatten().map(|item| &item.key);
+    let (ours, theirs) = (indexes(kept.chain(written)), indexes(keys(now)));
+    let changed = keys(seen)
+        .chain(keys(now))
+        .filter(|key| content(seen, key) != content(now, key));
+    let changed = indexes(changed);
+    let is_contested = |list: &[u8], old: &BTreeSet<usize>| {
+        let is_list = old.iter().copied().eq(0..old.len());
+        let [ours, theirs] = [&ours, &theirs].map(|it| it.get(list).map_or(0, BTreeSet::len));
+        let shrinks = ours.min(theirs) < old.len();
+        let both_grow = ours.min(theirs) > old.len();
+        is_list && changed.contains_key(list) && (shrinks || both_grow)
+    };
+    let lists = indexes(keys(seen)).into_iter();
+    let contested = lists.filter(|(list, old)| is_contested(list, old));
+    contested.map(|(list, _)| list).collect()
+}
+
+/// Returns the numbers below each folder of these keys.
+fn indexes<'a>(keys: impl Iterator<Item = &'a Bytes>) -> BTreeMap<&'a [u8], BTreeSet<usize>> {
+    let mut indexes = BTreeMap::<_, BTreeSet<_>>::new();
+    for (list, index) in keys.flat_map(|key| elements(key)) {
+        indexes.entry(list).or_default().insert(index);
+    }
+    indexes
+}
+
+/// Returns each name in a key that is a number, after its folder: `hosts` and 2 for `hosts/2/port`.
+fn elements(key: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
+    let slashes = (0..key.len()).filter(|at| key[*at] == b'/');
+    slashes.filter_map(|at| {
+        let name = key[at + 1..].split(|byte| *byte == b'/').next()?;
+        Some((&key[..at], str::from_utf8(name).ok()?.parse().ok()?))
+    })
+}

@@ -1,0 +1,343 @@
+//! `raftctl edit --prefix`: opens the keys with a prefix as one YAML document.
+//!
+//! Only the keys that the user has changed are written, in one transaction that compares each of them. The file is
+//! removed only when its changes are stored, or the user has emptied it.
+
+use bytes::Bytes;
+use common::{
+    Error, ErrorCode,
+    types::{Revision, ValueType},
+};
+use serde_json::json;
+
+use super::{
+    Invocation,
+    document::{Changes, Document, Settings, is_blank},
+    merge::{Merged, merge},
+};
+use crate::{
+    commands::{
+        import::{
+            OnConflict, apply, check_prefix, place::Unit, plan::Plan, replace, write::Import,
+        },
+        undo::offer::revert_keys,
+    },
+    connection::{prefix::Prefix, typo},
+    formats::{
+        Item,
+        read::{Target, excerpt},
+    },
+    output::{
+        self, Exit, Failure, Record, Table, Tone, Value,
+        shell::{option, word},
+        text::{counted, quote},
+    },
+    system::editor::{Draft, type_lost},
+};
+
+/// The end of the name of the file. It tells the editor the format.
+const FILE: &[u8] = b"settings.yaml";
+
+/// The most omitted keys that the document names.
+const MAX_NAMED: usize = 10;
+
+/// How an attempt to write ends.
+enum Outcome {
+    /// The keys already have the new values.
+    Unchanged,
+    Written(Changes, Revision),
+    /// Nothing was written. These are the current keys.
+    Conflict(Merged, Settings),
+}
+
+struct Edit<'a> {
+    source: Prefix,
+    invocation: &'a Invocation,
+}
+
+pub(super) async fn run(
+    namespace: &str,
+    prefix: &Bytes,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    check_prefix(prefix)?;
+    let source = Prefix {
+        client: invocation.connect().await?,
+        namespace: namespace.to_owned(),
+        prefix: prefix.clone(),
+    };
+    Edit { source, invocation }.run().await
+}
+
+impl Edit<'_> {
+    async fn run(&self) -> Result<(), Failure> {
+        let output = &self.invocation.output;
+        let mut document = Document::new(self.read().await?)?;
+        let text = self.text(&document.settings, &Merged::default());
+        let Some(mut draft) = Draft::edit(FILE, text.as_bytes()).await? else {
+            return self.unchanged("unchanged");
+        };
+        loop {
+            if is_blank(&draft.text) {
+                draft.discard();
+                return self.unchanged("the file is empty");
+            }
+            let (changes, warnings) = match document.changes(&draft.text) {
+                Ok(read) => read,
+                Err(failure) if self.can_ask() => {
+                    output.failure(&failure);
+                    self.ask("Edit the file again?", failure.exit()).await?;
+                    draft.reopen().await?;
+                    continue;
+                }
+                Err(failure) => {
+                    let message = format!("{failure}; nothing was written");
+                    return Err(kept(failure.with_message(message), Record::new(), draft));
+                }
+            };
+            warnings.iter().for_each(|text| output::warning(text));
+            let (merged, now) = match self.write(&changes, &document.settings).await? {
+                Outcome::Unchanged => {
+                    draft.discard();
+                    return self.unchanged("no value differs");
+                }
+                Outcome::Written(changes, revision) => {
+                    draft.discard();
+                    return self.written(&changes, revision).await;
+                }
+                Outcome::Conflict(merged, now) => (merged, now),
+            };
+            self.show_conflicts(&merged.conflicts, &now);
+            let failure = self.conflict(&merged.conflicts);
+            if !self.can_ask() {
+                let keys = merged
+                    .conflicts
+                    .keys()
+                    .map(|it| String::from_utf8_lossy(it));
+                let details = Record::new().json("keys", json!(Vec::from_iter(keys)));
+                return Err(kept(failure, details, draft));
+            }
+            output.preview(|_| format!("{failure}\n"));
+            self.ask(
+                "Edit the new values, with your other changes?",
+                failure.exit(),
+            )
+            .await?;
+            document = Document::new(now)?;
+            draft.replace(self.text(&document.settings, &merged).as_bytes())?;
+            draft.reopen().await?;
+        }
+    }
+
+    async fn read(&self) -> Result<Settings, Failure> {
+        let state = replace::read(&self.source, &self.invocation.output).await?;
+        Ok(Settings::new(self.source.prefix.clone(), state))
+    }
+
+    /// Returns the text for the editor. It has the user's side of a conflict only as a comment, so that saving it as
+    /// it is reverts nothing.
+    fn text(&self, settings: &Settings, merged: &Merged) -> String {
+        let (namespace, prefix) = (&self.source.namespace, &self.source.prefix);
+        let name = |key: &Bytes| excerpt(&key[prefix.len()..]);
+        let mut comments = vec![
+            format!("Namespace {namespace:?}, prefix {}.", quote(prefix)),
+            "Removing a setting deletes its key. An empty file cancels the edit.".to_owned(),
+        ];
+        for (key, reason) in settings.hidden.iter().take(MAX_NAMED) {
+            comments.push(format!("{} is not shown, and stays: {reason}.", name(key)));
+        }
+        if let more @ 1.. = settings.hidden.len().saturating_sub(MAX_NAMED) {
+            let keys = counted(more as u64, "more key");
+            comments.push(format!("The same holds for {keys}."));
+        }
+        if !merged.conflicts.is_empty() {
+            let text =
+                "Someone else changed these settings, so their values are below. Yours were:";
+            comments.push(text.to_owned());
+        }
+        for (key, new) in &merged.conflicts {
+            let value = new.as_ref().map(|item| quote(&item.value));
+            let value = value.as_deref().unwrap_or("(deleted)");
+            comments.push(format!("  {}: {value}", name(key)));
+        }
+        let comments = comments.iter().map(|line| format!("# {line}\n"));
+        String::from_iter(comments) + &settings.text(&merged.clean)
+    }
+
+    /// Shows the changes, and writes them unless they conflict with newer ones.
+    async fn write(&self, changes: &Changes, seen: &Settings) -> Result<Outcome, Failure> {
+        if changes.is_empty() {
+            return Ok(Outcome::Unchanged);
+        }
+        let mut is_shown = false;
+        for _ in 0..=replace::ATTEMPTS {
+            let now = self.read().await?;
+            let merged = merge(changes, seen, &now);
+            if !merged.conflicts.is_empty() {
+                return Ok(Outcome::Conflict(merged, now));
+            }
+            let plan = plan(&merged.clean, &now);
+            if plan.is_empty() {
+                return Ok(Outcome::Unchanged);
+            }
+            if !std::mem::replace(&mut is_shown, true) && self.show(&plan, &now).await? {
+                // The answer may have taken long.
+                continue;
+            }
+            if let Some(revision) = self.commit(&plan).await? {
+                return Ok(Outcome::Written(merged.clean, revision));
+            }
+        }
+        Err(replace::outpaced())
+    }
+
+    /// Shows the changes, and has deletes confirmed. Returns whether that was needed.
+    async fn show(&self, plan: &Plan<'_>, now: &Settings) -> Result<bool, Failure> {
+        let Invocation { output, prompt, .. } = self.invocation;
+        replace::preview(plan, usize::MAX, output);
+        for (new, _) in &plan.puts {
+            if let Some((_, Some(old @ ValueType::Hash))) = now.shown.get(&new.key)
+                && new.value_type != Some(old)
+            {
+                output::warning(&format!("key {}: {}", excerpt(&new.key), type_lost(old)));
+            }
+        }
+        // As in an import, even a script must confirm that nothing is left.
+        let deletes_all = plan.puts.is_empty() && plan.deletes.len() == now.shown.entries.len();
+        let asks = !plan.deletes.is_empty() && (deletes_all || prompt.is_interactive());
+        if asks {
+            let keys = counted(plan.deletes.len() as u64, "key");
+            prompt.confirm(format!("this deletes {keys}")).await?;
+        }
+        Ok(asks)
+    }
+
+    /// Sends the transaction. Returns nothing if another client was faster.
+    async fn commit(&self, plan: &Plan<'_>) -> Result<Option<Revision>, Failure> {
+        let Prefix {
+            client, namespace, ..
+        } = &self.source;
+        let rule = OnConflict::Overwrite;
+        let mut import = Import::with(client, namespace, rule, Unit::Line, Target::default());
+        let changes = Vec::from_iter(plan.changes());
+        let sent = apply::send(&mut import, namespace, &changes, &[]).await;
+        sent.map_err(refused)?;
+        if import.created_namespace {
+            typo::note_created(namespace, client, &self.invocation.output).await;
+        }
+        Ok(import.revision)
+    }
+
+    /// Whether the user can decide to open the editor again. `--yes` must not: an editor that is a script would repeat
+    /// its changes on the newer values.
+    fn can_ask(&self) -> bool {
+        let prompt = self.invocation.prompt;
+        prompt.is_interactive() && !prompt.assumes_yes()
+    }
+
+    /// Ends the command with this code, unless the user agrees.
+    async fn ask(&self, question: &str, exit: Exit) -> Result<(), Failure> {
+        match self.invocation.prompt.agrees(question.to_owned()).await? {
+            true => Ok(()),
+            false => Err(Failure::Silent(exit)),
+        }
+    }
+
+    fn show_conflicts(&self, conflicts: &Changes, now: &Settings) {
+        let output = &self.invocation.output;
+        let record = |(key, ours): (&Bytes, &Option<Item>)| {
+            let theirs = now.shown.get(key).map(|(entry, _)| entry.value.clone());
+            let reason = now.hidden.get(key).unwrap_or(&"missing");
+            let theirs = theirs.unwrap_or_else(|| format!("({reason})").into());
+            let ours = ours.as_ref().map(|item| item.value.clone());
+            let ours = ours.unwrap_or_else(|| "(deleted)".into());
+            let record = Record::new().field("key", key).tone(Tone::Accent);
+            let record = record.field("theirs", &theirs).may_cut();
+            record.field("yours", &ours).may_cut()
+        };
+        if !output.is_quiet() {
+            let records = Vec::from_iter(conflicts.iter().map(record));
+            output.preview(|style| Table::default().part(&records, style));
+        }
+    }
+
+    fn conflict(&self, conflicts: &Changes) -> Failure {
+        let keys = match conflicts.first_key_value() {
+            Some((key, _)) if conflicts.len() == 1 => format!("key {}", excerpt(key)),
+            _ => counted(conflicts.len() as u64, "key"),
+        };
+        let message = format!(
+            "someone else's change conflicts with your edit of {keys}; nothing was written"
+        );
+        let hint = format!(
+            "`{} edit {}{}` opens the new values",
+            self.invocation.program,
+            word(&self.source.namespace),
+            option("prefix", &self.source.prefix)
+        );
+        let code = ErrorCode::ConditionFailed.as_str();
+        Failure::new(Exit::PRECONDITION, code, message).with_hint(hint)
+    }
+
+    fn record(&self, changes: &Changes, revision: Option<Revision>) -> Record {
+        let written = changes.values().flatten().count();
+        Record::new()
+            .json("namespace", &self.source.namespace)
+            .json("prefix", &self.source.prefix)
+            .field("changed", revision.is_some().to_string())
+            .field("revision", revision.map(Value::Id))
+            .field("written", Value::Count(written as u64))
+            .field("deleted", Value::Count((changes.len() - written) as u64))
+    }
+
+    fn unchanged(&self, reason: &str) -> Result<(), Failure> {
+        let (record, output) = (self.record(&Changes::new(), None), &self.invocation.output);
+        output.done_as(&record, format!("{reason}: nothing was written"))
+    }
+
+    async fn written(&self, changes: &Changes, revision: Revision) -> Result<(), Failure> {
+        let output = &self.invocation.output;
+        let keys = counted(changes.len() as u64, "key");
+        let text = format!("changed {keys}  revision {revision}");
+        output.done_as(&self.record(changes, Some(revision)), text)?;
+        output.flush()?;
+        let Prefix {
+            client,
+            namespace,
+            prefix,
+        } = &self.source;
+        let prefix = std::slice::from_ref(prefix);
+        revert_keys(namespace, prefix, revision, client, self.invocation).await;
+        Ok(())
+    }
+}
+
+/// Returns changes together with the keys that they replace.
+fn plan<'a>(changes: &Changes, now: &'a Settings) -> Plan<'a> {
+    let mut plan = Plan::default();
+    for (key, new) in changes {
+        let old = now.shown.get(key).map(|(entry, _)| entry);
+        match new {
+            Some(new) => plan.puts.push((new.clone(), old)),
+            None => plan.deletes.extend(old),
+        }
+    }
+    plan
+}
+
+/// Keeps the file, and adds its path to the details of a failure.
+fn kept(failure: Failure, details: Record, draft: Draft) -> Failure {
+    failure.with_details(details.json("kept", draft.keep().display().to_string()))
+}
+
+fn refused(error: Error) -> Failure {
+    let failure = Failure::from(error);
+    match failure.code() == ErrorCode::TooLarge.as_str() {
+        true => failure
+            .retold(format!(
+                "the edit does not fit into one transaction: {failure}"
+            ))
+            .with_hint("change fewer keys at once, or edit a large value as a single key"),
+        false => failure,
+    }
+}
