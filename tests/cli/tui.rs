@@ -410,17 +410,19 @@ async fn changes_of_types_and_shapes_are_shown() {
     screen.press(":ns config\r");
     screen.expect("boolean");
     screen.press("adebug\tfalse\t\t\t\r");
-    screen.expect("from boolean to text");
+    screen.expect("has changed from boolean");
     close(&mut screen);
     screen.press("h");
     screen.expect("The type changes from boolean to text.");
 
-    screen.press("5j\r");
-    screen.expect("prefix \"hosts/\"");
+    screen.press("5");
+    screen.expect("▸ 2 keys");
+    screen.press("j\r");
+    screen.expect("▌0 ");
     screen.press("\x04");
     screen.expect("This can be undone");
     screen.press("\t\r");
-    screen.expect("is now a map");
+    screen.expect("the list \"hosts\"");
     close(&mut screen);
     quit(screen);
 }

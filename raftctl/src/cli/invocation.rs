@@ -71,6 +71,12 @@ impl Invocation {
         }
     }
 
+    /// Returns whether the token is that of `--local`, which only the member on this machine accepts.
+    pub(crate) fn is_local(&self) -> bool {
+        let credentials = self.credentials.as_ref();
+        credentials.is_some_and(|it| it.only().is_some())
+    }
+
     pub(crate) fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new(self.endpoints.clone());
         config.credentials = self.credentials.clone();

@@ -95,10 +95,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         loss::warn_of_overwrite(namespace, key, &client, invocation).await;
     }
     let typed = TypedPut { put, value_type };
-    let lookout = invocation
-        .look_out(&client, namespace, slice::from_ref(key))
-        .await;
+    let look_out = || invocation.look_out(&client, namespace, slice::from_ref(key));
+    // On the member's machine, a round trip costs little. So the reads wait until the reply shows a need for them.
+    let mut lookout = match invocation.is_local() {
+        true => None,
+        false => look_out().await,
+    };
     let reply = client.put_typed(typed.clone()).await?;
+    if invocation.is_local() && !reply.namespace_created {
+        lookout = look_out().await;
+    }
     if reply.namespace_created {
         typo::note_created(namespace, &client, &invocation.output).await;
         // etcdctl takes `put KEY VALUE`. In a loop, that swallows the rest of the input.

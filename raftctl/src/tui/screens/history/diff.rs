@@ -100,7 +100,7 @@ impl Diff {
                     |old, new| compare(old, new, form),
                     sentence,
                 ),
-                "`raftctl history --diff` shows the rest.",
+                "`raftctl history NS KEY --diff` shows the rest.",
             ),
             Ok(None) => vec![note("The change has left the history.")],
             Err(reason) => vec![note(format!("The values could not be read: {reason}"))],
