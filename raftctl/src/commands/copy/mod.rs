@@ -346,7 +346,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     }
     left.warn(job);
     let is_divided = progress.keys > 0 && (!is_complete || progress.skipped > 0);
-    if job.is_move() && survey.has_names && is_divided {
+    if mover.has_names && is_divided {
         output.shortfall(
             "only a part of the imported settings has moved, so `export --nested` may give them another shape",
         );
@@ -404,6 +404,7 @@ async fn copy(import: &mut Import<'_>, left: &Left, job: &Job<'_>) -> Result<(),
         Ok(())
     };
     let seen = source::read(job, &[job.route.source()], false, left, take).await?;
+    job.bar.suspend(|| seen.warn_of_leases(job));
     if seen.is_mixed {
         warn(
             "the leader has changed, and the history lacks the first state, so the later keys were copied from a newer one",

@@ -28,7 +28,7 @@ use super::{
 };
 use crate::{
     commands::import::{OnConflict, place::Unit, write::Import},
-    formats::{Item, read::excerpt},
+    formats::{Item, read::excerpt, shape::is_names_key},
     output::Failure,
 };
 
@@ -62,6 +62,10 @@ pub(super) struct Mover<'a> {
     pub(super) first_revision: Option<Revision>,
     /// Whether the destination has seen more writes than keys.
     pub(super) has_drafts: bool,
+    /// The new name of a collection or a Bloom filter that may have moved.
+    pub(super) with_parts: Option<Bytes>,
+    /// Whether a key records the [shape](crate::formats::shape) of imported settings.
+    pub(super) has_names: bool,
     progress: Progress,
 }
 
@@ -84,6 +88,8 @@ impl<'a> Mover<'a> {
             has_runs: true,
             first_revision: None,
             has_drafts: false,
+            with_parts: None,
+            has_names: false,
             progress: Progress::default(),
         }
     }
@@ -222,6 +228,12 @@ impl<'a> Mover<'a> {
         self.progress.is_in_doubt = true;
         let sent = self.send(items, draft).await;
         self.progress.is_in_doubt = matches!(sent, Err(Error::OutcomeUnknown { .. }));
+        if self.progress.is_in_doubt || matches!(sent, Ok(Some(_))) {
+            let has_parts = |item: &&Item| item.origin.is_some_and(|it| it.has_parts);
+            let with_parts = items.iter().find(has_parts).map(|it| it.key.clone());
+            self.with_parts = self.with_parts.take().or(with_parts);
+            self.has_names |= items.iter().any(|item| is_names_key(&item.key));
+        }
         let Some((revision, results)) = sent? else {
             return Ok(false);
         };

@@ -15,7 +15,7 @@ use super::Job;
 use crate::{
     formats::{Batches, FilterPart, Item, Origin, Parts, read::excerpt},
     operations::export::{Export, Reading, Receiver},
-    output::{Exit, Failure, Tally},
+    output::{Exit, Failure, Tally, text::counted},
 };
 
 /// How often reading starts again without getting any further.
@@ -79,9 +79,20 @@ impl Left {
 pub(super) struct Seen {
     /// The keys of the source that are within the destination.
     pub(super) at_destination: u64,
-    pub(super) leased: u64,
+    leased: u64,
     /// Whether the keys are of several revisions.
     pub(super) is_mixed: bool,
+}
+
+impl Seen {
+    pub(super) fn warn_of_leases(&self, job: &Job) {
+        if self.leased > 0 {
+            let keys = counted(self.leased, "key");
+            job.output().caution(&format!(
+                "a copy has no lease, so it expires even if its original is renewed; this applies to {keys}"
+            ));
+        }
+    }
 }
 
 /// Passes each part of the targets to `take`. An error of the reader comes after the parts before it.

@@ -1,9 +1,10 @@
-//! Looks at all keys before the first write, and refuses what cannot work. A dry run lists them.
+//! Refuses what cannot work, before the first write. That takes a look at each key, unless none can be refused.
+//! A dry run lists the keys.
 
 use bytes::Bytes;
 use common::{
     Error, ErrorCode, Rejection,
-    types::{Consistency, GetRevision, List, Revision},
+    types::{Consistency, Count, GetRevision, List, Revision},
 };
 
 use super::{
@@ -15,10 +16,11 @@ use crate::{
     commands::import::{
         OnConflict,
         check::{Check, Rules},
+        etcd,
         place::Unit,
     },
     connection::folder,
-    formats::{Item, read::excerpt, shape::is_names_key},
+    formats::{Item, read::excerpt},
     output::{
         Exit, Failure, Record, Table, Tone,
         shell::word,
@@ -39,10 +41,6 @@ pub(super) struct Survey {
     existing: u64,
     /// Whether the destination is known to have no keys.
     pub(super) is_vacant: bool,
-    /// The new name of a collection or a Bloom filter.
-    pub(super) with_parts: Option<Bytes>,
-    /// Whether a key records the [shape](crate::formats::shape) of imported settings.
-    pub(super) has_names: bool,
 }
 
 pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
@@ -62,6 +60,18 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
     let mut check = Check::start(client, rules, Unit::Key).await?;
     if survey.is_vacant {
         check.assume_new_keys();
+    }
+    if is_safe(&survey, &check, job).await? {
+        let count = Count {
+            namespace: route.from.namespace.clone(),
+            prefix: route.from.name.clone(),
+        };
+        let counted = job.patiently(client.read(count, Default::default()));
+        survey.keys = counted.await?.count;
+        return match survey.keys {
+            0 => Err(not_found(job, 0).await),
+            _ => Ok(survey),
+        };
     }
     let keys_only = job.is_rename() || !check.limits_values();
     let left = match job.args.dry_run {
@@ -101,17 +111,26 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
             counted(seen.at_destination, "key")
         ));
     }
-    if seen.leased > 0 {
-        output.caution(&format!(
-            "a copy has no lease, so it expires even if its original is renewed; this applies to {}",
-            counted(seen.leased, "key")
-        ));
-    }
     if job.args.dry_run {
+        seen.warn_of_leases(job);
         left.warn(job);
         survey.summarize(job);
     }
     Ok(survey)
+}
+
+/// Returns whether the keys of a prefix would pass the check, whatever they are.
+async fn is_safe(survey: &Survey, check: &Check<'_>, job: &Job<'_>) -> Result<bool, Error> {
+    let Route { from, to, .. } = &job.route;
+    let is_safe = job.route.is_prefix
+        && !job.args.dry_run
+        && !job.route.is_nested()
+        && to.name.len() <= from.name.len()
+        && (survey.is_vacant || job.args.on_conflict != OnConflict::Fail)
+        && check.admits_all(&to.name)
+        && (!job.is_move() || check.require_write(&from.namespace, &from.name).is_ok());
+    // An etcd namespace may have larger values than others.
+    Ok(is_safe && etcd::created(&from.namespace, job.client).await?.is_none())
 }
 
 impl Survey {
@@ -141,15 +160,9 @@ impl Survey {
         if exists && job.args.on_conflict == OnConflict::Fail && !job.args.dry_run {
             return Err(conflict(&item.key, route));
         }
-        if let Some(origin) = item.origin {
-            if job.is_rename() {
-                check.free(key.len() as u64 + origin.size);
-            }
-            if origin.has_parts {
-                self.with_parts.get_or_insert_with(|| item.key.clone());
-            }
+        if let Some(origin) = item.origin.filter(|_| job.is_rename()) {
+            check.free(key.len() as u64 + origin.size);
         }
-        self.has_names |= is_names_key(&key);
         self.keys += 1;
         self.existing += u64::from(exists);
         Ok(())

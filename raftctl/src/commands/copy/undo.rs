@@ -28,7 +28,7 @@ pub(super) async fn of_copy(import: &Import<'_>, survey: &Survey, job: &Job<'_>)
     };
     let delete = command("del", &job.route.to, "", job);
     let opposite = format!("to delete the copy, and whatever else is there by then: {delete}");
-    if survey.is_vacant && survey.with_parts.is_some() {
+    if survey.is_vacant && import.has_parts {
         return vec![Offer::Command(opposite)];
     }
     let offer = written.offer(&job.impatient, job.invocation).await;
@@ -44,7 +44,7 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
     let opposite = survey
         .is_vacant
         .then(|| format!("to move the keys back: {back}"));
-    match (&survey.with_parts, &opposite) {
+    match (&mover.with_parts, &opposite) {
         (Some(_), Some(opposite)) => return vec![Offer::Command(opposite.clone())],
         (Some(key), None) if job.is_rename() || !route.is_prefix => {
             return of_renamed_parts(key, first, job).await;

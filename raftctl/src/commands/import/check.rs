@@ -103,13 +103,7 @@ impl<'a> Check<'a> {
             false => None,
         };
         let has_keys = !may_describe || space.as_ref().is_some_and(|space| space.keys > 0);
-        let quotas = space.as_ref().map(|space| &space.settings);
-        let has_quota = quotas.is_some_and(|it| {
-            it.max_keys
-                .or(it.max_bytes)
-                .or(it.max_value_bytes)
-                .is_some()
-        });
+        let has_quota = space.as_ref().is_some_and(has_quota);
         Ok(Self {
             needs_lookup: has_keys
                 && (has_quota
@@ -133,6 +127,11 @@ impl<'a> Check<'a> {
     /// Spares the lookups, if the caller knows that none of its keys exists.
     pub(crate) fn assume_new_keys(&mut self) {
         (self.has_keys, self.needs_lookup) = (false, false);
+    }
+
+    /// Whether neither a quota nor a missing grant can refuse a key with this prefix.
+    pub(crate) fn admits_all(&self, prefix: &[u8]) -> bool {
+        !self.space.as_ref().is_some_and(has_quota) && self.may(self.rules.namespace, prefix, true)
     }
 
     /// Whether the namespace has its own limit for values, which also applies to the elements of a collection.
@@ -422,6 +421,12 @@ impl<'a> Check<'a> {
             _ => Ok(()),
         }
     }
+}
+
+fn has_quota(space: &NamespaceInfo) -> bool {
+    let it = &space.settings;
+    let limit = it.max_keys.or(it.max_bytes).or(it.max_value_bytes);
+    limit.is_some()
 }
 
 /// Returns the size of the largest name or value in an element.

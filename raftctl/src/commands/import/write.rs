@@ -76,7 +76,7 @@ pub(crate) struct Import<'a> {
     /// The lowest and the highest key that may have been written.
     bounds: Option<[Bytes; 2]>,
     /// Whether a key may have taken several changes.
-    has_parts: bool,
+    pub(crate) has_parts: bool,
 }
 
 /// What a key that takes several writes leaves behind if the import ends now.
@@ -218,7 +218,8 @@ impl<'a> Import<'a> {
                     // Redis does not tell bitmaps from other strings.
                     let may_split =
                         self.unit == Unit::Key && matches!(error, Error::TooLarge { .. });
-                    let blocks = part.first().filter(|_| may_split).and_then(Item::to_bitmap);
+                    let blocks = part.first().filter(|it| may_split && it.origin.is_none());
+                    let blocks = blocks.and_then(Item::to_bitmap);
                     let blocks = blocks.ok_or_else(|| self.unit.refused(&part, error))?;
                     parts.extend(blocks.into_iter().rev().map(|it| vec![it]));
                 }
