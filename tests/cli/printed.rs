@@ -40,8 +40,8 @@ const VALUES: [(&str, &str); 11] = [
     (" ID", " 5f3a9c1e7b20d846"),
 ];
 
-/// What the other holes of a format string may be: one argument, two, none, or a grant.
-const FILLINGS: [&str; 4] = ["1", "1 1", "", "monitor"];
+/// What the other holes of a format string may be: one argument, two, none, a grant or an option.
+const FILLINGS: [&str; 5] = ["1", "1 1", "", "monitor", " --max-keys 1"];
 
 /// With these invalid variables, the programs stop after they have parsed their command line.
 const STOPS: [&str; 2] = ["RAFTCTL_OUTPUT", "RAFTNODED_STOP"];
