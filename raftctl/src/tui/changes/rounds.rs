@@ -28,8 +28,8 @@ const FIRST_ROUND: usize = 256;
 /// The pause after a round, for each of its namespaces.
 const PAUSE_EACH: Duration = Duration::from_millis(100);
 
-/// The pause after a slow round, as a multiple of its duration.
-const PAUSE_FACTOR: u32 = 5;
+/// The pause after a slow round, as a multiple of the time that its reads took.
+const PAUSE_FACTOR: u32 = 2;
 
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(5);
@@ -44,6 +44,7 @@ pub(crate) struct Source {
     pub(crate) since: Option<Revision>,
     /// The commit index now.
     pub(crate) commit: Revision,
+    began: Instant,
 }
 
 /// The signs of a change in a namespace.
@@ -71,8 +72,8 @@ pub(crate) struct Rounds {
     queue: VecDeque<NamespaceInfo>,
     /// The id of the request that runs, and what it reads.
     reading: Option<(u64, Source)>,
-    /// The start and the size of the round that runs.
-    running: Option<(Instant, usize)>,
+    /// The size of the round that runs, and the time of its successful reads. Another screen may interrupt it.
+    running: Option<(usize, Duration)>,
     pause_end: Option<Instant>,
     /// The commit index at the start of the last round.
     commit: Revision,
@@ -112,6 +113,7 @@ impl Rounds {
             prefixes: shared.rights.prefixes(&info.name),
             since: self.known.get(&info.name).and_then(|it| it.since),
             commit,
+            began: monitor.now,
             info,
         })
     }
@@ -135,6 +137,9 @@ impl Rounds {
             Ok(_) if shared.frozen.is_some() => known.signs = None,
             Ok(found) => {
                 known.since = Some(source.commit);
+                if let Some((_, took)) = &mut self.running {
+                    *took += shared.monitor.since(source.began);
+                }
                 return Some((source.info, found));
             }
             // The namespace was deleted.
@@ -196,19 +201,18 @@ impl Rounds {
         self.overflow = (changed.len() > size).then_some(self.commit..commit.saturating_add(1));
         let first = changed.into_iter().take(size);
         self.queue = first.map(|(_, info)| info.clone()).collect();
-        self.running = Some((shared.monitor.now, self.queue.len()));
+        self.running = Some((self.queue.len(), Duration::ZERO));
         (self.commit, self.error) = (commit, None);
     }
 
     fn end_round(&mut self, now: Instant) {
-        let Some((began, size)) = self.running.take() else {
+        let Some((size, took)) = self.running.take() else {
             return;
         };
         let by_size = PAUSE_EACH * u32::try_from(size.min(ROUND)).unwrap_or(0);
-        let by_time = now.saturating_duration_since(began) * PAUSE_FACTOR;
         // The first round happens once, and the user is waiting for the changes since.
         let pause = if self.has_read {
-            by_size.max(by_time)
+            by_size.max(took * PAUSE_FACTOR)
         } else {
             MIN_PAUSE
         };

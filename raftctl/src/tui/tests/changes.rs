@@ -141,6 +141,25 @@ fn keys_leave_with_their_namespace_their_grant_and_their_cluster() {
 }
 
 #[test]
+fn the_time_on_another_screen_does_not_delay_the_next_round() {
+    test(|it| {
+        it.work();
+        it.change_keys();
+        let mut listed = namespaces();
+        for key in ["first", "second"] {
+            listed[0].keys += 1;
+            it.dashboard.namespaces.on_list(Ok(listed.clone()));
+            it.wait(1000);
+            it.press("2");
+            it.latest(Ok(vec![change(EventKind::Put, key, 0)]));
+            it.wait(60_000);
+            it.press("1");
+            it.shows(key);
+        }
+    });
+}
+
+#[test]
 fn an_empty_panel_says_why() {
     test(|it| {
         it.work();
