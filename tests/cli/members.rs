@@ -81,6 +81,16 @@ async fn nodes_can_be_added_by_either_address_and_removed() {
 }
 
 #[tokio::test]
+async fn a_person_who_adds_a_member_gets_all_endpoints() {
+    let mut cluster = Cluster::single(&[]).await;
+    let second = waiting(&mut cluster).await;
+    let add = ["members", "add", cluster.address(second)];
+    let (shown, code) = Terminal::raftctl(cluster.address(0), &add).finish();
+    let export = format!("export RAFTCTL_ENDPOINTS={}", cluster.endpoints());
+    assert!(code == 0 && shown.contains(&export), "{shown}");
+}
+
+#[tokio::test]
 async fn a_learner_can_be_promoted_and_demoted() {
     let mut cluster = Cluster::single(&[]).await;
     let raftctl = cluster.raftctl(0);
@@ -276,9 +286,13 @@ async fn a_script_adds_its_own_options_to_an_invitation_of_a_closed_cluster() {
         .run(&["members", "invite", "--replace", &name])
         .text();
     let mut words: Vec<&str> = printed.split_whitespace().collect();
+    assert_eq!(words[2], cluster.members()[leader].peer());
     // The harness gives the program and the name.
     let given: Vec<&str> = words.drain(3..5).collect();
     assert_eq!((words[0], given), ("raftnoded", vec!["--name", &name]));
+    let local = format!("--local={}", cluster.members()[leader].data().display());
+    let (shown, _) = Terminal::raftctl("", &[&local, "members", "invite"]).finish();
+    assert!(shown.contains(" --data-dir raftnode-n4 "), "{shown}");
     let new = cluster.add(&words[1..]);
     cluster.member(new).rename(&name);
     cluster.member(new).start();

@@ -12,12 +12,8 @@ use common::types::Member;
 use super::{Invocation, token};
 use crate::{
     cluster::{MemberReport, Survey, label},
-    connection::local,
     output::{Exit, Failure, Record, shell::option},
 };
-
-/// The ports of a node without `--listen` and `--peer-listen`.
-const DEFAULT_PORTS: [u16; 2] = [7420, 7421];
 
 /// How long the token of a new node is valid.
 const INVITATION: Duration = Duration::from_secs(3600);
@@ -29,7 +25,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "MEMBER")]
     replace: Option<String>,
     /// Choose a free name, ports and data directory, for a node beside a member on this machine. A cluster
-    /// on loopback implies it. If that is secured, a script gets them only if a member has the defaults
+    /// on loopback implies it; a secured one only on a terminal
     #[arg(long)]
     same_machine: bool,
 }
@@ -42,7 +38,12 @@ pub(super) async fn run(
     let output = &invocation.output;
     let old = args.replace.as_ref().map(|name| cluster.find(name));
     let old = old.transpose()?;
-    let contacts = contacts(cluster, old)?;
+    // Scripts combine their own options with the command of a closed cluster, so it stays as in earlier releases.
+    let is_short = cluster.is_closed && !io::stdout().is_terminal();
+    let mut contacts = contacts(cluster, old)?;
+    if is_short {
+        contacts.truncate(1);
+    }
     let mut command = format!("raftnoded{}", option("join", contacts.join(",")));
     if let Some(old) = old {
         let name = label(&old.member);
@@ -57,7 +58,7 @@ pub(super) async fn run(
         }
     }
     let is_loopback = is_on_loopback(cluster, contacts[0]);
-    let is_here = args.same_machine || (is_loopback && needs_own_place(cluster));
+    let is_here = args.same_machine || (is_loopback && !is_short);
     let mut is_exposed = !is_loopback;
     if is_here {
         let place = Place::find(cluster, old.map(|old| &old.member))?;
@@ -71,9 +72,12 @@ pub(super) async fn run(
     } else if is_exposed {
         command += " --insecure";
     }
-    let place = match is_here || is_loopback {
-        true => "in another terminal on this machine",
-        false => "on the machine of the new member",
+    let place = match (is_here, is_loopback) {
+        (true, _) => "in another terminal on this machine",
+        (false, true) => {
+            "with an empty data directory, and add the node's --listen and --peer-listen"
+        }
+        (false, false) => "on the machine of the new member",
     };
     let time = if cluster.is_closed { " within 1 h" } else { "" };
     output.note(&format!("run this{time} {place}"));
@@ -109,23 +113,6 @@ fn is_on_loopback(cluster: &Survey, address: &str) -> bool {
     // `raftnoded init` advertises the host name, which is often a loopback address only on its own machine.
     let is_host_name = address.parse::<SocketAddr>().is_err() && !address.starts_with("localhost:");
     resolve(address).is_some_and(|it| it.ip().is_loopback()) && !(cluster.is_closed && is_host_name)
-}
-
-/// Returns whether a new node of a cluster on loopback gets a [`Place`].
-///
-/// Scripts combine their own options with the short command of a closed cluster. So they still get that one, unless a
-/// member has one of the defaults that it would use.
-fn needs_own_place(cluster: &Survey) -> bool {
-    if !cluster.is_closed || io::stdout().is_terminal() {
-        return true;
-    }
-    let host = rustix::system::uname();
-    let in_default_directory = local::access(None).map_or_else(|_| Vec::new(), |it| it.endpoints);
-    cluster.membership().map(|seen| &seen.member).any(|member| {
-        member.name.as_bytes() == host.nodename().to_bytes()
-            || in_default_directory.contains(&member.client_address)
-            || ports(member).any(|port| DEFAULT_PORTS.contains(&port))
-    })
 }
 
 /// What keeps a node apart from the members on this machine.

@@ -23,6 +23,7 @@ use crate::{
     connection::endpoint::parse_endpoint,
     output::{
         self, Exit, Failure, PROGRESS, Record, Tone, Value,
+        shell::word,
         text::{escape, exact},
     },
 };
@@ -272,7 +273,27 @@ impl Changes<'_> {
             };
             is_gone && cluster.member(id).is_some_and(is_ready)
         };
-        self.finish(&action, id, wait, is_done).await
+        self.finish(&action, id, wait, is_done).await?;
+        self.advise_endpoints().await
+    }
+
+    /// Tells a person whose `raftctl` depends on one member how to name all. A context follows the members by itself,
+    /// and a closed cluster needs one.
+    async fn advise_endpoints(&self) -> Result<(), Failure> {
+        let (invocation, output) = (self.invocation, &self.invocation.output);
+        if let [only] = &invocation.endpoints[..]
+            && invocation.context.is_none()
+            && !self.cluster.is_closed
+            && output.style().width.is_some()
+            && let Ok(after) = invocation.look(&[]).await
+        {
+            let all = word(after.addresses().join(","));
+            output.flush()?;
+            output.note(&format!(
+                "raftctl knows only {only}; to work while that member is down: export RAFTCTL_ENDPOINTS={all}"
+            ));
+        }
+        Ok(())
     }
 
     async fn remove(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {

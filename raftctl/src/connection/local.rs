@@ -19,7 +19,7 @@ const TOKEN_FILE: &str = "tls/local.token";
 
 /// Returns the access that the data directory of a member gives. Without `directory`, looks in the places
 /// that `raftnoded` uses by default.
-pub(crate) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
+pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
     let files: Vec<PathBuf> = match directory {
         Some(directory) => vec![directory.to_owned()],
         None => default_directories().collect(),

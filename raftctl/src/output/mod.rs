@@ -136,7 +136,7 @@ impl Output {
 
     /// Returns a line for stderr.
     fn line(&self, label: &str, text: &str) -> String {
-        format!("{label} {}\n", escape_for_terminal(&self.advice(text)))
+        format!("{label} {}\n", escape_for_terminal(self.advice(text)))
     }
 
     pub(crate) fn format(&self) -> Format {

@@ -104,10 +104,9 @@ impl<'a> Collision<'a> {
         let config = self.config;
         let membership = self.owner.as_ref().and_then(|it| it.membership.as_ref());
         match (&self.owner, membership) {
-            // A member keeps its name, and the only member of a cluster joins no other one.
-            (Some(owner), Some(membership)) if self.is_directory_taken => {
+            // A member keeps its name.
+            (Some(owner), Some(_)) if self.is_directory_taken => {
                 config.name.as_ref().is_some_and(|name| *name != owner.name)
-                    || (membership.is_solitary() && (config.join.is_some() || config.wait))
             }
             (_, None) if !self.is_directory_taken => {
                 // A predecessor would have both ports.

@@ -21,13 +21,6 @@ fn quoted(text: &str) -> String {
     command.unwrap_or_else(|| panic!("{text}")).to_owned()
 }
 
-/// Starts a node with the command that a line prints.
-async fn invited(home: &Path, line: &str) -> Running {
-    let node = Running::start(home, paste(home, line).trim());
-    node.suggestion().await;
-    node
-}
-
 async fn await_voters(home: &Path, raftctl: &str, count: usize) {
     wait_for("all members vote", async || {
         let listed = finish(
@@ -51,7 +44,7 @@ async fn a_second_node_learns_all_its_options_from_one_start() {
     let join = format!("--join {host}:7420");
     for (options, code, missing) in [
         ("--name a".to_owned(), 3, "data-dir listen peer-listen"),
-        (join.clone(), 3, "name data-dir listen peer-listen"),
+        (format!("--name e {join}"), 3, "data-dir listen peer-listen"),
         (
             format!("--name b --listen {host}:7500 --wait"),
             3,
@@ -94,7 +87,8 @@ async fn a_restart_waits_for_its_predecessor() {
     let await_warning = async |node: &Running, words: &str| {
         wait_for(words, async || node.log().contains(words).then_some(())).await;
     };
-    let new = Running::start(home, &line);
+    // All members may share one command line, so the first one can have --wait, too.
+    let new = Running::start(home, &format!("{line} --wait"));
     await_warning(&new, "add: --name n2 --data-dir raftnode-n2 --listen ").await;
     drop(old);
     new.suggestion().await;
@@ -137,11 +131,19 @@ async fn grow_and_repair(options: &str, raftctl: &str) {
     first.suggestion().await;
     let run = |line: &str| finish(&mut shell(home, &format!("{raftctl} {line}")), None);
 
-    let _second = invited(home, &quoted(&run("members remove n1").stderr)).await;
+    // On a pipe, a closed cluster does not imply this option.
+    let here = if options.contains("--ca") {
+        " --same-machine"
+    } else {
+        ""
+    };
+    let invite = |line: &str| paste(home, &format!("{line}{here}")).trim().to_owned();
+
+    let _second = Running::start(home, &invite(&quoted(&run("members remove n1").stderr)));
     await_voters(home, raftctl, 2).await;
     // An option that is added replaces the printed one.
-    let invitation = paste(home, &format!("{raftctl} members invite"));
-    let third = Running::start(home, &format!("{} --name=-odd", invitation.trim()));
+    let invitation = invite(&format!("{raftctl} members invite"));
+    let third = Running::start(home, &format!("{invitation} --name=-odd"));
     await_voters(home, raftctl, 3).await;
 
     let addresses = after(" serves ", &third.output());
@@ -150,7 +152,8 @@ async fn grow_and_repair(options: &str, raftctl: &str) {
         let remedy = after("permanently lost, ", &run("health").text())?;
         Some(quoted(&remedy))
     });
-    let third = invited(home, &replace.await).await;
+    let third = Running::start(home, &invite(&replace.await));
+    third.suggestion().await;
     assert_eq!(after("-odd serves ", &third.output()), addresses);
     await_voters(home, raftctl, 3).await;
 }
