@@ -16,6 +16,27 @@ pub(super) struct Merged {
     pub(super) conflicts: Changes,
 }
 
+/// What one side has done to a list.
+#[derive(Clone, Copy)]
+enum ListEdit {
+    ChangesOne,
+    Appends,
+    MayMove,
+}
+
+impl ListEdit {
+    /// Classifies an edit by the elements that it has touched, and the lengths before and after it.
+    fn of(touched: &BTreeSet<usize>, before: usize, after: usize) -> Self {
+        if touched.iter().all(|index| *index >= before) {
+            Self::Appends
+        } else if touched.len() == 1 && before == after {
+            Self::ChangesOne
+        } else {
+            Self::MayMove
+        }
+    }
+}
+
 pub(super) fn merge(changes: &Changes, seen: &Settings, now: &Settings) -> Merged {
     let missing = changes.iter().filter(|(key, new)| {
         let new = new.as_ref().map(|item| (&item.value, item.value_type));
@@ -41,8 +62,8 @@ fn content<'a>(settings: &'a Settings, key: &[u8]) -> Option<(&'a Bytes, Option<
 
 /// Returns the lists that cannot be merged key by key.
 ///
-/// Removing an element renumbers those after it, so a change of the other side would reach the wrong one, or leave a
-/// gap. Two new elements with the same number would be mixed.
+/// Inserting, removing or swapping elements renumbers them, so a change of the other side would reach the wrong one,
+/// or leave a gap. Two new elements with the same number would be mixed.
 fn contested_lists<'a>(
     changes: &'a Changes,
     seen: &'a Settings,
@@ -55,13 +76,20 @@ fn contested_lists<'a>(
     let changed = keys(seen)
         .chain(keys(now))
         .filter(|key| content(seen, key) != content(now, key));
-    let changed = indexes(changed);
+    let sides = [(indexes(changes.keys()), ours), (indexes(changed), theirs)];
     let is_contested = |list: &[u8], old: &BTreeSet<usize>| {
+        let edits = sides.each_ref().map(|(touched, after)| {
+            let length = after.get(list).map_or(0, BTreeSet::len);
+            Some(ListEdit::of(touched.get(list)?, old.len(), length))
+        });
         let is_list = old.iter().copied().eq(0..old.len());
-        let [ours, theirs] = [&ours, &theirs].map(|it| it.get(list).map_or(0, BTreeSet::len));
-        let shrinks = ours.min(theirs) < old.len();
-        let both_grow = ours.min(theirs) > old.len();
-        is_list && changed.contains_key(list) && (shrinks || both_grow)
+        is_list
+            && matches!(
+                edits,
+                [Some(ListEdit::MayMove), Some(_)]
+                    | [Some(_), Some(ListEdit::MayMove)]
+                    | [Some(ListEdit::Appends), Some(ListEdit::Appends)]
+            )
     };
     let lists = indexes(keys(seen)).into_iter();
     let contested = lists.filter(|(list, old)| is_contested(list, old));

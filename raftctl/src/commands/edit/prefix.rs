@@ -4,10 +4,7 @@
 //! removed only when its changes are stored, or the user has emptied it.
 
 use bytes::Bytes;
-use common::{
-    Error, ErrorCode,
-    types::{Revision, ValueType},
-};
+use common::{Error, ErrorCode, types::Revision};
 use serde_json::json;
 
 use super::{
@@ -32,7 +29,7 @@ use crate::{
         shell::{option, word},
         text::{counted, quote},
     },
-    system::editor::{Draft, type_lost},
+    system::editor::Draft,
 };
 
 /// The end of the name of the file. It tells the editor the format.
@@ -195,13 +192,7 @@ impl Edit<'_> {
     async fn show(&self, plan: &Plan<'_>, now: &Settings) -> Result<bool, Failure> {
         let Invocation { output, prompt, .. } = self.invocation;
         replace::preview(plan, usize::MAX, output);
-        for (new, _) in &plan.puts {
-            if let Some((_, Some(old @ ValueType::Hash))) = now.shown.get(&new.key)
-                && new.value_type != Some(old)
-            {
-                output::warning(&format!("key {}: {}", excerpt(&new.key), type_lost(old)));
-            }
-        }
+        replace::warn_of_types(plan, &now.shown, output);
         // As in an import, even a script must confirm that nothing is left.
         let deletes_all = plan.puts.is_empty() && plan.deletes.len() == now.shown.entries.len();
         let asks = !plan.deletes.is_empty() && (deletes_all || prompt.is_interactive());

@@ -16,7 +16,7 @@ use super::{
     write::Import,
 };
 use crate::{
-    formats::{Batches, read::excerpt},
+    formats::Batches,
     output::{Failure, Output, Tally, warning},
 };
 
@@ -86,19 +86,16 @@ impl Writer<'_, '_> {
                     return Err(guard::conflict(message)
                         .with_hint("export the keys again, and repeat the rest of your edit"));
                 }
-                Err(error) if error.code() == ErrorCode::TooLarge => match &part[..] {
-                    [only] => {
-                        self.write_huge(only, error).await?;
-                        continue;
-                    }
-                    _ if std::mem::replace(&mut is_split, true) => halves(part),
-                    _ => {
+                Err(error) if error.code() == ErrorCode::TooLarge && part.len() > 1 => {
+                    if std::mem::replace(&mut is_split, true) {
+                        halves(part)
+                    } else {
                         warning(
                             "the changes do not fit into one transaction, so watchers may see a part of them",
                         );
                         batches(part, self.args.batch as usize)
                     }
-                },
+                }
                 // The check has counted on the room that the deletes make.
                 Err(error) if error.code() == ErrorCode::QuotaExceeded && may_delete_first => {
                     let deletes = parts.pop_back().filter(|last| last[0].new.is_none());
@@ -152,18 +149,6 @@ impl Writer<'_, '_> {
             true => vec![rest],
             false => halves(rest),
         })
-    }
-
-    /// Writes a value that exceeds even a put. An etcd namespace may take it, and so may a bitmap.
-    async fn write_huge(&mut self, change: &Change<'_>, error: Error) -> Result<(), Failure> {
-        let is_guarded = self.args.unless_changed_since.is_some();
-        let item = change.new.filter(|_| !is_guarded).ok_or(error)?;
-        self.import.write(vec![item.clone()]).await?;
-        warning(&format!(
-            "key {} is too large for a condition, so it may have replaced a concurrent write",
-            excerpt(change.key)
-        ));
-        Ok(())
     }
 }
 

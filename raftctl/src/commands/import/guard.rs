@@ -7,17 +7,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     Error, ErrorCode,
-    types::{Revision, WatchTarget},
+    types::{Lifetime, Revision, WatchTarget},
 };
 
-use super::{Invocation, plan::Plan};
+use super::{
+    Invocation,
+    plan::{Plan, Wanted},
+};
 use crate::{
-    connection::prefix::Prefix,
+    connection::prefix::{Prefix, State},
     formats::read::excerpt,
     output::{
-        Exit, Failure,
+        Exit, Failure, Output, Tally,
         shell::{option, word},
         text::counted,
+        warning,
     },
 };
 
@@ -73,6 +77,29 @@ pub(super) async fn check(
         message += &format!(" and {}", counted(others as u64, "other newer change"));
     }
     Err(conflict(message).with_hint(hint))
+}
+
+/// Lets the keys that exist keep their TTLs. A new TTL changes no revision, so it may be newer than the source.
+pub(super) fn keep_lifetimes(wanted: &mut Wanted, state: &State, output: &Output) {
+    let mut warnings = Tally::default();
+    for old in &state.entries {
+        let Some(new) = wanted.get_mut(&old.key) else {
+            continue;
+        };
+        let differs = match std::mem::replace(&mut new.lifetime, Lifetime::Default) {
+            Lifetime::Ttl(_) => old.ttl.is_none(),
+            Lifetime::Forever => old.ttl.is_some(),
+            _ => false,
+        };
+        if differs {
+            let key = excerpt(&old.key);
+            let text =
+                format!("key {key} keeps its expiry, which may be newer than that of the source");
+            output.verbose(&text);
+            warnings.add("expiry", &text);
+        }
+    }
+    warnings.lines().for_each(|line| warning(&line));
 }
 
 /// Creates the failure of the guard. Unlike a failed condition, `--quiet` does not hide it.

@@ -17,6 +17,7 @@ use super::{
 use crate::{
     connection::prefix::{MAX_BYTES, Prefix, State},
     formats::{Item, read::excerpt, write::tree::Node},
+    operations::types::kind::Type,
     output::{
         Exit, Failure, Output, Record, Table, Tally,
         text::{counted, escape, quote, size},
@@ -51,12 +52,16 @@ pub(super) async fn run(
         if reader.is_flat {
             plan::recognize_flat_export(&mut wanted, &state, &prefix.prefix);
         }
+        if args.unless_changed_since.is_some() {
+            guard::keep_lifetimes(&mut wanted, &state, output);
+        }
         let plan = Plan::new(wanted.clone(), &state);
         if let Some(since) = args.unless_changed_since {
             let check = guard::check(&plan, [since, state.revision], &prefix, invocation);
             patiently(check, reader, output).await?;
         }
         show(&plan, args, output)?;
+        warn_of_types(&plan, &state, output);
         let check = async {
             Check::start(client, args, reader.unit)
                 .await?
@@ -184,6 +189,26 @@ pub(crate) fn preview(plan: &Plan, limit: usize, output: &Output) {
     if let more @ 1.. = plan.changes().count() - records.len() {
         let more = counted(more as u64, "more change");
         output.note(&format!("--dry-run would show {more}"));
+    }
+}
+
+/// Warns of the first keys whose type changes. YAML makes that easy: `NO` is a boolean, and `1.10` a number.
+pub(crate) fn warn_of_types(plan: &Plan, state: &State, output: &Output) {
+    let mut changes = plan.puts.iter().filter_map(|(new, _)| {
+        let (old, old_type) = state.get(&new.key)?;
+        let change =
+            Type::of(&old.value, old_type).change_to(Type::of(&new.value, new.value_type))?;
+        Some(format!(
+            "the type of key {} changes {change}",
+            excerpt(&new.key)
+        ))
+    });
+    for text in changes.by_ref().take(MAX_SHOWN) {
+        output.caution(&text);
+    }
+    if let more @ 1.. = changes.count() {
+        let more = counted(more as u64, "more key");
+        output.caution(&format!("the type of {more} changes"));
     }
 }
 
