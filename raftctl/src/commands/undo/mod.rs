@@ -126,7 +126,7 @@ impl Args {
             _ if !is_confirmed => return Ok(()),
             (Some(Moment::Revision(0)), _) => (
                 "--yes needs a revision above 0",
-                "`raftctl history` lists the revisions",
+                "`raftctl history NS` lists the revisions",
             ),
             (Some(_), _) if named.is_some_and(Bytes::is_empty) => (
                 "--yes needs a key or prefix that is not empty",
