@@ -18,7 +18,7 @@ use crate::harness::{
 };
 
 /// A move of this many keys takes many transactions.
-const KEYS: u64 = 30_000;
+const KEYS: u64 = 8000;
 
 fn key(number: u64) -> String {
     format!("k/{number:05}")
@@ -44,21 +44,25 @@ async fn value(client: &Client, namespace: &str, key: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&entry.value).into_owned())
 }
 
-/// A command that is stopped after its first writes to the namespace `new`. It has read further keys by then.
+/// A command that is stopped after its second write to the namespace `new`. It has read further keys by then.
 struct Halfway(Child);
 
 impl Halfway {
-    async fn start(raftctl: &Raftctl, line: &str, client: &Client) -> Self {
-        let mut command = raftctl.command();
+    async fn start(cluster: &Cluster, line: &str, client: &Client) -> Self {
+        let mut command = Raftctl::new(&cluster.endpoints()).command();
         let command = command.args(line.split(' ')).stderr(Stdio::piped());
         let before = count(client, "new").await;
+        let members = |signal| cluster.members().iter().for_each(|it| it.signal(signal));
+        members(Signal::STOP);
         let halfway = Self(command.stdout(Stdio::null()).spawn().expect("raftctl"));
-        // It runs only in short turns, so that it cannot finish while this test waits for a core.
+        // It never runs together with the members. So a turn has at most one write, however long it takes.
         wait_for("the first keys arrive", async || {
+            members(Signal::STOP);
             halfway.signal(Signal::CONT);
-            std::thread::sleep(Duration::from_millis(2));
+            std::thread::sleep(Duration::from_millis(30));
             halfway.signal(Signal::STOP);
-            (count(client, "new").await > before).then_some(())
+            members(Signal::CONT);
+            (count(client, "new").await > before + 1000).then_some(())
         })
         .await;
         halfway
@@ -91,7 +95,7 @@ async fn a_move_loses_no_write_to_either_side() {
         .expect("put");
 
     let line = "mv default new --on-conflict overwrite";
-    let moving = Halfway::start(&raftctl, line, &client).await;
+    let moving = Halfway::start(&cluster, line, &client).await;
     let increment = Increment {
         namespace: "default".to_owned(),
         key: changed.clone().into(),
@@ -135,27 +139,22 @@ async fn a_move_loses_no_write_to_either_side() {
 
 #[tokio::test]
 async fn an_interrupted_move_can_be_undone() {
-    let (cluster, raftctl, _) = single().await;
+    let (cluster, raftctl, direct) = single().await;
     let client = cluster.client().await;
     fill(&raftctl);
-    let moving = Halfway::start(&raftctl, "mv default new", &client).await;
-    // Ctrl-C has an undo to offer only once a reply has arrived.
-    wait_for("a second batch arrives", async || {
-        moving.signal(Signal::CONT);
-        std::thread::sleep(Duration::from_millis(2));
-        moving.signal(Signal::STOP);
-        (count(&client, "new").await > 1000).then_some(())
-    })
-    .await;
+    let moving = Halfway::start(&cluster, "mv default new", &client).await;
     moving.signal(Signal::INT);
     let (code, stderr) = moving.finish();
     assert!(code == Some(130) && stderr.contains("interrupted: moved"));
-    let undos = Vec::from_iter(stderr.lines().filter_map(|it| it.split_once(": raftctl ")));
-    assert_eq!(undos.len(), 2, "{stderr}");
-    for (_, undo) in undos {
-        let run = raftctl.run(&Vec::from_iter(undo.split(' ').chain(["--yes"])));
-        assert_eq!(run.code, 0, "{run:?}");
-    }
+    let (_, undos) = stderr.trim().split_once(": raftctl ").expect("undo");
+    let (source, destination) = undos.split_once(" && raftctl ").expect("two sides");
+    let undo = |line: &str| raftctl.run(&Vec::from_iter(line.split(' ').chain(["--yes"])));
+    assert_eq!(undo(source).code, 0, "{stderr}");
+    // A rollback keeps a later write.
+    direct.put("new", key(0), "newer").await.expect("put");
+    assert_eq!(undo(destination).code, 4, "{stderr}");
+    let (unguarded, _) = destination.split_once(" --unless").expect("guard");
+    assert_eq!(undo(unguarded).code, 0, "{stderr}");
     assert_eq!(count(&client, "default").await, KEYS);
     assert_eq!(count(&client, "new").await, 0);
 }
@@ -172,7 +171,7 @@ async fn copies_and_moves_outlast_their_leader_without_a_history() {
             key(number)
         )
     };
-    let lines = String::from_iter((0..8000).map(line));
+    let lines = String::from_iter((0..10_000).map(line));
     let run = raftctl.run_with_input(lines.as_bytes(), &["-q", "import", "default"]);
     run.prints("");
     let all = |namespace, prefix| {
@@ -181,11 +180,11 @@ async fn copies_and_moves_outlast_their_leader_without_a_history() {
     };
     let expected = all("default", "k/");
     for (line, prefix, left) in [
-        ("cp default --prefix k/ new a/", "a/", 8000),
+        ("cp default --prefix k/ new a/", "a/", 10_000),
         ("mv default --prefix k/ new b/", "b/", 0),
     ] {
+        let running = Halfway::start(&cluster, line, &client).await;
         let leader = cluster.leader().await;
-        let running = Halfway::start(&raftctl, line, &client).await;
         cluster.member(leader).kill();
         let (code, stderr) = running.finish();
         assert_eq!(code, Some(0), "{stderr}");
@@ -220,5 +219,5 @@ async fn a_terminal_confirms_the_move_of_a_namespace_and_shows_its_progress() {
     terminal.expect("Continue?");
     terminal.press("y");
     let (shown, code) = terminal.finish();
-    assert!(code == 0 && shown.contains("/30,000 keys"), "{shown}");
+    assert!(code == 0 && shown.contains("/8,000 keys"), "{shown}");
 }

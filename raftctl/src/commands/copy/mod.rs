@@ -7,6 +7,8 @@ mod source;
 mod survey;
 mod undo;
 
+use std::{cell::OnceCell, collections::HashSet};
+
 use bytes::Bytes;
 use common::{
     Client, ErrorCode,
@@ -20,6 +22,7 @@ use self::{
     shapes::Shapes,
     source::{Event, Left},
     survey::Survey,
+    undo::Collections,
 };
 use super::{
     Invocation,
@@ -156,6 +159,8 @@ struct Job<'a> {
     impatient: Client,
     /// See [`Target::etcd`].
     etcd: Option<Revision>,
+    /// The keys with a lease that would be overwritten. The survey finds them.
+    leased: OnceCell<HashSet<Bytes>>,
     bar: ProgressBar,
 }
 
@@ -252,6 +257,7 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
         invocation,
         client: &client,
         impatient,
+        leased: OnceCell::new(),
         bar,
     };
     let survey = survey::run(&job).await;
@@ -309,10 +315,11 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let shapes = Shapes::look_out(survey, job).await;
     let left = Left::listed();
     let mut import = job.import(job.args.on_conflict);
+    let mut collections = Collections::default();
     let mut mover = Mover::new(job, &left, survey.revision);
     let work = async {
         match job.verb {
-            Verb::Copy => copy(&mut import, &left, job).await,
+            Verb::Copy => copy(&mut import, &mut collections, &left, job).await,
             Verb::Move => mover.run().await,
         }
     };
@@ -339,7 +346,13 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         Verb::Move => mover.progress(),
     };
     if progress.created_namespace {
-        typo::note_created(namespace, &job.impatient, output).await;
+        // A copy is often named after its source, and that is no typo.
+        match typo::similar_namespace(namespace, &job.impatient).await {
+            Some(similar) if similar != job.route.from.namespace => {
+                typo::note_created(namespace, &job.impatient, output).await;
+            }
+            _ => output.note(&format!("created namespace {namespace:?}")),
+        }
     }
     if is_complete {
         confirm(&progress, job)?;
@@ -361,7 +374,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         match job.verb {
             // After an error, even a quiet command says how to revert its part.
             _ if output.is_quiet() && is_complete => Vec::new(),
-            Verb::Copy => undo::of_copy(&import, survey, job).await,
+            Verb::Copy => undo::of_copy(&import, &collections, survey, job).await,
             Verb::Move => undo::of_move(&mover, survey, job).await,
         }
     };
@@ -389,11 +402,23 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     Err(explain(failure, &progress, &offers, job))
 }
 
-async fn copy(import: &mut Import<'_>, left: &Left, job: &Job<'_>) -> Result<(), Failure> {
+async fn copy(
+    import: &mut Import<'_>,
+    collections: &mut Collections,
+    left: &Left,
+    job: &Job<'_>,
+) -> Result<(), Failure> {
     let warn = |text: &str| job.bar.suspend(|| job.output().shortfall(text));
     let take = async |event| {
         match event {
-            Event::Batch(batch) => job.patiently(import.write(batch)).await?,
+            Event::Batch(batch) => {
+                let part = batch.first().filter(|item| item.is_part());
+                let (key, before) = (part.map(|item| item.key.clone()), import.imported);
+                job.patiently(import.write(batch)).await?;
+                if let Some(key) = key.filter(|_| import.imported > before) {
+                    collections.add(&key);
+                }
+            }
             Event::Complete(_) => {}
             Event::Abandoned => {
                 import.remains().iter().for_each(|text| warn(text));
@@ -435,6 +460,7 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
         client: &job.impatient,
         impatient: job.impatient.clone(),
         route: job.route.clone(),
+        leased: OnceCell::new(),
         bar: ProgressBar::hidden(),
         ..*job
     };

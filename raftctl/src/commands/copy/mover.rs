@@ -25,6 +25,7 @@ use super::{
     Job, Progress,
     source::{self, Event, Left},
     survey,
+    undo::Collections,
 };
 use crate::{
     commands::import::{OnConflict, place::Unit, write::Import},
@@ -62,8 +63,7 @@ pub(super) struct Mover<'a> {
     pub(super) first_revision: Option<Revision>,
     /// Whether the destination has seen more writes than keys.
     pub(super) has_drafts: bool,
-    /// The new name of a collection or a Bloom filter that may have moved.
-    pub(super) with_parts: Option<Bytes>,
+    pub(super) collections: Collections,
     /// Whether a key records the [shape](crate::formats::shape) of imported settings.
     pub(super) has_names: bool,
     progress: Progress,
@@ -88,7 +88,7 @@ impl<'a> Mover<'a> {
             has_runs: true,
             first_revision: None,
             has_drafts: false,
-            with_parts: None,
+            collections: Collections::default(),
             has_names: false,
             progress: Progress::default(),
         }
@@ -140,7 +140,7 @@ impl<'a> Mover<'a> {
                     self.write_draft(batch.remove(0)).await
                 }
                 Event::Batch(batch) => self.move_batch(batch).await,
-                Event::Complete(item) => self.move_draft(item).await,
+                Event::Complete(item) => self.move_draft(*item).await,
                 Event::Abandoned => Ok(self.discard_draft(self.job.client).await?),
             }
         };
@@ -230,8 +230,9 @@ impl<'a> Mover<'a> {
         self.progress.is_in_doubt = matches!(sent, Err(Error::OutcomeUnknown { .. }));
         if self.progress.is_in_doubt || matches!(sent, Ok(Some(_))) {
             let has_parts = |item: &&Item| item.origin.is_some_and(|it| it.has_parts);
-            let with_parts = items.iter().find(has_parts).map(|it| it.key.clone());
-            self.with_parts = self.with_parts.take().or(with_parts);
+            for item in items.iter().filter(has_parts) {
+                self.collections.add(&item.key);
+            }
             self.has_names |= items.iter().any(|item| is_names_key(&item.key));
         }
         let Some((revision, results)) = sent? else {

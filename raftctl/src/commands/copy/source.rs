@@ -2,7 +2,7 @@
 //!
 //! The next page is read while the batches are written, and only a few wait in between.
 
-use std::{cell::RefCell, future::pending, time::Duration};
+use std::{cell::RefCell, collections::HashSet, future::pending, time::Duration};
 
 use bytes::Bytes;
 use common::{
@@ -32,7 +32,7 @@ pub(super) enum Event {
     /// Keys that fit into a transaction, or one part of a collection or Bloom filter.
     Batch(Vec<Item>),
     /// All parts of this key have come.
-    Complete(Item),
+    Complete(Box<Item>),
     /// The parts of a collection end early. It comes again if it still exists.
     Abandoned,
 }
@@ -230,8 +230,11 @@ impl Source<'_> {
 
     /// Returns why a key must be left out, if it must.
     fn obstacle(&self, entry: &Entry) -> Option<&'static str> {
+        let is_owned = |all: &HashSet<_>| all.contains(&self.job.route.new_key(&entry.key));
         if self.job.is_move() && entry.lease.is_some() {
             Some("it has a lease, so a running program owns it")
+        } else if self.job.leased.get().is_some_and(is_owned) {
+            Some("its new name has a lease, so a running program owns it")
         } else if self.job.etcd.is_some() && (entry.ttl.is_some() || has_parts(entry)) {
             Some("an etcd namespace has no TTLs, collections or Bloom filters")
         } else {
@@ -318,7 +321,7 @@ impl Receiver for Source<'_> {
         }
         if !self.keys_only && has_parts(entry) {
             self.end_batch();
-            self.ready.push(Event::Complete(self.item(entry)));
+            self.ready.push(Event::Complete(self.item(entry).into()));
         }
         self.keys += 1;
         self.seen.leased += u64::from(entry.lease.is_some());

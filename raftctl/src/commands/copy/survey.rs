@@ -1,6 +1,8 @@
 //! Refuses what cannot work, before the first write. That takes a look at each key, unless none can be refused.
 //! A dry run lists the keys.
 
+use std::collections::HashSet;
+
 use bytes::Bytes;
 use common::{
     Error, ErrorCode, Rejection,
@@ -51,6 +53,9 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         is_vacant: is_vacant(job).await?,
         ..Survey::default()
     };
+    if job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant {
+        let _ = job.leased.set(job.patiently(leased(job)).await?);
+    }
     let rules = Rules {
         namespace: &route.to.namespace,
         on_conflict: job.args.on_conflict,
@@ -225,12 +230,38 @@ async fn is_vacant(job: &Job<'_>) -> Result<bool, Error> {
     match first(namespace, name, job).await {
         Ok(first) => Ok(first.is_none_or(|key| !job.route.is_prefix && key != name)),
         Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(true),
-        // The check of the keys has the better words for these.
-        Err(error) if matches!(error.code(), ErrorCode::Forbidden | ErrorCode::TooLarge) => {
-            Ok(false)
-        }
+        Err(error) if is_left_to_check(&error) => Ok(false),
         Err(error) => Err(error),
     }
+}
+
+/// Returns the keys of the destination that have a lease.
+async fn leased(job: &Job<'_>) -> Result<HashSet<Bytes>, Error> {
+    let mut list = List {
+        namespace: job.route.to.namespace.clone(),
+        prefix: job.route.to.name.clone(),
+        limit: u32::from(!job.route.is_prefix),
+        keys_only: true,
+        ..List::default()
+    };
+    let mut keys = HashSet::new();
+    loop {
+        let page = match job.client.read(list.clone(), Default::default()).await {
+            Err(error) if is_left_to_check(&error) => return Ok(keys),
+            page => page?,
+        };
+        let leased = page.entries.iter().filter(|entry| entry.lease.is_some());
+        keys.extend(leased.map(|entry| Bytes::copy_from_slice(&entry.key)));
+        list.page = page.next.filter(|_| job.route.is_prefix);
+        if list.page.is_none() {
+            return Ok(keys);
+        }
+    }
+}
+
+/// Whether the check of the keys has the better words for an error.
+fn is_left_to_check(error: &Error) -> bool {
+    matches!(error.code(), ErrorCode::Forbidden | ErrorCode::TooLarge)
 }
 
 /// Catches two words that were meant as two keys, or as a namespace and a key.

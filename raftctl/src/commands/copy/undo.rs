@@ -6,10 +6,10 @@
 use std::slice;
 
 use bytes::Bytes;
-use common::types::Revision;
+use common::types::{GetRevision, Revision, Txn, WatchTarget};
 
 use super::{
-    Job,
+    Job, Progress,
     mover::Mover,
     route::{Route, Side, operands},
     survey::Survey,
@@ -19,20 +19,67 @@ use crate::{
         import::{OnConflict, write::Import},
         undo::offer::{Extent, Offer, Written},
     },
-    output::shell::{option, word},
+    connection::folder,
+    formats::read::excerpt,
+    output::{
+        shell::{option, word},
+        text::grouped,
+    },
 };
 
-pub(super) async fn of_copy(import: &Import<'_>, survey: &Survey, job: &Job<'_>) -> Vec<Offer> {
+/// The most collections that a warning names.
+const NAMED_KEYS: usize = 10;
+
+/// The collections and Bloom filters that were written.
+#[derive(Default)]
+pub(super) struct Collections {
+    /// The new names of the first ones.
+    named: Vec<Bytes>,
+    count: u64,
+}
+
+impl Collections {
+    pub(super) fn add(&mut self, key: &Bytes) {
+        self.count += 1;
+        if self.named.len() < NAMED_KEYS {
+            self.named.push(key.clone());
+        }
+    }
+
+    /// Names the keys that an undo leaves in the destination.
+    fn warning(&self, job: &Job) -> Option<Offer> {
+        let mut keys = Vec::from_iter(self.named.iter().map(excerpt)).join(", ");
+        if let more @ 1.. = self.count - self.named.len() as u64 {
+            keys += &format!(" and {} more", grouped(more));
+        }
+        let namespace = &job.route.to.namespace;
+        (self.count > 0).then(|| {
+            Offer::Warning(format!(
+                "an undo removes no new collection or Bloom filter, so these stay in namespace {namespace:?} until you delete them: {keys}"
+            ))
+        })
+    }
+}
+
+pub(super) async fn of_copy(
+    import: &Import<'_>,
+    collections: &Collections,
+    survey: &Survey,
+    job: &Job<'_>,
+) -> Vec<Offer> {
     let Some(written) = import.written() else {
         return Vec::new();
     };
     let delete = command("del", &job.route.to, "", job);
     let opposite = format!("to delete the copy, and whatever else is there by then: {delete}");
-    if survey.is_vacant && import.has_parts {
+    if survey.is_vacant && collections.count > 0 {
         return vec![Offer::Command(opposite)];
     }
-    let offer = written.offer(&job.impatient, job.invocation).await;
-    or_else(offer, survey.is_vacant.then_some(opposite))
+    let last = last_revision(&Progress::of(import), job).await;
+    let offer = of_side(&job.route.to, (written.first, last), written.extent, job).await;
+    let mut offers = or_else(offer, survey.is_vacant.then_some(opposite));
+    offers.extend(collections.warning(job).filter(|_| job.route.is_prefix));
+    offers
 }
 
 pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -> Vec<Offer> {
@@ -44,7 +91,8 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
     let opposite = survey
         .is_vacant
         .then(|| format!("to move the keys back: {back}"));
-    match (&mover.with_parts, &opposite) {
+    let last = last_revision(&progress, job).await;
+    match (mover.collections.named.first(), &opposite) {
         (Some(_), Some(opposite)) => return vec![Offer::Command(opposite.clone())],
         (Some(key), None) if job.is_rename() || !route.is_prefix => {
             return of_renamed_parts(key, first, job).await;
@@ -60,26 +108,79 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
     if route.is_within_namespace() && (is_one || route.is_nested()) {
         let written = Written {
             namespace: &route.from.namespace,
-            keys: &[route.from.name.clone(), route.to.name.clone()],
+            keys: slice::from_ref(&route.from.name),
             first,
             extent: extent(2 * progress.keys),
         };
-        let offer = written.offer(&job.impatient, job.invocation).await;
-        return or_else(offer, opposite);
+        let both = WatchTarget::Prefix(common_folder(route));
+        let offer = written.guarded_offer(both, last, &job.impatient, job.invocation);
+        return or_else(offer.await, opposite);
     }
-    let restores = of_side(&route.from, first, extent(progress.keys), job).await;
-    let restores = restores.map(|offer| introduced("in the source", offer));
+    let restores = of_side(&route.from, (first, last), extent(progress.keys), job).await;
     // Without that undo, the one of the destination would delete the only copy.
-    if !matches!(restores, Some(Offer::Command(_))) {
-        return or_else(restores, opposite);
-    }
+    let Some(Offer::Command(restores)) = restores else {
+        let warning = restores.map(|it| Offer::Warning(format!("in the source, {}", it.text())));
+        return or_else(warning, opposite);
+    };
     let extent = match mover.has_drafts {
         true => Extent::Several(None),
         false => extent(progress.keys),
     };
-    let removes = of_side(&route.to, first, extent, job).await;
-    let removes = removes.map(|offer| introduced("then in the destination", offer));
-    restores.into_iter().chain(removes).collect()
+    let removes = of_side(&route.to, (first, last), extent, job).await;
+    let mut offers = chain(restores, removes, job);
+    offers.extend(mover.collections.warning(job));
+    offers
+}
+
+/// Joins the undos of both sides, so that the second runs only if the first has restored the source.
+fn chain(source: String, destination: Option<Offer>, job: &Job) -> Vec<Offer> {
+    let start = format!(": {} undo ", job.invocation.program);
+    let split = |text: &str| {
+        let (clause, command) = text.split_at(text.find(&start)?);
+        Some((clause.to_owned(), command.strip_prefix(": ")?.to_owned()))
+    };
+    let other = destination.as_ref().map(Offer::text);
+    let Some(((clause, restore), (other_clause, remove))) =
+        split(&source).zip(other.and_then(split))
+    else {
+        let warning = other.map(|text| Offer::Warning(format!("in the destination, {text}")));
+        let restores = Offer::Command(format!("in the source, {source}"));
+        return [restores].into_iter().chain(warning).collect();
+    };
+    let clause = match clause == other_clause {
+        true => clause,
+        false => format!("in the source, {clause}; in the destination, {other_clause}"),
+    };
+    vec![Offer::Command(format!("{clause}: {restore} && {remove}"))]
+}
+
+/// Returns a prefix that covers both sides within a namespace.
+fn common_folder(
+    Route {
+        from,
+        to,
+        is_prefix,
+    }: &Route,
+) -> Bytes {
+    let pairs = from.name.iter().zip(&to.name);
+    let shared = from.name.slice(..pairs.take_while(|(a, b)| a == b).count());
+    if *is_prefix && (shared == from.name || shared == to.name) {
+        return shared;
+    }
+    let end = shared.iter().rposition(folder::is_separator);
+    shared.slice(..end.map_or(0, |at| at + 1))
+}
+
+/// Returns a revision that is not before the last write of the command.
+async fn last_revision(progress: &Progress, job: &Job<'_>) -> Revision {
+    // A transaction that is still on its way precedes this empty one.
+    if progress.is_in_doubt
+        && let Ok(reply) = job.impatient.write(Txn::default()).await
+    {
+        return reply.revision;
+    }
+    let current = job.impatient.read(GetRevision, Default::default()).await;
+    current.ok().or(progress.revision).unwrap_or_default()
 }
 
 /// Returns the steps that revert the move of collections into a destination with other keys. `key` is one of them.
@@ -107,7 +208,7 @@ async fn of_renamed_parts(key: &Bytes, first: Revision, job: &Job<'_>) -> Vec<Of
     let rollbacks = sides.iter().map(|side| command("undo", side, &before, job));
     offers.push(match is_kept {
         true => Offer::Command(format!(
-            "then, to revert the rest and any changes of other clients since it began, try: {}",
+            "then, to revert the rest and all changes of other clients until then, try: {}",
             Vec::from_iter(rollbacks).join(" && ")
         )),
         false => Offer::Warning("the rest cannot be undone: the history lacks it".to_owned()),
@@ -125,14 +226,25 @@ fn command(name: &str, side: &Side, options: &str, job: &Job) -> String {
     format!("{program} {name} {namespace}{options}{keys}")
 }
 
-async fn of_side(side: &Side, first: Revision, extent: Extent, job: &Job<'_>) -> Option<Offer> {
+async fn of_side(
+    side: &Side,
+    (first, last): (Revision, Revision),
+    extent: Extent,
+    job: &Job<'_>,
+) -> Option<Offer> {
     let written = Written {
         namespace: &side.namespace,
         keys: slice::from_ref(&side.name),
         first,
         extent,
     };
-    written.offer(&job.impatient, job.invocation).await
+    let target = match job.route.is_prefix {
+        true => WatchTarget::Prefix(side.name.clone()),
+        false => WatchTarget::Key(side.name.clone()),
+    };
+    written
+        .guarded_offer(target, last, &job.impatient, job.invocation)
+        .await
 }
 
 /// Adds the opposite command, unless an undo can be promised.
@@ -140,13 +252,4 @@ fn or_else(offer: Option<Offer>, opposite: Option<String>) -> Vec<Offer> {
     let is_promised = matches!(offer, Some(Offer::Command(_)));
     let opposite = opposite.filter(|_| !is_promised).map(Offer::Command);
     offer.into_iter().chain(opposite).collect()
-}
-
-/// Says which side of a move an offer is for.
-fn introduced(place: &str, offer: Offer) -> Offer {
-    let text = format!("{place}, {}", offer.text());
-    match offer {
-        Offer::Command(_) => Offer::Command(text),
-        Offer::Warning(_) | Offer::NoHistory => Offer::Warning(text),
-    }
 }

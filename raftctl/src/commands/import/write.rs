@@ -76,7 +76,7 @@ pub(crate) struct Import<'a> {
     /// The lowest and the highest key that may have been written.
     bounds: Option<[Bytes; 2]>,
     /// Whether a key may have taken several changes.
-    pub(crate) has_parts: bool,
+    has_parts: bool,
 }
 
 /// What a key that takes several writes leaves behind if the import ends now.

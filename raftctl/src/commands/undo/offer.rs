@@ -73,12 +73,26 @@ impl Written<'_> {
     pub(crate) async fn offer(&self, client: &Client, invocation: &Invocation) -> Option<Offer> {
         // The prefix lets the command work with a token that is restricted to it.
         let scope = Scope::new(self.namespace, None, Some(&common_prefix(self.keys)));
-        self.check(scope, client, invocation).await
+        self.check(scope, None, client, invocation).await
+    }
+
+    /// Returns how to revert it within a key or prefix. A rollback fails if a key is written after revision `last`.
+    pub(crate) async fn guarded_offer(
+        &self,
+        target: WatchTarget,
+        last: Revision,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Option<Offer> {
+        let namespace = self.namespace;
+        let scope = Scope { namespace, target };
+        self.check(scope, Some(last), client, invocation).await
     }
 
     async fn check(
         &self,
         scope: Scope<'_>,
+        last: Option<Revision>,
         client: &Client,
         invocation: &Invocation,
     ) -> Option<Offer> {
@@ -90,7 +104,9 @@ impl Written<'_> {
             ),
             Extent::Several(_) => {
                 let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
-                (Changes::After(before.into()), format!("--to {before}"))
+                let guard = last.map(|last| format!(" --unless-changed-since {last}"));
+                let options = format!("--to {before}{}", guard.unwrap_or_default());
+                (Changes::After(before.into()), options)
             }
         };
         let command = scope.command(&invocation.program, "undo", &options);
@@ -253,7 +269,7 @@ pub(super) async fn revert(
         first: revision,
         extent: Extent::One,
     };
-    match written.check(scope, client, invocation).await {
+    match written.check(scope, None, client, invocation).await {
         None | Some(Offer::NoHistory) => {}
         Some(offer) => offer.print(&invocation.output),
     }
