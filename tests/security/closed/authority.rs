@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use common::{Client, ClientConfig, token::Token, transport::Credentials, types::ProblemCode};
 
-use super::{invite, local};
+use super::{invite, local, wait_for_voters};
 use crate::harness::{
     background::BackgroundClient,
     cluster::{Access, Cluster, Member, Raftctl, daemon, finish, wait_for},
@@ -123,4 +123,23 @@ async fn an_open_cluster_reports_a_ca_and_is_secured_by_a_restore() {
     let get = ["get", "default", "k"];
     cluster.raftctl(2).run(&get).prints("v");
     assert_eq!(Raftctl::new(cluster.address(2)).run(&get).code, 8);
+}
+
+#[tokio::test]
+async fn an_open_cluster_of_one_is_secured_by_a_ca_and_grows() {
+    let mut cluster = Cluster::single(&[]).await;
+    // A new member receives this log in several parts, and the first names no key of the leader.
+    let space = cluster.client().await.namespace("default");
+    for _ in 0..10 {
+        space.put("large", vec![1; 1_000_000]).await.expect("put");
+    }
+    cluster.member(0).kill();
+    cluster.close();
+    let mut cluster = cluster.started().await;
+    assert_eq!(Raftctl::new(cluster.address(0)).run(&["ls"]).code, 8);
+    let second = cluster.add(&["--join", cluster.members()[0].peer().to_owned().as_str()]);
+    cluster.member(second).start();
+    wait_for_voters(&cluster, 2).await;
+    assert_eq!(local(&cluster, 1, &["put", "default", "k", "v"]).code, 0);
+    cluster.assert_replicas_equal("default").await;
 }

@@ -37,7 +37,8 @@ impl Keyring {
             .membership_config
             .get_node(&id)
         {
-            Some(info) => info.key,
+            // The log of a cluster that was secured later begins with memberships without keys.
+            Some(info) => info.key.or_else(|| self.new_keys.lock().get(&id).copied()),
             None if self.consensus.applied_members().removed(id) => None,
             None => self.new_keys.lock().get(&id).copied(),
         }

@@ -195,10 +195,16 @@ impl Lookout {
         let members = self.consensus.effective_members();
         let client = &self.consensus.settings().client_address;
         let peer = &self.consensus.settings().peer_address;
-        let outdated = members.get(&self.consensus.node_id()).is_some_and(|known| {
+        let id = self.consensus.node_id();
+        // A cluster of one that was secured later lacks the key of its member. Only a leader can add its own key, and
+        // the effective members hide that it is missing.
+        let stored = self.consensus.server_state().membership_config;
+        let stored_key = stored.get_node(&id).and_then(|info| info.key);
+        let lacks_key =
+            self.consensus.leads() && stored_key != self.consensus.keys().map(Keys::key);
+        let outdated = members.get(&id).is_some_and(|known| {
             known.incarnation == self.consensus.id().incarnation
-                && ((&known.client_address, &known.peer_address) != (client, peer)
-                    || known.key != self.consensus.keys().map(Keys::key))
+                && ((&known.client_address, &known.peer_address) != (client, peer) || lacks_key)
         });
         if !outdated {
             return true;
