@@ -87,7 +87,7 @@ async fn metrics_count_namespaces_and_their_content() {
     let cluster = Cluster::single(&[]).await;
     for command in [
         "ns create shop --max-keys 5",
-        "put shop k value",
+        "put -q shop k value",
         "put default k v",
         "lease grant 1h",
     ] {

@@ -21,6 +21,9 @@ pub(crate) struct Args {
     /// Count only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,
+    /// The same as PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix", allow_hyphen_values = true, value_parser = bytes())]
+    prefix_option: Option<Bytes>,
     #[command(flatten)]
     past: PastArgs,
     #[command(flatten)]
@@ -29,20 +32,21 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let consistency = args.read.consistency()?;
+    let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());
     let mut client = invocation.connect().await?;
     // A stale read must work without a leader.
-    if args.prefix.is_some() && !consistency.is_stale() {
+    if prefix.is_some() && !consistency.is_stale() {
         client = invocation.for_many_keys(&client).await?;
     }
     let space = client.namespace(&args.namespace);
     let mut count = space
-        .count(args.prefix.clone().unwrap_or_default())
+        .count(prefix.cloned().unwrap_or_default())
         .consistency(consistency);
     if let Some(moment) = args.past.moment() {
         count = count.at(moment);
     }
     let reply = count.reply().await?;
-    if let (0, Some(prefix)) = (reply.count, &args.prefix) {
+    if let (0, Some(prefix)) = (reply.count, prefix) {
         typo::note_pattern(&args.namespace, prefix, &invocation.output);
     }
     let record = Record::new()

@@ -35,7 +35,7 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
                     Failure::usage(
                         message,
                         "give the --data-dir of a secured cluster's member that has been started, as \
-                         --local=DIR, and run raftctl as the same user",
+                         --local=DIR, and run raftctl as the same user; for an open cluster, omit --local",
                     )
                 });
                 continue;

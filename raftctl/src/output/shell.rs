@@ -26,7 +26,7 @@ pub(crate) fn option(name: &str, value: impl AsRef<[u8]>) -> String {
 }
 
 /// Adds the options that choose a cluster to each `` `raftctl …` `` of an advice. Without them, the command would
-/// reach another cluster, or none.
+/// reach another cluster, or none. A command for an admin stays as it is, because the options may name the user's token.
 pub(super) fn with_access(advice: &str, access: &str) -> String {
     const START: &str = "`raftctl ";
     let mut parts = advice.split(START);
@@ -37,7 +37,7 @@ pub(super) fn with_access(advice: &str, access: &str) -> String {
         let needs_no_cluster = ["help", "login", "context", "completion"].contains(&name)
             || command.ends_with("--help");
         // A command that starts with an option has chosen its cluster.
-        match needs_no_cluster || name.starts_with('-') {
+        match needs_no_cluster || name.starts_with('-') || text.contains("an admin can") {
             true => text += &format!("{START}{part}"),
             false => text += &format!("`raftctl{access} {part}"),
         }
@@ -82,6 +82,7 @@ mod tests {
             "`raftctl -e b:1 ns ls`",
             "`raftctl login HOST:PORT`",
             "`raftctl txn --help`",
+            "an admin can add it with `raftctl user set dev --add admin`",
         ] {
             assert_eq!(with_access(unchanged, " -e a:1"), unchanged);
         }

@@ -35,7 +35,10 @@ use crate::{
 // Each paragraph is one line, so that clap can wrap it.
 pub(super) const INIT_DETAILS: &str = "\
 Run it on one machine. It prints the command that starts the member, with the settings that you give. Then \
-`raftctl members invite` prints the command for each other machine.";
+`raftctl members invite` prints the command for each other machine.
+
+The cluster is secured, with TLS and tokens, if other machines can reach it. On a loopback address it is open, \
+unless you start it with --ca.";
 
 pub(super) const CA_DETAILS: &str = "\
 Copy the file to each member of --peers and start it with --ca FILE. Keep the file secret: with it, anybody can \

@@ -347,6 +347,12 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
                  the port for clients also speaks Redis, etcd and HTTP\n"
             );
             print_nonblocking(&mut stdout, &text);
+            // It comes last, because a script may count the lines above.
+            if !closed {
+                let text =
+                    "the cluster is open: clients need no token; for TLS and tokens, see --ca\n";
+                print_nonblocking(&mut stdout, text);
+            }
         }
     });
     node.run(shutdown).await

@@ -269,7 +269,7 @@ async fn without_settings_it_starts_a_single_member_and_prints_the_next_command(
     let _killed = Killed(child);
     let message = wait_for("the startup message", async || {
         let message = fs::read_to_string(&output).expect("output");
-        (message.matches('\n').count() >= 5).then_some(message)
+        (message.matches('\n').count() >= 6).then_some(message)
     })
     .await;
     let lines: Vec<&str> = message.lines().collect();
@@ -290,6 +290,7 @@ async fn without_settings_it_starts_a_single_member_and_prints_the_next_command(
         format!("dashboard: raftctl --endpoints {client} tui")
     );
     assert!(lines[4].contains("Redis, etcd and HTTP"), "{message}");
+    assert!(lines[5].starts_with("the cluster is open"), "{message}");
     let mode = fs::metadata(&data).expect("directory").permissions().mode();
     assert_eq!(mode & 0o777, 0o700);
 

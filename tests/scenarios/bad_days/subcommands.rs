@@ -43,6 +43,8 @@ const SEVERAL_REQUESTS: &[(&str, &str, Option<&str>)] = &[
     ("register", "tiny a:service too-long -- true", None),
     ("del", "shop --prefix a:gone", None),
     ("undo", "shop --prefix a:gone", None),
+    ("cp", "shop --prefix a: load a:", Some("copied")),
+    ("mv", "shop a:small tiny a:small", Some("moved")),
     ("bench put", BENCH, Some("keys of the benchmark")),
     ("bench get", BENCH, Some("keys of the benchmark")),
     ("bench mixed", BENCH, Some("keys of the benchmark")),

@@ -138,7 +138,7 @@ pub(crate) struct SettingsArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_value: Option<Change<u64>>,
     /// TTL of keys that are written without one, such as 10m, or none
-    #[arg(long, value_name = "DURATION", value_parser = parse_default_ttl)]
+    #[arg(long, alias = "ttl", value_name = "DURATION", value_parser = parse_default_ttl)]
     default_ttl: Option<Change<Duration>>,
     #[command(flatten)]
     history: HistoryArgs,

@@ -22,7 +22,10 @@ use super::{
 };
 use crate::{
     formats::shape::is_empty_container,
-    output::{shell::word, text::quote},
+    output::{
+        shell::{option, word},
+        text::quote,
+    },
 };
 
 /// The number of keys of a write that are checked.
@@ -33,6 +36,11 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A longer value is not repeated in a command.
 const MAX_SHOWN: usize = 40;
+
+/// Returns the folder above a path. Only there does a document show the path as a list.
+fn parent(path: &str) -> &str {
+    &path[..path.rfind('/').map_or(0, |slash| slash + 1)]
+}
 
 /// What a write has done to a key.
 #[derive(Clone, Debug)]
@@ -325,8 +333,12 @@ impl Place {
     ) -> Notice {
         let effect = match &reshaped {
             Reshaped::ListToMap(path) => format!(
-                "the list {} is now a map, because its keys no longer count from 0 without a gap",
-                quote(path)
+                "the list {} is now a map, because its keys no longer count from 0 without a gap \
+                 (`{} edit {}{}` adds and removes elements without gaps)",
+                quote(path),
+                self.program,
+                word(&self.namespace),
+                option("prefix", parent(path))
             ),
             Reshaped::MapToList(path) => format!("the map {} is now a list", quote(path)),
             Reshaped::Vanished(path, container) => {
