@@ -147,7 +147,7 @@ async fn an_interrupted_move_can_be_undone() {
     let (code, stderr) = moving.finish();
     assert!(code == Some(130) && stderr.contains("interrupted: moved"));
     let (_, undos) = stderr.trim().split_once(": raftctl ").expect("undo");
-    let (source, destination) = undos.split_once(" && raftctl ").expect("two sides");
+    let (source, destination) = undos.split_once(" && raftctl --yes ").expect("two sides");
     let undo = |line: &str| raftctl.run(&Vec::from_iter(line.split(' ').chain(["--yes"])));
     assert_eq!(undo(source).code, 0, "{stderr}");
     // A rollback keeps a later write.

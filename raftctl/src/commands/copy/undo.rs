@@ -133,11 +133,14 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
 }
 
 /// Joins the undos of both sides, so that the second runs only if the first has restored the source.
+///
+/// Only the first asks. The Enter after its answer would decline a second question, and leave the keys on both sides.
 fn chain(source: String, destination: Option<Offer>, job: &Job) -> Vec<Offer> {
-    let start = format!(": {} undo ", job.invocation.program);
+    let program = &job.invocation.program;
+    let start = format!(": {program} undo ");
     let split = |text: &str| {
-        let (clause, command) = text.split_at(text.find(&start)?);
-        Some((clause.to_owned(), command.strip_prefix(": ")?.to_owned()))
+        let (clause, arguments) = text.split_once(&start)?;
+        Some((clause.to_owned(), arguments.to_owned()))
     };
     let other = destination.as_ref().map(Offer::text);
     let Some(((clause, restore), (other_clause, remove))) =
@@ -151,7 +154,8 @@ fn chain(source: String, destination: Option<Offer>, job: &Job) -> Vec<Offer> {
         true => clause,
         false => format!("in the source, {clause}; in the destination, {other_clause}"),
     };
-    vec![Offer::Command(format!("{clause}: {restore} && {remove}"))]
+    let both = format!("{program} undo {restore} && {program} --yes undo {remove}");
+    vec![Offer::Command(format!("{clause}: {both}"))]
 }
 
 /// Returns a prefix that covers both sides within a namespace.
