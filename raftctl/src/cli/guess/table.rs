@@ -50,6 +50,7 @@ const SWITCH: &str = "`raftctl context use NAME` switches to another cluster; `r
 const NAMESPACE: &str =
     "the namespace is the first argument of a command, as in `raftctl get NS KEY`";
 const WATCH: &str = "`raftctl watch NS PREFIX` prints changes as they happen";
+const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
 const CREATE: &str = "`raftctl ns create NS` creates a namespace";
 
 /// A pattern, and its tip.
@@ -110,7 +111,9 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("member|members|node del|delete ...", "`raftctl members remove MEMBER` removes a member"),
     ("join|invite ...", "`raftctl members invite` prints the command that starts a new member"),
     ("member|node|nodes|operator|leave|force-leave ...", "`raftctl members --help` shows how to add, replace and remove members"),
-    ("move-leader|failover|step-down|drain ...", "`raftctl leader transfer MEMBER` makes another member the leader"),
+    ("move-leader|failover|step-down|drain ...", TRANSFER),
+    ("leader _", TRANSFER),
+    ("leader move|set _", TRANSFER),
     ("alarm|alarms|doctor ...", "`raftctl health` lists the problems with their remedies"),
     ("compact|compaction|defrag ...", "members compact their logs on their own; `raftctl snapshot trigger` does it now"),
     ("check|benchmark ...", "`raftctl health` checks the cluster; `raftctl bench --help` shows how to measure it"),

@@ -45,6 +45,7 @@ fn other_guesses_get_a_tip() {
         ("rename ns a/ b/ --prefix", "mv NS --prefix P"),
         ("mv ns a b --force", "--on-conflict overwrite"),
         ("ns rename a b", "mv NS TO_NS"),
+        ("leader n2", "leader transfer MEMBER"),
         ("ns creat a", "'create'"),
     ] {
         let hint = usage_failure(&parse(guess).unwrap_err()).hint().unwrap();
