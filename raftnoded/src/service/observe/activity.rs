@@ -271,9 +271,11 @@ fn line(entry: EntryInfo) -> LogLine {
     let (operation, (namespace, key)) = match &decoded {
         Ok(command) => {
             let mut label = rules::of_command(command).activity();
-            // Every write of a Redis client is a run, so its first step says more.
-            if let Place::Steps([first, ..]) = label.place {
-                label = rules::of_step(first).activity();
+            // Every write of a Redis client is a run, so a step says more: the first that writes.
+            if let Place::Steps(steps) = label.place {
+                let labels = || steps.iter().map(|step| rules::of_step(step).activity());
+                let written = labels().find(|it| is_write(it.kind));
+                label = written.or_else(|| labels().next()).unwrap_or(label);
             }
             (label.name, label.place.first())
         }
@@ -355,7 +357,10 @@ mod tests {
             ..Txn::default()
         };
         let run = Command::Run(common::protocol::Run {
-            steps: vec![Step::Put(Put::new("n", "k", secret))],
+            steps: vec![
+                Step::Get(Get::new("n", "read")),
+                Step::Put(Put::new("n", "k", secret)),
+            ],
             ..Default::default()
         });
         let commands = [Put::new("n", "k", secret).into(), txn.into(), run];
