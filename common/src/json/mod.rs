@@ -12,6 +12,7 @@ mod collection;
 mod diff;
 mod entry;
 pub mod export;
+mod fields;
 mod group;
 mod history;
 mod lease;
@@ -37,6 +38,8 @@ pub use bloom::Bloom;
 pub use collection::{Collection, DescribedEntry, Element};
 pub use diff::{DiffEntry, Difference};
 pub use entry::{Entry, EntryState, Staleness};
+#[doc(hidden)]
+pub use fields::Fields;
 pub use history::{
     Author, Available, DeletePreview, History, HistoryFailure, LargeChange, PastChange, Undone,
     UndoneKey,

@@ -135,6 +135,8 @@ features! {
         RefusalCodes,
         /// A schedule of backups can keep the log.
         KeptLogs,
+        /// The leader runs `DBSIZE` and `KEYS` of a Redis transaction as procedures.
+        ListingProcedures,
     }
 }
 

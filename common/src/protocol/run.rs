@@ -69,10 +69,12 @@ pub struct Script {
 impl Script {
     /// Returns the name of the command if the leader has its own code for it, and needs no Lua.
     pub fn procedure(&self) -> Option<&'static str> {
-        const NAMES: [&str; 7] = [
+        const NAMES: [&str; 9] = [
             "bitfield",
             "bitop",
             "copy",
+            "dbsize",
+            "keys",
             "randomkey",
             "setbit",
             "sort",
@@ -85,9 +87,10 @@ impl Script {
     }
 
     pub(super) fn feature(&self) -> Feature {
-        match self.procedure().is_some() {
-            true => Feature::Procedures,
-            false => Feature::Scripts,
+        match self.procedure() {
+            Some("dbsize" | "keys") => Feature::ListingProcedures,
+            Some(_) => Feature::Procedures,
+            None => Feature::Scripts,
         }
     }
 }

@@ -15,7 +15,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     protocol::{CacheInfo, Command, NoteReads, Outcome, Query, QueryReply, Step, StepResult},
-    types::{Operation, TxnResult},
+    types::{Get, Operation, TxnResult},
 };
 use foldhash::HashSet;
 use futures::future::join_all;
@@ -141,9 +141,15 @@ pub(super) struct CacheReads {
 /// A namespace, a key, and whether the key was found, if the reply tells that.
 type KeyRead<'a> = (&'a str, &'a Bytes, Option<bool>);
 
+/// Returns whether a read only asks about a key, as EXISTS, TTL and MEMORY USAGE do. That is no use.
+fn is_inspection(get: &Get) -> bool {
+    matches!(&get.items[..], [item] if item.is_empty())
+}
+
 /// Returns the read of a step, if it is one.
 fn of_step<'a>(step: &'a Step, result: Option<&StepResult>) -> Option<KeyRead<'a>> {
     match (step, result) {
+        (Step::Get(get), _) if is_inspection(get) => None,
         (Step::Get(get), Some(StepResult::Entry(entry))) => {
             Some((&get.namespace, &get.key, Some(entry.is_some())))
         }
@@ -153,14 +159,12 @@ fn of_step<'a>(step: &'a Step, result: Option<&StepResult>) -> Option<KeyRead<'a
     }
 }
 
-/// Returns the reads of steps. Tools ask for the type or the TTL of every key, so that is no use.
+/// Returns the reads of steps. A read that follows the question for a type is no use, because tools inspect keys in
+/// that way.
 fn of_steps<'a>(steps: &'a [Step], results: &'a [StepResult]) -> impl Iterator<Item = KeyRead<'a>> {
     let ran = steps.iter().zip(results).enumerate();
     ran.filter_map(|(at, (step, result))| {
-        of_step(step, Some(result)).filter(|_| {
-            !matches!(steps[..at], [.., Step::GetType(_)])
-                && !matches!(steps.get(at + 1), Some(Step::GetDate(_)))
-        })
+        of_step(step, Some(result)).filter(|_| !matches!(steps[..at], [.., Step::GetType(_)]))
     })
 }
 
@@ -176,6 +180,7 @@ impl CacheReads {
             }
             (Query::GetMany(many), QueryReply::Found(found)) => {
                 let all = many.keys.iter().zip(&found.entries);
+                let all = all.filter(|(get, _)| !is_inspection(get));
                 self.note(
                     replica,
                     all.map(|(get, it)| (&*get.namespace, &get.key, Some(it.is_some()))),

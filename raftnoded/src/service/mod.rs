@@ -30,6 +30,7 @@ mod follower;
 mod health;
 mod history;
 mod large_change;
+mod large_read;
 mod lifecycle;
 mod limits;
 mod observe;

@@ -18,7 +18,7 @@ const LONG: usize = 50_000;
 /// The error of a step that is over a limit.
 const TOO_MUCH: &str = "needs too many elements";
 
-/// The keys that the table uses. `heavy` and `fields` are larger than a reply.
+/// The keys that the table uses. `heavy` and `fields` are larger than a reply between members.
 fn data() -> Vec<Cmd> {
     let large = "v".repeat(LARGE);
     let mut commands = vec![with("SET large", [&large])];
@@ -98,7 +98,7 @@ fn messages() -> Vec<Row> {
 /// Consumer groups, and the commands that the leader runs like scripts.
 #[rustfmt::skip]
 fn groups_and_procedures() -> Vec<Row> {
-    let refused = |words: &str| one(words, [""; 0], Refusal("the limit is 8388608"));
+    let refused = |words: &str| one(words, [""; 0], Refusal("changed nothing"));
     let many = |words: &str| (0..1000).map(|number| command(&words.replace('#', &number.to_string()))).collect::<Vec<_>>();
     vec![
         row("xgroup", many("XGROUP CREATE stream g# 0"), Success),
@@ -133,9 +133,9 @@ pub(super) fn table() -> Vec<Row> {
         // Replies that are much larger than their commands.
         repeated("LINDEX heavy 5", 600),
         repeated("LRANGE heavy 0 6", 80),
-        refused("LRANGE heavy 0 -1"),
+        repeated("LRANGE heavy 0 -1", 10),
         refused("LPOP heavy 10"),
-        refused("HGETALL fields"),
+        repeated("HGETALL fields", 10),
         refused("SRANDMEMBER set -1000000000"),
         refused("ZRANDMEMBER zset -1000000000"),
         refused("HRANDFIELD fields -1000000000"),

@@ -77,7 +77,7 @@ async fn a_cache_makes_room_at_its_quota() {
     let mut http = Http::new(cluster.address(follower));
     for (path, line) in [
         ("/metrics", "raftnode_evicted_keys_total 50"),
-        ("/metrics", "raftnode_cache_misses_total 2"),
+        ("/metrics", "raftnode_cache_misses_total 1"),
         (
             "/metrics/namespaces",
             "raftnode_namespace_evicted_keys_total{namespace=\"cache\"} 50",
@@ -106,6 +106,34 @@ async fn a_cache_makes_room_at_its_quota() {
             .code,
         0
     );
+}
+
+#[tokio::test]
+async fn an_inspection_is_no_use() {
+    let cluster = Cluster::single(&[]).await;
+    let create = "-q ns create cache --max-keys 6 --evict";
+    cluster
+        .raftctl(0)
+        .run(&Vec::from_iter(create.split(' ')))
+        .prints("");
+    let mut client = Client::connect(cluster.address(0));
+    store(&mut client, "cache", 0..6, 1);
+    assert_eq!(
+        client.run("EXISTS 0; MEMORY USAGE 1; CLIENT NO-TOUCH ON; MGET 2 missing; MULTI; STRLEN 3; DEL x; EXEC"),
+        "1; 2; OK; [v nil]; OK; QUEUED; QUEUED; [1 0]"
+    );
+    assert!(client.run("CLIENT INFO").contains(" flags=T "));
+    // As in Redis, TOUCH always uses its keys.
+    client.run("TOUCH 4; CLIENT NO-TOUCH OFF; GET 5");
+    wait_for("the reads are reported", async || {
+        client
+            .run("INFO stats")
+            .contains("keyspace_hits:2")
+            .then_some(())
+    })
+    .await;
+    store(&mut client, "cache", 6..10, 1);
+    assert_eq!(client.run("KEYS *"), "[4 5 6 7 8 9]");
 }
 
 #[tokio::test]

@@ -50,7 +50,10 @@ assert three.hgetall("cart") == {"tea": "3", "milk": "1"}
 
 one.mset({f"user:{number}": number for number in range(100)})
 assert len(set(two.scan_iter("user:*"))) == 100
+size, keys = one.pipeline().dbsize().keys("user:*").execute()
+assert size > len(keys) == 100
 assert three.delete(*two.keys("user:*")) == 100
+assert (one.info()["arch_bits"], one.info()["cluster_enabled"]) == (64, 0)
 
 one.pfadd("visitors", "a", "b", "a")
 assert two.pfcount("visitors") == 2

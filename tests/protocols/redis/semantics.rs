@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::exchange;
 use crate::{
     harness::{
-        cluster::{Cluster, DEFAULT_TIMEOUT, client_of, free_port},
+        cluster::{Cluster, DEFAULT_TIMEOUT, client_of, free_port, wait_for},
         resp::{Client, command},
         wire::connect,
     },
@@ -52,6 +52,11 @@ async fn no_argument_is_ignored() {
         ("CONFIG GET DATABASES", "[databases 16]"),
         ("COMMAND LIST FILTERBY PATTERN FLUSH*", "[flushall flushdb]"),
         ("BF.ADD f a; MGET k f", "1; [v nil]"),
+        (
+            "MULTI; SET new v; DBSIZE; KEYS n*; EXEC",
+            "OK; QUEUED; QUEUED; QUEUED; [OK 4 [new]]",
+        ),
+        ("INFO cluster", "# Cluster\r\ncluster_enabled:0\r\n"),
         ("FLUSHDB ASYNC; DBSIZE", "OK; 0"),
     ] {
         assert_eq!(client.run(commands), replies, "{commands}");
@@ -66,6 +71,32 @@ async fn no_argument_is_ignored() {
 }
 
 simulated!(no_argument_is_ignored);
+
+#[tokio::test]
+async fn tools_see_the_load_and_the_libraries_of_clients() {
+    let cluster = Cluster::single(&[]).await;
+    let [mut tool, mut program] = [(); 2].map(|()| Client::connect(cluster.address(0)));
+    program.run("CLIENT SETINFO lib-name shop; CLIENT SETINFO lib-ver 1.2");
+    assert!(
+        tool.run("CLIENT LIST")
+            .contains(" lib-name=shop lib-ver=1.2\n")
+    );
+    let mut count = |name: &str| {
+        let info = tool.run("INFO stats") + &tool.run("INFO clients");
+        let line = info.lines().find_map(|it| it.strip_prefix(name));
+        line.expect(name).parse::<u64>().expect("number")
+    };
+    let before = count("total_commands_processed:");
+    program.run("PING; PING; PING");
+    assert_eq!(count("total_commands_processed:"), before + 5);
+    drop(program);
+    wait_for("the connection ends", async || {
+        (count("connected_clients:") == 1).then_some(())
+    })
+    .await;
+    assert_eq!(count("total_connections_received:"), 2);
+    assert!(count("total_commands_processed:") >= before + 11);
+}
 
 async fn an_expiry_in_the_past_hides_the_key_at_once() {
     let cluster = Cluster::single(&[]).await;

@@ -202,6 +202,31 @@ fn raw_replies(address: &str, commands: &str) -> String {
 }
 
 #[tokio::test]
+async fn a_sentinel_is_the_replica_for_the_connection_that_it_has_sent_there() {
+    let cluster = Cluster::start(&[]).await;
+    let address = cluster.address(0);
+    let mut earlier = Client::connect(address);
+    earlier.run("SET color blue");
+    let mut sentinel = Client::connect(address);
+    // A slow machine may miss the appointment.
+    wait_for("a new connection finds a replica", async || {
+        let named = sentinel.run("SENTINEL replicas shop");
+        assert!(earlier.run("ROLE").starts_with("[master "));
+        let replies = raw_replies(address, "INFO; ROLE; GET color");
+        let is_named = named.starts_with(&format!("[[name {address} "));
+        let expected = ["role:slave", "$5\r\nslave", "blue"];
+        (is_named && expected.iter().all(|it| replies.contains(it))).then_some(())
+    })
+    .await;
+    assert!(raw_replies(address, "INFO").contains("role:master"));
+    let checked = raw_replies(
+        address,
+        "SENTINEL MASTERS; INFO server; SENTINEL replicas shop",
+    );
+    assert!(checked.ends_with("*0\r\n+OK\r\n"), "{checked}");
+}
+
+#[tokio::test]
 async fn the_survivors_name_the_leader_for_a_client_that_asks_them_all() {
     let mut cluster = Cluster::start(&[]).await;
     let dead = cluster.follower().await;

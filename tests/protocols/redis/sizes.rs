@@ -1,7 +1,9 @@
 //! Ordinary work fits within the limits of a small member, and larger work within those of a large one.
 
+use hyper::Method;
+
 use crate::harness::{
-    cluster::{Cluster, wait_for},
+    cluster::{Cluster, Http, wait_for},
     resp::{Client, command, eval},
 };
 
@@ -68,6 +70,64 @@ async fn limits_grow_with_the_memory_of_the_smallest_voter() {
             .then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_client_and_a_script_read_more_than_a_reply_between_members_holds() {
+    let cluster = Cluster::start(&["--max-memory", "256MiB"]).await;
+    let mut client = Client::connect(cluster.address(cluster.follower().await));
+    let push = command("RPUSH jobs").arg(vec![0_u8; 1 << 20]).to_owned();
+    client.pipeline(&vec![push; 40]);
+    let mut read = |commands: &str| client.run(commands).replace("1048576 bytes", "#");
+    assert!(read("LRANGE jobs 0 -1").contains("too many elements"));
+    let twenty = format!("[{}]", ["#"; 20].join(" "));
+    // The later commands run after the read, and the earlier ones before it.
+    assert_eq!(
+        read(
+            "LTRIM jobs 0 19; LRANGE jobs 0 -1; LLEN jobs; CLIENT NO-TOUCH ON; LRANGE jobs 0 -1; LPOP jobs"
+        ),
+        format!("OK; {twenty}; 20; OK; {twenty}; #")
+    );
+    let script = eval("return #redis.call('LRANGE', 'jobs', 0, -1)");
+    assert_eq!(client.pipeline(&[script]), ["19"]);
+}
+
+#[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn stalled_readers_of_a_large_list_do_not_end_a_member() {
+    const MEMORY: u64 = 4 << 30;
+    let mut cluster = Cluster::prepare(1, &[]);
+    cluster.member(0).limit_memory(MEMORY);
+    let mut cluster = cluster.started().await;
+    if cluster.details(0).await.expect("details").max_memory_bytes < 2 << 30 {
+        return crate::harness::skip("this machine has less than 4 GiB");
+    }
+    let mut client = Client::connect(cluster.address(0));
+    let push = command("RPUSH jobs")
+        .arg(vec!["v".repeat(500); 1000])
+        .to_owned();
+    client.pipeline(&vec![push.clone(); 16]);
+    assert_eq!(client.run("COPY jobs copy; LLEN copy"), "1; 16000");
+    client.pipeline(&vec![push; 119]);
+    let mut readers = Vec::from_iter((0..50).map(|_| Client::connect(cluster.address(0))));
+    readers
+        .iter_mut()
+        .for_each(|it| it.send("LRANGE jobs 0 -1"));
+    let mut http = Http::new(cluster.address(0));
+    wait_for("stalled readers make room for others", async || {
+        assert_eq!(client.run("LLEN jobs"), "135000");
+        let metrics = http.send(Method::GET, "/metrics", &[], "").await.ok()?;
+        let metrics = String::from_utf8_lossy(metrics.body()).into_owned();
+        let evicted = metrics
+            .lines()
+            .find_map(|it| it.strip_prefix("raftnode_evicted_clients_total "))?;
+        (evicted.parse::<u64>().ok()? >= 6).then_some(())
+    })
+    .await;
+    let peak = cluster.member(0).peak_memory();
+    assert!(peak < MEMORY / 4, "the member took {peak} bytes");
+    drop(readers);
+    assert_eq!(client.run("LRANGE jobs 0 -1").len(), 135_000 * 501 + 1);
 }
 
 #[tokio::test]

@@ -107,6 +107,12 @@ pub const FIELDS_ALLOWANCE: usize = 64 * KIB;
 /// The maximum size of the entries in a page. A page has at least one entry.
 pub const PAGE_BYTES: usize = MIB;
 
+/// Returns the maximum size of a read whose result enters neither the log nor a frame: that of a script, or of a
+/// Redis client at this member.
+pub const fn max_local_reply(scale: Scale) -> u64 {
+    MAX_CHANGED * scale.get()
+}
+
 /// The maximum number of entries or elements in a page.
 pub const MAX_PAGE: usize = 10_000;
 
@@ -310,7 +316,7 @@ pub const MAX_COMPILE_TIME: Duration = Duration::from_secs(1);
 pub const MAX_JUMPS: usize = 10_000;
 
 // A script can hold each reply that it gets.
-const _: () = assert!(MAX_REPLY < ScriptLimits::SMALL.memory as u64);
+const _: () = assert!(max_local_reply(Scale::SMALL) < ScriptLimits::SMALL.memory as u64);
 
 // A log entry holds the writes and the reply of a script.
 const _: () = {

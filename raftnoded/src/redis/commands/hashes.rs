@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use common::{
     Rejection,
+    json::Fields,
     protocol::{Answer as Found, Lookup, Span, StepResult},
     types::{CollectionKind, Element, ValueChange},
 };
@@ -22,7 +23,7 @@ use super::{
 use crate::{
     limits::{MAX_COMMAND_BYTES, MAX_SAMPLE},
     redis::reply::WRONG_TYPE,
-    state_machine::{Fields, sample_positions},
+    state_machine::sample_positions,
 };
 
 /// Reads a hash. A JSON value comes whole, and is parsed here, so that other clients do not wait for that.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use common::{
     Rejection,
+    json::Fields,
     protocol::{ExpiringWrite, Step, StepResult},
     types::{
         CollectionKind, Condition, Delete, Entry, Get, Lifetime, Rename, Touch, TouchWhen,
@@ -14,12 +15,9 @@ use common::{
 
 use super::{
     Answer, MAX_OPTION_BYTES, OpenRun, Plan, Reply, Request, Results, distinct, get_all, inspect,
-    integer, option,
+    integer, option, visit,
 };
-use crate::{
-    redis::expiry::{Calendar, Unit},
-    state_machine::Fields,
-};
+use crate::redis::expiry::{Calendar, Unit};
 
 fn delete(namespace: &str, keys: Vec<Bytes>) -> Step {
     Step::Delete(Delete::new(namespace, keys))
@@ -35,9 +33,9 @@ pub(super) fn del(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     Ok(Box::new(deleted))
 }
 
-/// EXISTS and TOUCH. A key given twice counts twice.
-pub(super) fn exists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
-    let count = get_all(&request[1..], run, inspect)?;
+/// EXISTS, or TOUCH if the command uses the keys. A key given twice counts twice.
+pub(super) fn exists<const USES: bool>(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    let count = get_all(&request[1..], run, if USES { visit } else { inspect })?;
     Ok(Box::new(move |results| {
         let mut existing = 0;
         for _ in 0..count {

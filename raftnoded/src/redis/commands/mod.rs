@@ -165,6 +165,15 @@ pub(crate) enum Drafted {
 }
 
 impl Handler {
+    /// Returns the handler of the same command in a transaction.
+    pub(crate) fn in_transaction(self) -> Self {
+        match self {
+            // They must see the earlier commands, which only the leader can arrange.
+            Self::Unbatched(Alone::DbSize | Alone::Keys) => Self::Script,
+            other => other,
+        }
+    }
+
     /// Prepares a command in a namespace. A message counts its receivers in `hub`, and a script replies in `version`.
     pub(crate) fn draft(
         self,
@@ -190,7 +199,7 @@ impl Handler {
             Self::Session(command) => return Drafted::Session(command, request),
             Self::Unbatched(command) => return Drafted::Unbatched(command, request),
         };
-        Drafted::Steps(Draft { add, kind, request })
+        Drafted::Steps(Draft::new(add, kind, request))
     }
 }
 
@@ -345,10 +354,20 @@ fn get(namespace: &str, key: &Bytes) -> Step {
     Step::Get(Get::new(namespace, key.clone()))
 }
 
-/// Returns a step that reads a key, but does not join the blocks of a bitmap.
+/// Returns a step that asks about a key. A cache does not count that as a use.
 fn inspect(namespace: &str, key: &Bytes) -> Step {
+    get_with(Bytes::new(), namespace, key)
+}
+
+/// The same as a use of the key.
+fn visit(namespace: &str, key: &Bytes) -> Step {
+    get_with(Bytes::from_static(b"use"), namespace, key)
+}
+
+/// Returns a step that reads a key. With any item, it does not join the blocks of a bitmap.
+fn get_with(item: Bytes, namespace: &str, key: &Bytes) -> Step {
     Step::Get(Get {
-        items: vec![Bytes::new()],
+        items: vec![item],
         ..Get::new(namespace, key.clone())
     })
 }

@@ -123,7 +123,7 @@ impl Steps {
         let mut written = 0;
         for step in &self.steps[from..] {
             let checked = STEP_BYTES + limits.check_step(step)?;
-            if !matches!(step, Step::Get(_)) {
+            if !matches!(step, Step::Get(_) | Step::GetType(_)) {
                 written += checked;
             }
             sum += checked + namespace.len();
@@ -223,18 +223,30 @@ impl Add {
 #[derive(Clone)]
 pub(crate) struct Draft {
     pub(super) add: Add,
-    pub(super) kind: Kind,
+    kind: Kind,
     pub(super) request: Request,
+    /// Whether a cache counts its reads as uses.
+    touches: bool,
 }
 
 impl Draft {
+    pub(super) fn new(add: Add, kind: Kind, request: Request) -> Self {
+        Self {
+            add,
+            kind,
+            request,
+            touches: true,
+        }
+    }
+
     /// Returns a command that replies with the last id of a stream.
     pub(crate) fn last_id(key: Bytes) -> Self {
-        Self {
-            add: Add::Steps(streams::last_id),
-            kind: Kind::Plain,
-            request: vec![key],
-        }
+        Self::new(Add::Steps(streams::last_id), Kind::Plain, vec![key])
+    }
+
+    /// Keeps caches from counting its reads as uses, unless that is the purpose of the command.
+    pub(crate) fn avoid_touching(&mut self) {
+        self.touches = self.request[0].eq_ignore_ascii_case(b"touch");
     }
 
     pub(crate) fn argument(&mut self, position: usize) -> &mut Bytes {
@@ -267,8 +279,13 @@ impl Draft {
         };
         let before = steps.len();
         let answer = steps.add(namespace, limits, |steps| {
-            self.add
-                .run(self.request, &mut OpenRun { namespace, steps })
+            let answer = self
+                .add
+                .run(self.request, &mut OpenRun { namespace, steps })?;
+            Ok(match self.touches {
+                true => answer,
+                false => as_inspection(steps, before, answer),
+            })
         })?;
         Ok(Call {
             steps: steps.len() - before,
@@ -276,6 +293,30 @@ impl Draft {
             inline_bytes,
         })
     }
+}
+
+/// Asks for the type before each read from a position on, because a cache counts such a read as no use. Returns an
+/// answer that skips the types.
+fn as_inspection(steps: &mut Vec<Step>, from: usize, answer: Answer) -> Answer {
+    // A write uses its key anyway.
+    if !steps[from..].iter().all(Step::only_reads) {
+        return answer;
+    }
+    let mut is_added = Vec::new();
+    for step in steps.split_off(from) {
+        let question = match &step {
+            Step::Get(it) => Some(Get::new(&it.namespace, it.key.clone())),
+            Step::Lookup(it) => Some(Get::new(&it.namespace, it.key.clone())),
+            _ => None,
+        };
+        is_added.extend(question.iter().map(|_| true).chain([false]));
+        steps.extend(question.map(Step::GetType).into_iter().chain([step]));
+    }
+    Box::new(move |results| {
+        let all = results.0.drain(..is_added.len().min(results.0.len()));
+        let own = all.zip(is_added).filter(|(_, is_added)| !is_added);
+        answer(&mut Results(own.map(|(result, _)| result).collect()))
+    })
 }
 
 /// A command that waits for the results of its steps.

@@ -18,7 +18,7 @@ use crate::{
     state_machine::{Halt, Stage},
 };
 
-/// The maximum size of the keys that KEYS and DBSIZE scan in a script. The scan blocks all other writes.
+/// The maximum size of the keys that KEYS scans in a script. The scan blocks all other writes.
 const MAX_LISTED_BYTES: usize = 16 << 20;
 
 /// The size that a shorter key counts.
@@ -139,7 +139,11 @@ impl Host<'_, '_, '_> {
                 Reply::OK
             }
             ("keys", _) => Reply::Array(self.all_keys(Pattern::new(request[1].clone()))?),
-            ("dbsize", _) => Reply::count(self.all_keys(Pattern::all())?.len()),
+            ("dbsize", _) => {
+                let allowed = self.supervisor.check_listing(&self.namespace, &[]);
+                self.stage.require(allowed)?;
+                Reply::count(self.stage.count(&self.namespace)? as usize)
+            }
             ("scan", _) => {
                 let mut scan = Scan::parse(&request)?;
                 // A search for a forgotten cursor would block all other writes.

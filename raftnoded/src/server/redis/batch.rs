@@ -16,6 +16,7 @@
 //! | a command was cut before it changed anything | It runs again alone, so that all its steps see one state. |
 //! | a read is too large for one request | It runs in pages, which may see different states. |
 //! | a read returns more than [`MAX_COMMAND_BYTES`] | It gets an error, and the next commands still run. |
+//! | the read of a collection is too large | It [runs again](super::large_read) with a higher limit. |
 //! | a full cluster rejects a request | The command runs alone, because reads and deletes must still work. |
 //! | a removal is too large | It runs [in parts](super::shrink). Its work has ended the request, so the order holds. |
 //! | any other error | The command and all later ones with steps get it. |
@@ -35,7 +36,7 @@ use std::{collections::VecDeque, io, ops::Range};
 
 use common::{
     Rejection,
-    protocol::{Run, StepResult},
+    protocol::{Run, Step, StepResult},
     types::MAX_DELETE_BYTES,
 };
 use futures::future::join_all;
@@ -277,6 +278,15 @@ impl Connection<'_> {
                     (is_alone, work.window) = (true, Window::one());
                 }
                 Ok(true) if work.may_repeat(&command) => break None,
+                Ok(true) if self.needs_large_read(work, &command) => {
+                    // The later reads run again, so that none sees an older state.
+                    work.results.0.truncate(command.len() - 1);
+                    let step = work.steps[command.end - 1..command.end][0].clone();
+                    // Boxed to keep the connection's future small.
+                    let result = Box::pin(self.read_large(step)).await?;
+                    work.results.0.push_back(result);
+                    return Ok(None);
+                }
                 Ok(true) if command.len() == 1 && work.results.0.len() == 1 => {
                     let (step, result) = (&work.steps[command.clone()][0], &mut work.results.0[0]);
                     if let Some(part) = self.part_of(step, result) {
@@ -308,6 +318,16 @@ impl Connection<'_> {
             }
             Err(failed) => Err(failed),
         }
+    }
+
+    /// Returns whether the last step of the current command is a large read, and no later write has run.
+    fn needs_large_read(&self, work: &Work, command: &Range<usize>) -> bool {
+        let ran = &work.steps[command.start..command.start + work.results.0.len()];
+        let last = command.len().checked_sub(1);
+        last.is_some_and(|last| self.is_large_read(&ran[last], &work.results.0[last]))
+            // With other reads, the command would see two states.
+            && ran[..command.len() - 1].iter().all(|it| matches!(it, Step::GetType(_)))
+            && only_read(ran)
     }
 
     /// Makes the reply to a command from the next results.

@@ -141,6 +141,7 @@ impl<'a> Connection<'a> {
                 self.execute(requests, bytes).await?;
                 let settings = &self.session.settings;
                 self.visit.set_names(&settings.name, &settings.namespace);
+                self.link.usage.account().set_spared(settings.no_evict);
             }
             if let Some(Malformed(reason)) = malformed {
                 let error = Reply::error(format!("Protocol error: {reason}"));

@@ -128,6 +128,9 @@ impl Connection<'_> {
             // StackExchange.Redis goes on writing to a former master for as long as that confirms its role.
             self.await_leader().await?;
         }
+        if sections.has("Replication") {
+            self.session.settle_role();
+        }
         let blocked = self.server.lines.blocked();
         let text = commands::info(&self.session, &sections, &namespaces, blocked)?;
         Ok(Reply::text(text))

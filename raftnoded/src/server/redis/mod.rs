@@ -7,7 +7,7 @@
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
 //! - [`attend`]: withdraws the commands of a client that has left. [`shedding`] sends an idle one away.
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions. [`sources`] adds the messages of the cluster
-//!   itself, such as those of [`sentinel`].
+//!   itself, such as those of [`sentinel`]. That names [`replicas`], too.
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
 //!
 //! A connection reads all complete commands, runs them, and sends the replies. Commands that arrive in
@@ -23,10 +23,12 @@ mod batch;
 mod commands;
 mod connection;
 mod keyspace;
+mod large_read;
 mod link;
 mod messages;
 mod outcome;
 mod pipeline;
+mod replicas;
 mod sentinel;
 mod session;
 mod shedding;

@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use super::{
     Outcome,
     connection::Connection,
+    replicas::Appointments,
     session::{Role, Session},
 };
 use crate::{
@@ -66,6 +67,7 @@ pub(super) struct Sentinel {
     was_asked: AtomicBool,
     /// Whether clients may use this member, because it had no other one to name.
     has_named_itself: AtomicBool,
+    pub(super) appointments: Appointments,
 }
 
 impl Default for Sentinel {
@@ -77,6 +79,7 @@ impl Default for Sentinel {
             masters: Mutex::new([None; GROUPS]),
             was_asked: AtomicBool::new(false),
             has_named_itself: AtomicBool::new(false),
+            appointments: Appointments::default(),
         }
     }
 }
@@ -180,6 +183,19 @@ impl Sentinel {
         }
     }
 
+    /// Returns the host and the port of this member if it is a [replica](super::replicas) for a client, and those of
+    /// its master.
+    fn replica(&self, session: &Session) -> Option<([String; 2], [String; 2])> {
+        let service = &session.gateway.service;
+        // StackExchange.Redis would find two masters when it reconnects, and spread its commands over both.
+        if session.role == Role::CheckedSentinel || !is_last_resort(service) {
+            return None;
+        }
+        let own = Addresses::own(service).for_client(session)?;
+        let master = self.master(session).filter(|master| *master != own)?;
+        Some((own, master))
+    }
+
     fn add_name(&self, user: &Option<String>, name: &[u8]) {
         if name.len() <= MAX_NAMES && MASTER_NAMES.iter().all(|it| it.as_bytes() != name) {
             let name = Bytes::copy_from_slice(name);
@@ -279,6 +295,34 @@ impl Connection<'_> {
     }
 }
 
+/// Describes a replica. Some clients find a field by its position, so these are in the order of Redis.
+fn describe_replica([host, port]: &[String; 2], [master_host, master_port]: &[String; 2]) -> Reply {
+    let fields = [
+        ("name", &*format!("{host}:{port}")),
+        ("ip", host),
+        ("port", port),
+        ("runid", ""),
+        ("flags", "slave"),
+        ("link-pending-commands", "0"),
+        ("link-refcount", "1"),
+        ("last-ping-sent", "0"),
+        ("last-ok-ping-reply", "0"),
+        ("last-ping-reply", "0"),
+        ("down-after-milliseconds", "2000"),
+        ("info-refresh", "0"),
+        ("role-reported", "slave"),
+        ("role-reported-time", "0"),
+        ("master-link-down-time", "0"),
+        ("master-link-status", "ok"),
+        ("master-host", master_host),
+        ("master-port", master_port),
+        ("slave-priority", "100"),
+        ("slave-repl-offset", "0"),
+    ]
+    .map(|(name, value)| (Reply::text(name), Reply::text(value)));
+    Reply::Map(fields.into())
+}
+
 /// Runs SENTINEL with what this member knows.
 pub(super) fn answer(session: &mut Session, request: Request) -> Plan<Reply> {
     let (sentinel, others) = (&session.sentinel, session.gateway.service.census().others());
@@ -294,7 +338,10 @@ pub(super) fn answer(session: &mut Session, request: Request) -> Plan<Reply> {
             entry("ip", &host),
             entry("port", &port),
             entry("flags", "master"),
-            entry("num-slaves", "0"),
+            entry(
+                "num-slaves",
+                &sentinel.replica(session).iter().count().to_string(),
+            ),
             entry("num-other-sentinels", &others.len().to_string()),
             entry("quorum", "1"),
         ]))
@@ -325,7 +372,14 @@ pub(super) fn answer(session: &mut Session, request: Request) -> Plan<Reply> {
             });
             Reply::Array(sentinels.collect())
         }
-        ("replicas" | "slaves", [_]) => Reply::Array(Vec::new()),
+        ("replicas" | "slaves", [_]) => {
+            let replicas = sentinel.replica(session).map(|(own, master)| {
+                let described = describe_replica(&own, &master);
+                sentinel.appointments.make(session, master);
+                described
+            });
+            Reply::Array(replicas.into_iter().collect())
+        }
         (other, _) => return Err(unsupported("SENTINEL", other)),
     })
 }

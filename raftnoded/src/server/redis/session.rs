@@ -38,6 +38,8 @@ pub(super) struct Session {
     pub(super) databases: Databases,
     pub(super) sentinel: Arc<Sentinel>,
     pub(super) role: Role,
+    /// The host and the port of the master, if the client takes this member for a [replica](super::replicas).
+    pub(super) replica_of: Option<[String; 2]>,
     transaction: Option<Transaction>,
 }
 
@@ -105,6 +107,10 @@ pub(super) struct Settings {
     pub(super) name: String,
     /// The selected database.
     pub(super) namespace: String,
+    /// Whether caches ignore its reads: CLIENT NO-TOUCH.
+    pub(super) no_touch: bool,
+    /// Whether it gets more time while it keeps others waiting: CLIENT NO-EVICT.
+    pub(super) no_evict: bool,
 }
 
 /// The commands after MULTI.
@@ -129,6 +135,8 @@ impl Session {
                 version: Version::Two,
                 name: String::new(),
                 namespace: databases.name(0),
+                no_touch: false,
+                no_evict: false,
             },
             closing: false,
             user: None,
@@ -137,6 +145,7 @@ impl Session {
             watched: Watched::default(),
             subscriptions: Subscriptions::default(),
             role: Role::Unknown,
+            replica_of: None,
             transaction: None,
         }
     }

@@ -37,6 +37,9 @@ const INLINE_BYTES: usize = 64 << 10;
 /// How long a client may take for [`MIN_PROGRESS`] while others wait for its memory.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
+/// The same for a client that has asked not to be evicted. It must not block the others for ever, either.
+pub(super) const LONG_PATIENCE: Duration = Duration::from_secs(20);
+
 /// See [`PATIENCE`].
 pub(super) const MIN_PROGRESS: usize = 128 << 10;
 
@@ -61,6 +64,8 @@ struct State {
     held: [AtomicUsize; POOLS],
     /// Whether it holds buffers.
     is_charged: AtomicBool,
+    /// Whether it gets [`LONG_PATIENCE`].
+    is_spared: AtomicBool,
     /// The number of its [`Transfer`]s.
     transfers: AtomicUsize,
     /// The bytes from and to the client. It wraps around.
@@ -89,6 +94,7 @@ impl Account {
             share,
             held: Default::default(),
             is_charged: AtomicBool::new(false),
+            is_spared: AtomicBool::new(false),
             transfers: AtomicUsize::new(0),
             transferred: AtomicUsize::new(0),
             holding: AtomicWaker::new(),
@@ -103,6 +109,11 @@ impl Account {
     pub(super) fn set_charged(&self, is_charged: bool) {
         self.0.is_charged.store(is_charged, Relaxed);
         self.0.holding.wake();
+    }
+
+    /// Notes whether the client has asked not to be evicted.
+    pub fn set_spared(&self, is_spared: bool) {
+        self.0.is_spared.store(is_spared, Relaxed);
     }
 
     fn share(&self, purpose: Purpose) -> Option<&Arc<Semaphore>> {
@@ -316,7 +327,8 @@ impl Account {
                     // Short waits must not add up over the life of an idle connection.
                     waited = waited.saturating_sub(TICK / 8);
                 }
-                if waited >= PATIENCE {
+                let is_spared = self.0.is_spared.load(Relaxed);
+                if waited >= if is_spared { LONG_PATIENCE } else { PATIENCE } {
                     self.0.budget.evictions.fetch_add(1, Relaxed);
                     let reason = "the client is too slow, and others wait for its memory";
                     return io::Error::new(io::ErrorKind::TimedOut, reason);

@@ -5,7 +5,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     Purpose::{Replies, Results, Uploads},
-    account::{MIN_PROGRESS, PATIENCE, SHARE_BYTES, SPARE_BYTES, TICK},
+    account::{LONG_PATIENCE, MIN_PROGRESS, PATIENCE, SHARE_BYTES, SPARE_BYTES, TICK},
     buffers::REPAID,
     memory::LONG_WAIT,
     *,
@@ -178,6 +178,10 @@ async fn a_client_is_evicted_only_if_it_is_slow_while_others_wait_for_its_pool()
     let began = Instant::now();
     assert!(!survives(&slow, async { tokio::join!(waiting(), sending(1)) }).await);
     assert_eq!((began.elapsed(), budget.evictions()), (PATIENCE, 1));
+
+    slow.set_spared(true);
+    assert!(!survives(&slow, async { tokio::join!(waiting(), sending(1)) }).await);
+    assert_eq!(began.elapsed(), PATIENCE + LONG_PATIENCE);
 }
 
 #[tokio::test(start_paused = true)]

@@ -24,7 +24,25 @@ const MAX_NAME_BYTES: usize = 64;
 #[derive(Default)]
 pub(in crate::service) struct Clients {
     open: Mutex<BTreeMap<u64, Arc<Visit>>>,
+    /// The sums of the Redis connections that have ended. They change only while `open` is locked.
+    ended: Mutex<Traffic>,
     last_id: AtomicU64,
+}
+
+/// The Redis connections of this member.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Traffic {
+    pub(crate) open: usize,
+    /// All connections since the start.
+    pub(crate) connections: u64,
+    pub(crate) requests: u64,
+}
+
+impl Traffic {
+    fn add(&mut self, visit: &Visit) {
+        self.connections += 1;
+        self.requests += visit.requests.load(Relaxed);
+    }
 }
 
 impl Clients {
@@ -33,6 +51,29 @@ impl Clients {
         let open = self.open.lock();
         open.values().filter(|it| it.protocol == protocol).count()
     }
+
+    pub(super) fn traffic(&self) -> Traffic {
+        let open = self.open.lock();
+        let mut traffic = *self.ended.lock();
+        for visit in open.values().filter(|it| it.protocol == Protocol::Redis) {
+            traffic.open += 1;
+            traffic.add(visit);
+        }
+        traffic
+    }
+}
+
+/// The library of a client, as the client has named it.
+#[derive(Clone, Default)]
+pub(crate) struct Library {
+    pub(crate) name: String,
+    pub(crate) version: String,
+}
+
+/// Returns as much of a name as the list keeps.
+fn shortened(name: &str) -> &str {
+    let end = (0..=MAX_NAME_BYTES.min(name.len())).rfind(|end| name.is_char_boundary(*end));
+    &name[..end.unwrap_or(0)]
 }
 
 /// The record of one connection.
@@ -53,6 +94,7 @@ struct Labels {
     sender: Option<Identity>,
     name: String,
     namespace: String,
+    library: Library,
 }
 
 impl Visit {
@@ -73,9 +115,8 @@ impl Visit {
 
     /// Notes the name that the client gave itself, and the namespace that it has selected. Either may be empty.
     pub(crate) fn set_names(&self, name: &str, namespace: &str) {
-        let end = (0..=MAX_NAME_BYTES.min(name.len())).rfind(|end| name.is_char_boundary(*end));
         let mut labels = self.labels.lock();
-        name[..end.unwrap_or(0)].clone_into(&mut labels.name);
+        shortened(name).clone_into(&mut labels.name);
         namespace.clone_into(&mut labels.namespace);
     }
 }
@@ -88,7 +129,11 @@ pub(crate) struct Listed<'a> {
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        self.clients.open.lock().remove(&self.visit.id);
+        let mut open = self.clients.open.lock();
+        open.remove(&self.visit.id);
+        if self.visit.protocol == Protocol::Redis {
+            self.clients.ended.lock().add(&self.visit);
+        }
     }
 }
 
@@ -111,6 +156,21 @@ impl Service {
         });
         clients.open.lock().insert(visit.id, Arc::clone(&visit));
         Listed { clients, visit }
+    }
+
+    /// Returns the library of a connection. It is empty unless the client has named it.
+    pub(crate) fn library(&self, id: u64) -> Library {
+        let visit = self.clients.open.lock().get(&id).cloned();
+        visit.map_or_else(Library::default, |it| it.labels.lock().library.clone())
+    }
+
+    pub(crate) fn set_library(&self, id: u64, library: &Library) {
+        if let Some(visit) = self.clients.open.lock().get(&id) {
+            visit.labels.lock().library = Library {
+                name: shortened(&library.name).to_owned(),
+                version: shortened(&library.version).to_owned(),
+            };
+        }
     }
 
     /// Returns the oldest connections that a sender may see: all with the grant `monitor`, or else those of

@@ -5,14 +5,12 @@ use common::{
     protocol::{CacheInfo, Notified},
 };
 
-use crate::{
-    service::{Protocol, Service},
-    state_machine,
-};
+use super::clients::Traffic;
+use crate::{service::Service, state_machine};
 
 /// The figures of `INFO` that are not in the status.
 pub(crate) struct Summary {
-    pub(crate) connections: usize,
+    pub(crate) traffic: Traffic,
     pub(crate) peak_memory: u64,
     /// The database, if it is a cache.
     pub(crate) cache: Option<CacheInfo>,
@@ -24,7 +22,7 @@ pub(crate) struct Summary {
 impl Service {
     pub(crate) fn summary(&self, namespace: &str) -> Result<Summary, Error> {
         let mut summary = Summary {
-            connections: self.clients.count(Protocol::Redis),
+            traffic: self.clients.traffic(),
             peak_memory: 0,
             cache: None,
             caches: self.usage.get().caches,

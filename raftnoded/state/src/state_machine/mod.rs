@@ -101,7 +101,7 @@ pub use commands::collections::{
     sample::sample_positions,
 };
 pub use commands::lease::{describe_lease, leased_outside, leases};
-pub use commands::run::read_steps;
+pub use commands::run::{read_large, read_steps};
 pub use commands::schedule::{KeptLogRecord, is_free, is_wanted, kept_log, schedule, schedules};
 pub use commands::script::{ScriptId, script_id};
 pub use commands::settings::{describe_settings, preview_settings};
@@ -129,7 +129,6 @@ pub use derived::history::{
 };
 pub use derived::notifications::notified;
 pub use layout::deadlines::{next_deadline, next_end};
-pub use layout::fields::Fields;
 pub use layout::globals::{
     OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, date, initialize, level,
     membership, revision,

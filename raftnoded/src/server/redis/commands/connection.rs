@@ -87,10 +87,6 @@ pub(super) fn select(session: &mut Session, request: Request) -> Plan<Reply> {
 }
 
 pub(super) fn client(session: &mut Session, request: Request) -> Plan<Reply> {
-    let is_one_of = |argument: &[u8], names: [&str; 2]| match names.contains(&&*option(argument)) {
-        true => Ok(Reply::OK),
-        false => Err(syntax_error()),
-    };
     Ok(match (&*option(&request[1]), &request[2..]) {
         ("id", []) => Reply::Integer(session.origin.id),
         ("getname", []) if session.settings.name.is_empty() => Reply::Null,
@@ -101,11 +97,35 @@ pub(super) fn client(session: &mut Session, request: Request) -> Plan<Reply> {
         }
         // A list gets here only in a transaction, which has no room for all connections.
         ("info" | "list", []) => Reply::text(own_line(session)),
-        // The name of the library, and hints that do not apply here.
-        ("setinfo", [attribute, _]) => is_one_of(attribute, ["lib-name", "lib-ver"])?,
-        ("no-evict" | "no-touch", [mode]) => is_one_of(mode, ["on", "off"])?,
+        ("setinfo", [attribute, value]) => {
+            let (service, id) = (&session.gateway.service, session.origin.id as u64);
+            let (mut library, value) = (service.library(id), String::from_utf8_lossy(value));
+            match &*option(attribute) {
+                "lib-name" => library.name = value.into_owned(),
+                "lib-ver" => library.version = value.into_owned(),
+                _ => return Err(syntax_error()),
+            }
+            service.set_library(id, &library);
+            Reply::OK
+        }
+        ("no-evict", [mode]) => {
+            session.settings.no_evict = is_on(mode)?;
+            Reply::OK
+        }
+        ("no-touch", [mode]) => {
+            session.settings.no_touch = is_on(mode)?;
+            Reply::OK
+        }
         (other, _) => return Err(unsupported("CLIENT", other)),
     })
+}
+
+fn is_on(mode: &[u8]) -> Plan<bool> {
+    match &*option(mode) {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err(syntax_error()),
+    }
 }
 
 /// A name must not break the line of CLIENT INFO.

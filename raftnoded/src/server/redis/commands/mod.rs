@@ -83,7 +83,7 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
         )));
     }
     if session.in_transaction() && !NEVER_QUEUED.contains(&name) {
-        if let Handler::Unbatched(_) = handler {
+        if let Handler::Unbatched(_) = handler.in_transaction() {
             session.break_transaction();
             let name = name.to_uppercase();
             return Planned::Reply(Reply::error(format!("{name} does not work in MULTI")));
@@ -123,7 +123,7 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
 /// Plans a command of a transaction.
 pub(super) fn plan_queued(session: &mut Session, request: Request) -> Planned {
     match find(&request) {
-        Ok((_, handler)) => run(session, handler, request),
+        Ok((_, handler)) => run(session, handler.in_transaction(), request),
         Err(error) => Planned::Reply(error),
     }
 }
@@ -140,7 +140,12 @@ fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
         |feature| session.gateway.service.has(feature),
     );
     let planned = match drafted {
-        Drafted::Steps(draft) => Ok(Planned::Steps(draft)),
+        Drafted::Steps(mut draft) => {
+            if session.settings.no_touch {
+                draft.avoid_touching();
+            }
+            Ok(Planned::Steps(draft))
+        }
         Drafted::Session(command, request) => reply(session, command, request).map(Planned::Reply),
         Drafted::Unbatched(command, request) => {
             unbatched::plan(session, command, request).map(Planned::Unbatched)

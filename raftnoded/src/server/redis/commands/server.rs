@@ -133,13 +133,24 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
     Ok(Reply::Map(found))
 }
 
-/// Each member accepts writes, so each is a master without replicas. It is also a Sentinel.
-pub(super) fn role(session: &Session) -> Plan<Reply> {
+/// Each member accepts writes, so each is a master without replicas. It is also a Sentinel, or the replica that a
+/// client has looked for.
+pub(super) fn role(session: &mut Session) -> Plan<Reply> {
     if session.role.is_sentinel() {
         let names = Reply::Array(MASTER_NAMES.map(Reply::text).into());
         return Ok(Reply::Array(vec![Reply::text("sentinel"), names]));
     }
     let offset = Reply::Integer(0);
+    session.settle_role();
+    if let Some([host, port]) = &session.replica_of {
+        return Ok(Reply::Array(vec![
+            Reply::text("slave"),
+            Reply::text(host),
+            Reply::Integer(port.parse().unwrap_or(0)),
+            Reply::text("connected"),
+            offset,
+        ]));
+    }
     Ok(Reply::Array(vec![
         Reply::text("master"),
         offset,
@@ -184,8 +195,11 @@ pub(in crate::server::redis) fn info(
     };
     let server = format!(
         "redis_version:{REDIS_VERSION}\r\nredis_mode:{mode}\r\nraftnode_version:{}\r\n\
-         process_id:{}\r\ntcp_port:{port}\r\nuptime_in_seconds:{}\r\nuptime_in_days:{}\r\n",
+         os:{} {}\r\narch_bits:{}\r\nprocess_id:{}\r\ntcp_port:{port}\r\nuptime_in_seconds:{}\r\nuptime_in_days:{}\r\n",
         env!("CARGO_PKG_VERSION"),
+        std::env::consts::OS,
+        std::env::consts::ARCH,
+        usize::BITS,
         std::process::id(),
         status.uptime.as_secs(),
         status.uptime.as_secs() / (24 * 3600),
@@ -217,24 +231,35 @@ pub(in crate::server::redis) fn info(
         misses,
         ..
     } = summary.cache.unwrap_or(summary.caches);
+    let stats = format!(
+        "total_connections_received:{}\r\ntotal_commands_processed:{}\r\nevicted_keys:{evicted}\r\n\
+         keyspace_hits:{hits}\r\nkeyspace_misses:{misses}\r\n",
+        summary.traffic.connections, summary.traffic.requests,
+    );
+    let replication = match &session.replica_of {
+        Some([host, port]) => format!(
+            "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:up\r\n\
+             slave_read_only:0\r\nconnected_slaves:0\r\n"
+        ),
+        None => "role:master\r\nconnected_slaves:0\r\n".to_owned(),
+    };
     let texts = [
         ("Server", &*server),
         (
             "Clients",
             &format!(
                 "connected_clients:{}\r\nblocked_clients:{blocked}\r\n",
-                summary.connections
+                summary.traffic.open
             ),
         ),
         ("Memory", &memory),
-        ("Persistence", "loading:0\r\naof_enabled:1\r\n"),
         (
-            "Stats",
-            &format!(
-                "evicted_keys:{evicted}\r\nkeyspace_hits:{hits}\r\nkeyspace_misses:{misses}\r\n"
-            ),
+            "Persistence",
+            "loading:0\r\nrdb_bgsave_in_progress:0\r\naof_enabled:1\r\naof_rewrite_in_progress:0\r\n",
         ),
-        ("Replication", "role:master\r\nconnected_slaves:0\r\n"),
+        ("Stats", &stats),
+        ("Replication", &replication),
+        ("Cluster", "cluster_enabled:0\r\n"),
         ("Keyspace", &keyspace),
     ];
     let texts = texts.into_iter().filter(|(title, _)| sections.has(title));

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{Command, Effects, Feature, Run, Script, Step, StepResult, TextChange, TypedPage},
-    types::{Delete, List},
+    types::{Count, Delete, List},
 };
 
 use super::{applier::Applier, retry};
@@ -171,6 +171,19 @@ impl Stage<'_, '_> {
             page => page.map(Some),
         };
         self.or_halt(page)
+    }
+
+    /// Returns the number of keys in a namespace. A missing one has none.
+    pub fn count(&mut self, namespace: &str) -> Result<u64, Halt> {
+        let all = Count {
+            namespace: namespace.to_owned(),
+            prefix: Bytes::new(),
+        };
+        let count = match kv::count(&self.store.batch, &all) {
+            Err(StoreError::Refused(_)) => Ok(0),
+            count => count,
+        };
+        self.or_halt(count)
     }
 
     /// Returns a stored script.
@@ -368,8 +381,9 @@ fn perform(
     interpreter: &mut dyn Interpreter,
     texts: &mut TextChange,
 ) -> Result<Effects, StoreError> {
-    // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run.
-    let mut own = Meter::new(store.policy);
+    // A script has the limits of a transaction. Its reads are not in the log, so they do not count for the run, and
+    // only its memory limits their size.
+    let mut own = Meter::local(store.policy);
     own.track_changes();
     let spent = std::mem::replace(&mut store.cost, own);
     let mut stage = Stage {

@@ -13,7 +13,7 @@
 use common::protocol::Feature;
 
 use crate::limits::MAX_REPLY;
-use crate::state_machine::context::meter::check_reply;
+use crate::state_machine::context::meter::check_limit;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::{Store, net};
 
@@ -69,7 +69,7 @@ pub(crate) fn execute<O, R>(
             size += results[done..].iter().map(&size_of).sum::<u64>();
             match mode {
                 Mode::Atomic => {
-                    check_reply(size)?;
+                    check_limit(size, store.cost.max_reply())?;
                     store.check_cost()?;
                 }
                 Mode::Partial if size > MAX_REPLY || store.has_run_enough(start) => break,

@@ -17,9 +17,9 @@ use super::{
     float, put, script, txn,
 };
 use crate::engine::Reader;
-use crate::limits::{MAX_KEPT_READS, RUN_WORK};
+use crate::limits::{MAX_KEPT_READS, RUN_WORK, Scale};
 use crate::state_machine::context::{bits, elements::State, lookup, meter::Meter};
-use crate::state_machine::layout::{globals::clock, record::Life};
+use crate::state_machine::layout::{globals::clock, proposal::Policy, record::Life};
 use crate::state_machine::reads::filter;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, net};
@@ -173,7 +173,7 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
         Step::Rename(rename) => StepResult::Renamed(edit::rename(store, rename)?),
         Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(store, add)?),
         Step::Lookup(lookup) => {
-            let meter = Meter::new(store.policy);
+            let meter = store.cost.of_read(store.policy);
             let result = collections::look_up(State::of(store, &meter), lookup, store.clock);
             store.cost.add(meter.work());
             result?
@@ -255,6 +255,24 @@ pub fn read_steps(
     Ok(StepsReply {
         results,
         has_expired,
+    })
+}
+
+/// Takes a step that only reads, and may return more than a frame holds.
+pub fn read_large(
+    reader: &dyn Reader,
+    step: &Step,
+    scale: Scale,
+    now: u64,
+) -> Result<StepsReply, StoreError> {
+    let meter = Meter::local(Policy {
+        scale,
+        ..Policy::default()
+    });
+    let result = as_result(read(State::new(reader, clock(reader)?, &meter), step, now))?;
+    Ok(StepsReply {
+        results: vec![result],
+        has_expired: meter.has_expired(now),
     })
 }
 

@@ -20,6 +20,7 @@ use common::{protocol::Answer, types::Rejection};
 use crate::engine::RawKey;
 use crate::limits::{
     BYTE_WORK, HASH_WORK, HELD_BYTES, MAX_REPLY, READ_WORK, SEARCH_WORK, WRITE_WORK,
+    max_local_reply,
 };
 use crate::state_machine::layout::proposal::Policy;
 
@@ -27,6 +28,8 @@ use crate::state_machine::layout::proposal::Policy;
 #[derive(Default)]
 pub(crate) struct Meter {
     policy: Policy,
+    /// Whether the results of its reads stay on this member. That never holds in `apply`.
+    is_local: bool,
     work: Cell<u64>,
     /// The memory of the values that a command has changed, or of the elements that a step has read.
     held: Cell<u64>,
@@ -41,6 +44,30 @@ impl Meter {
         Self {
             policy,
             ..Self::default()
+        }
+    }
+
+    /// Creates a meter for reads that may return up to [`max_local_reply`].
+    pub(crate) fn local(policy: Policy) -> Self {
+        Self {
+            is_local: true,
+            ..Self::new(policy)
+        }
+    }
+
+    /// Creates the meter for one read of this command.
+    pub(crate) fn of_read(&self, policy: Policy) -> Self {
+        Self {
+            is_local: self.is_local,
+            ..Self::new(policy)
+        }
+    }
+
+    /// Returns the maximum size of the results.
+    pub(crate) fn max_reply(&self) -> u64 {
+        match self.is_local {
+            true => max_local_reply(self.policy.scale),
+            false => MAX_REPLY,
         }
     }
 
@@ -122,8 +149,8 @@ pub(crate) fn check_reply(size: u64) -> Result<(), Rejection> {
     check_limit(size, MAX_REPLY)
 }
 
-/// Rejects a large answer, unless it is a single element. Otherwise nobody could read or pop that.
-pub(crate) fn check_answer(answer: &Answer) -> Result<(), Rejection> {
+/// Rejects an answer above a limit, unless it is a single element. Otherwise nobody could read or pop that.
+pub(crate) fn check_answer(answer: &Answer, limit: u64) -> Result<(), Rejection> {
     let is_one = match answer {
         Answer::Elements(all) | Answer::Numbered(_, all) => all.len() == 1,
         Answer::Claimed(claimed) => claimed.items.len() == 1,
@@ -136,5 +163,5 @@ pub(crate) fn check_answer(answer: &Answer) -> Result<(), Rejection> {
         | Answer::Shrunk(..)
         | Answer::Stream(..) => false,
     };
-    check_reply(if is_one { 0 } else { answer.size() })
+    check_limit(if is_one { 0 } else { answer.size() }, limit)
 }

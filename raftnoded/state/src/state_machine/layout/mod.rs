@@ -17,14 +17,12 @@
 //! | [`time`] | Clock and date. |
 //! | [`collection`] | The elements of collections. |
 //! | [`pieces`] | Large replies. |
-//! | [`fields`] | Hashes that are JSON values. |
 //! | [`record`] | The values of the engine. |
 //! | [`keys`] | The keys of the engine. |
 
 pub(super) mod collection;
 pub(super) mod deadlines;
 pub(super) mod entry;
-pub(super) mod fields;
 pub(super) mod globals;
 pub mod keys;
 pub(super) mod large_change;

@@ -4,6 +4,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
 use common::{
+    json::Fields,
     protocol::{End, TypedPage},
     types::{CollectionKind, Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
 };
@@ -16,7 +17,6 @@ use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
 use crate::state_machine::context::meter::{Meter, check_reply};
 use crate::state_machine::context::{bits, lookup};
 use crate::state_machine::layout::entry::{self, Found};
-use crate::state_machine::layout::fields::Fields;
 use crate::state_machine::layout::globals::{clock, revision};
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::record::scan;

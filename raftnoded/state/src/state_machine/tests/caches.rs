@@ -208,6 +208,26 @@ fn a_shortage_of_memory_takes_only_keys_of_caches() {
 }
 
 #[test]
+fn the_least_recently_used_keys_of_all_caches_go_first() {
+    let mut store = Store::new(TestEngine::memory());
+    let fill = |name, count: u8| (0..count).map(move |key| put(name, &[key], &[0; 1000]));
+    let make_cache = |name: &str| {
+        let (namespace, is_on) = (name.into(), true);
+        work(Command::SetEviction(SetEviction { namespace, is_on }))
+    };
+    let writes = fill(CACHE, 10)
+        .chain(fill("idle", 20))
+        .chain(fill("busy", 100));
+    store.apply(&Vec::from_iter([raise(3)].into_iter().chain(writes)));
+    store.apply(&[CACHE, "idle", "busy"].map(make_cache));
+    store.apply(&Vec::from_iter((0..10).map(|key| read(vec![key]))));
+    // The memory of 100 such keys.
+    keep_up(&mut store, shortage(10_000, 100 * 1427));
+    let count = |name| describe(&**store.engine(), name).unwrap().keys;
+    assert_eq!([CACHE, "idle", "busy"].map(count), [10, 0, 90]);
+}
+
+#[test]
 fn the_history_of_a_cache_yields_before_its_keys() {
     let mut store = Store::new(TestEngine::memory());
     let writes = (0..200u8).map(|turn| put(CACHE, &[b'a' + turn % 5], &[turn; 1000]));

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::json::Fields;
+
 use super::time::after;
 use super::*;
 use crate::engine::Reader;

@@ -1,16 +1,20 @@
 //! Decides who gives up space when memory or a disk is short.
 //!
-//! Deleted data goes first, then caches, and then histories. Each gives only what the earlier ones cannot. Among caches
-//! and among histories, the largest shrinks to the size of the next, and from there on they shrink together. So no
-//! namespace loses anything while another one has more.
+//! Deleted data goes first, then caches, and then histories. Each gives only what the earlier ones cannot.
+//!
+//! The caches give up the keys that were used least recently among them all, so an idle one gives way to a busy one.
+//! Among histories, the largest shrinks to the size of the next, and from there on they shrink together. So no history
+//! loses anything while another one has more.
 //!
 //! A history that spares a large change owes its share until writes are about to fail. Others do not pay for it. The
 //! changes of a history and the collections that it keeps divide its share in the same way.
 
+use std::{cmp::Reverse, collections::BinaryHeap};
+
 use super::{evict::unlocked_caches, reclaim::has_dropped};
 use crate::engine::{EngineError, Reader};
-use crate::limits::RESERVED_HISTORY_BYTES;
-use crate::state_machine::derived::cache::{self, Amount};
+use crate::limits::{MAX_EVICTED, RESERVED_HISTORY_BYTES};
+use crate::state_machine::derived::cache::{self, Amount, BY_AGE};
 use crate::state_machine::derived::history::{
     self, HistoryRecord, kept,
     large::{Spared, is_recorded_delete},
@@ -23,7 +27,7 @@ use crate::state_machine::layout::record::{self, NamespaceRecord};
 
 /// Divides `needed` among holders with sizes, so that the largest that remains is as small as possible.
 fn shares<T>(mut holders: Vec<(u64, T)>, needed: u64) -> Vec<(u64, T)> {
-    holders.sort_by_key(|(size, _)| std::cmp::Reverse(*size));
+    holders.sort_by_key(|(size, _)| Reverse(*size));
     let (mut total, mut level) = (0, 0);
     for (count, (size, _)) in (1..).zip(&holders) {
         total += size;
@@ -53,13 +57,14 @@ fn take_from_caches(
     shortage: Shortage,
     steps: &mut Vec<Upkeep>,
 ) -> Result<u64, EngineError> {
-    let caches = unlocked_caches(reader)?.into_iter();
-    let caches = Vec::from_iter(caches.map(|it| (Amount::evictable(&it).memory(), it.id)));
-    let total = caches.iter().map(|(size, _)| size).sum::<u64>();
+    let mut caches = unlocked_caches(reader)?;
+    caches.retain(|it| Amount::evictable(it).keys > 0);
+    let sizes = caches.iter().map(|it| Amount::evictable(it).memory());
+    let total = sizes.sum::<u64>();
     let taken = shortage
         .cache_bytes
         .min(total.saturating_sub(shortage.cache_floor));
-    for (mut bytes, namespace) in shares(caches, taken) {
+    for (mut bytes, namespace) in shares_of_caches(reader, &caches, taken)? {
         // A history keeps the evicted values, so it yields first.
         if let kept @ 1.. = trimmable(reader, namespace)? {
             steps.push(Upkeep::Trim { namespace, bytes });
@@ -68,6 +73,48 @@ fn take_from_caches(
         steps.extend((bytes > 0).then_some(Upkeep::Evict { namespace, bytes }));
     }
     Ok(taken)
+}
+
+/// Divides `needed` among caches that can evict, by the age of their keys. A key counts as an average one of its cache.
+fn shares_of_caches(
+    reader: &dyn Reader,
+    caches: &[NamespaceRecord],
+    needed: u64,
+) -> Result<Vec<(u64, NamespaceId)>, EngineError> {
+    let amounts = Vec::from_iter(caches.iter().map(Amount::evictable));
+    let mut paid = vec![0; caches.len()];
+    let mut left = needed;
+    // A single cache needs no scan.
+    if caches.len() > 1 {
+        let indexes = caches.iter().filter_map(|it| it.cache.as_deref());
+        let mut sections = Vec::from_iter(indexes.map(|it| cache::section(it, reader, BY_AGE)));
+        let mut next = |at: usize| {
+            let found = sections[at].next().transpose();
+            found.map(|it| it.map(|(time, _)| Reverse((time, at))))
+        };
+        let mut oldest = BinaryHeap::new();
+        for at in 0..caches.len() {
+            oldest.extend(next(at)?);
+        }
+        for _ in 0..MAX_EVICTED {
+            let Some(Reverse((_, at))) = oldest.pop().filter(|_| left > 0) else {
+                break;
+            };
+            let share = left.min(amounts[at].memory() / amounts[at].keys);
+            (paid[at], left) = (paid[at] + share, left - share);
+            oldest.extend(next(at)?);
+        }
+    }
+    // A longer scan would be slow. The caches with the oldest keys pay the rest, as far as they can, and then the largest.
+    for payers_only in [true, false] {
+        let payers = (0..caches.len()).filter(|at| !payers_only || paid[*at] > 0);
+        let sizes = payers.map(|at| (amounts[at].memory().saturating_sub(paid[at]), at));
+        for (share, at) in shares(sizes.collect(), left) {
+            (paid[at], left) = (paid[at] + share, left.saturating_sub(share));
+        }
+    }
+    let all = paid.into_iter().zip(caches.iter().map(|it| it.id));
+    Ok(all.filter(|(share, _)| *share > 0).collect())
 }
 
 fn take_from_histories(

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use common::{
+    json::Fields,
     protocol::{Feature, SetLargeHashes},
     types::{CollectionKind, Element, Lifetime, Rejection, ValueType},
 };
@@ -18,7 +19,7 @@ use crate::limits::{FIELDS_WORK, MANY_FIELDS};
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::put::{self, check_size};
 use crate::state_machine::context::{lookup, meter::Meter};
-use crate::state_machine::layout::{collection, entry, fields::Fields, keys::Key, namespace};
+use crate::state_machine::layout::{collection, entry, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write::Content};
 

@@ -111,7 +111,7 @@ pub(crate) fn look_up(
             Answer::Stream(record.length, record.counters)
         }
     };
-    check_answer(&answer)?;
+    check_answer(&answer, state.meter.max_reply())?;
     Ok(StepResult::Found(answer))
 }
 
@@ -142,7 +142,7 @@ pub(crate) fn mutate(
     }
     metered(store, |store, meter| {
         let answer = run(store, Target::of(step, meter), &step.operation)?;
-        check_answer(&answer)?;
+        check_answer(&answer, meter.max_reply())?;
         Ok(answer)
     })
 }

@@ -58,7 +58,9 @@ pub(crate) fn mutate_series(
             } else {
                 take_all(writer, series)?
             };
-            answers.iter().try_for_each(check_answer)?;
+            answers
+                .iter()
+                .try_for_each(|it| check_answer(it, MAX_REPLY))?;
             Ok(answers)
         })
     })

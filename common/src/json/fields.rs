@@ -3,6 +3,8 @@
 //! The hashes of the Redis protocol are such values. So HTTP and `raftctl` read and write them as JSON,
 //! and watches, quotas and backups treat them as any other value. Changing one field costs as much as
 //! the whole value.
+//!
+//! The state machine stores what this module writes, so its results must never change.
 
 use std::{borrow::Cow, collections::BTreeMap};
 

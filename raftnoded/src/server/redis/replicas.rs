@@ -1,0 +1,76 @@
+//! The role of a replica, for clients that ask a Sentinel for one.
+//!
+//! A Sentinel names another member as the master, so it names its own member as the replica. Many clients then connect,
+//! and check that role with INFO or ROLE. But the same port is a master to other clients, and nothing in a new connection
+//! tells which role it expects. So each answer of the Sentinel makes one [appointment](Appointments): the next new
+//! connection from that address that asks for the role is told `slave`.
+//!
+//! # Caveats
+//!
+//! Another program at the same address can take the appointment. Each of the two then finds the wrong role once, and asks
+//! its Sentinel again. The role changes nothing else: a replica accepts writes, and its reads are linearizable.
+
+use std::{
+    collections::VecDeque,
+    net::IpAddr,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+
+use super::session::Session;
+
+/// How long a client may take from the answer of the Sentinel to its question for the role.
+const VALID_FOR: Duration = Duration::from_secs(2);
+
+/// The most appointments that are kept. Many clients never check the role.
+const MAX_APPOINTMENTS: usize = 1024;
+
+struct Appointment {
+    client: Option<IpAddr>,
+    made: Instant,
+    /// The host and the port of the master that this client gets.
+    master: [String; 2],
+}
+
+/// The clients that were sent to this member for reading, oldest first.
+#[derive(Default)]
+pub(super) struct Appointments(Mutex<VecDeque<Appointment>>);
+
+fn address(session: &Session) -> Option<IpAddr> {
+    session.origin.client.map(|it| it.ip().to_canonical())
+}
+
+impl Appointments {
+    /// Expects a new connection from the client of a session.
+    pub(super) fn make(&self, session: &Session, master: [String; 2]) {
+        let mut all = self.0.lock();
+        if all.len() == MAX_APPOINTMENTS {
+            all.pop_front();
+        }
+        all.push_back(Appointment {
+            client: address(session),
+            made: Instant::now(),
+            master,
+        });
+    }
+
+    /// Returns the master, if the connection of a session is expected.
+    fn take(&self, session: &Session) -> Option<[String; 2]> {
+        let mut all = self.0.lock();
+        all.retain(|it| it.made.elapsed() < VALID_FOR);
+        let is_own =
+            |it: &Appointment| it.client == address(session) && it.made <= session.origin.opened;
+        let at = all.iter().position(is_own)?;
+        all.remove(at).map(|it| it.master)
+    }
+}
+
+impl Session {
+    /// Decides whether the connection is one to a replica. The client is about to learn its role.
+    pub(super) fn settle_role(&mut self) {
+        if self.replica_of.is_none() && !self.role.is_sentinel() {
+            self.replica_of = self.sentinel.appointments.take(self);
+        }
+    }
+}

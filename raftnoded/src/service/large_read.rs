@@ -1,0 +1,73 @@
+//! Reads of a collection that exceed the limit of an ordinary reply. No frame could hold them, so the member of the
+//! client runs them.
+
+use common::{
+    Error,
+    protocol::{ReadSteps, Step, StepResult, StepsReply},
+    types::Consistency,
+};
+
+use super::{
+    Call, Service,
+    access::Permit,
+    internal,
+    read::{Read, ReadView, Reading},
+    rules::AnyQuery,
+};
+use crate::{
+    engine::Reader,
+    limits::Scale,
+    state_machine::{self, StoreError},
+};
+
+#[derive(Clone)]
+struct LargeRead {
+    /// It has one step.
+    read: ReadSteps,
+    scale: Scale,
+}
+
+impl Read for LargeRead {
+    type Reply = StepsReply;
+
+    fn rules(&self) -> &dyn AnyQuery {
+        &self.read
+    }
+
+    async fn run(&self, reading: &Reading<'_>) -> Result<StepsReply, Error> {
+        let reply = reading.on_thread(self, || reading.view()).await?;
+        if !reply.has_expired && !reading.is_date_outdated()? {
+            return Ok(reply);
+        }
+        drop(reply);
+        reading.hide_expired().await?;
+        Ok(reading.on_thread(self, || reading.view()).await?)
+    }
+
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        _: &Permit,
+    ) -> Result<StepsReply, StoreError> {
+        state_machine::read_large(state, &self.read.0[0], self.scale, view.now)
+    }
+}
+
+impl Service {
+    /// Runs a step that only reads, and returns up to [`max_local_reply`](crate::limits::max_local_reply). The caller
+    /// reserves that memory.
+    pub(crate) async fn read_large_step(
+        &self,
+        call: &Call,
+        step: Step,
+    ) -> Result<StepResult, Error> {
+        let request = LargeRead {
+            read: ReadSteps(vec![step]),
+            scale: self.bounds().scale,
+        };
+        let reply = self.read_locally(call, Consistency::Linearizable, &request);
+        let result = reply.await?.results.pop();
+        result.ok_or_else(|| internal("a read has no result"))
+    }
+}
