@@ -1,4 +1,4 @@
-//! Import speed, memory, restart time, and the costs of a comparison and a copy, by number of keys.
+//! Import speed, memory, restart time, and the costs of a comparison, a copy and a move from Redis, by number of keys.
 
 use std::{
     fs,
@@ -13,7 +13,10 @@ use super::{
     await_idle, list, mix, quartiles, resident_mib,
     setup::{NAMESPACE, Raftnode},
 };
-use crate::harness::cluster::{Cluster, wait_for};
+use crate::harness::{
+    cluster::{Cluster, wait_for},
+    redis_server::Redis,
+};
 
 /// Default clusters. `BENCH_SUBJECTS` overrides them; see [`Raftnode::start`].
 const SUBJECTS: &str = "rocksdb";
@@ -228,6 +231,46 @@ async fn copy_by_number_of_keys() {
                     );
                 }
             }
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-large BENCH_ONLY=redis`"]
+async fn redis_and_back_by_number_of_keys() {
+    println!("\n| keys | server | command | keys/s | most MiB of raftctl |");
+    println!("|{}", " --- |".repeat(5));
+    for keys in list("BENCH_KEYS", "1000000") {
+        for name in list("BENCH_SUBJECTS", SUBJECTS) {
+            let subject = Raftnode::start(&name).await;
+            let started = Redis::start(subject.cluster.directory(), &[]).await;
+            let (server, mut redis) = started.expect("this machine has redis-server");
+            let count: u64 = keys.parse().expect("BENCH_KEYS has numbers");
+            for first in (0..count).step_by(10_000) {
+                let mut batch = ::redis::pipe();
+                for key in (first..count.min(first + 10_000)).map(random_key) {
+                    batch.cmd("SET").arg((key, "v".repeat(100), "EX", 86_400));
+                }
+                batch.exec(&mut redis).expect("keys");
+            }
+            let raftctl = subject.raftctl(subject.cluster.address(0));
+            for (way, database) in [("import", 0), ("export", 1)] {
+                let url = format!("redis://127.0.0.1:{}/{database}", server.port);
+                let (began, mut command) = (Instant::now(), raftctl.command());
+                let child = command.args(["-q", way, NAMESPACE, &url]).spawn();
+                let (seconds, memory) = finish(vec![child.expect("raftctl starts")], began).await;
+                println!(
+                    "| {keys} | {name} | `{way}` | {:.0} | {memory:.0} |",
+                    count as f64 / seconds
+                );
+            }
+            let sizes = ::redis::pipe()
+                .cmd("SELECT")
+                .arg(1)
+                .ignore()
+                .cmd("DBSIZE")
+                .query(&mut redis);
+            assert_eq!(sizes.ok(), Some((count,)));
         }
     }
 }

@@ -23,6 +23,7 @@ mod members;
 mod outages;
 mod pictures;
 mod printed;
+mod redis;
 mod refusals;
 mod register;
 mod scripting;

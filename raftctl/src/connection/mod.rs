@@ -13,6 +13,7 @@ pub(crate) mod large;
 pub(crate) mod local;
 pub(crate) mod patience;
 pub(crate) mod prefix;
+pub(crate) mod redis;
 pub(crate) mod saved;
 pub(crate) mod tenure;
 pub(crate) mod typo;

@@ -98,14 +98,16 @@ impl Parts {
 }
 
 impl Item {
-    /// Splits a long binary value into the parts of a bitmap.
-    pub(crate) fn to_bitmap(&self) -> Option<Vec<Self>> {
+    /// Whether the value is no text, and exceeds the default limit.
+    pub(crate) fn is_long_binary(&self) -> bool {
+        let value = &self.value;
+        value.len() > DEFAULT_MAX_VALUE_BYTES
+            && (value.contains(&0) || str::from_utf8(value).is_err())
+    }
+
+    /// Splits the value into the parts of a bitmap.
+    pub(crate) fn to_bitmap(&self) -> Vec<Self> {
         let (value, length) = (&self.value, self.value.len());
-        if length <= DEFAULT_MAX_VALUE_BYTES
-            || (!value.contains(&0) && str::from_utf8(value).is_ok())
-        {
-            return None;
-        }
         let key = Self {
             lifetime: self.lifetime,
             ..Self::new(self.line, self.key.clone(), "")
@@ -122,6 +124,6 @@ impl Item {
             }
         }
         all.push(parts.take(true));
-        Some(all)
+        all
     }
 }

@@ -21,7 +21,7 @@ use crate::{
     system::file::Destination,
 };
 
-/// How often an export to a file is restarted.
+/// How often an export starts again without getting any further.
 const ATTEMPTS: u32 = 10;
 
 /// The source of an export.
@@ -71,6 +71,15 @@ pub(crate) trait Receiver {
 
     /// Passes on what it has taken. This comes after each page, so that memory stays bounded.
     async fn flush(&mut self) -> Result<(), Failure>;
+}
+
+/// A receiver that can go on in a newer state. It must not [want](Receiver::wants) its last key again.
+pub(crate) trait Resumable: Receiver {
+    /// Returns the last key that it is done with.
+    fn last(&self) -> Option<Bytes>;
+
+    /// Gives up the key that it has begun. The keys after the last one then come from the current state.
+    fn resume(&mut self);
 }
 
 /// The options of one attempt to read.
@@ -199,6 +208,31 @@ impl Export<'_> {
         let exported = read?;
         lines.file.write(lines.writer.finish()?).await?;
         Ok(exported)
+    }
+
+    /// Reads all keys. If their state is lost, it continues after the last key in the current state.
+    pub(crate) async fn read_all(
+        &self,
+        mut reading: Reading,
+        receiver: &mut impl Resumable,
+    ) -> Result<(), Failure> {
+        let is_prefix = matches!(self.targets, [WatchTarget::Prefix(_)]);
+        let mut attempt = 1;
+        loop {
+            let before = receiver.last();
+            reading.start = before.clone().filter(|_| is_prefix);
+            match self.read(&reading, receiver).await {
+                Err(Failure::Api(Error::ViewNotFound)) if attempt < ATTEMPTS => {
+                    attempt = if receiver.last() == before {
+                        attempt + 1
+                    } else {
+                        1
+                    };
+                    receiver.resume();
+                }
+                read => return read.map(drop),
+            }
+        }
     }
 
     /// Reads the keys once.

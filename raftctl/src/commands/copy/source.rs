@@ -5,21 +5,17 @@
 use std::{cell::RefCell, collections::HashSet, future::pending, time::Duration};
 
 use bytes::Bytes;
-use common::{
-    Error,
-    types::{BloomBlock, Element, Entry, Lifetime, Revision, StreamId, ValueType, WatchTarget},
+use common::types::{
+    BloomBlock, Element, Entry, Lifetime, Revision, StreamId, ValueType, WatchTarget,
 };
 use tokio::sync::mpsc::{self, Sender};
 
 use super::Job;
 use crate::{
     formats::{Batches, FilterPart, Item, Origin, Parts, read::excerpt},
-    operations::export::{Export, Reading, Receiver},
+    operations::export::{Export, Reading, Receiver, Resumable},
     output::{Exit, Failure, Tally, text::counted},
 };
-
-/// How often reading starts again without getting any further.
-const ATTEMPTS: u32 = 10;
 
 /// The most keys in a batch of a copy. Their size usually ends it earlier.
 const COPIED_KEYS: usize = 5000;
@@ -161,7 +157,6 @@ struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Reads all keys. If their state is lost, it continues after the last key in the current state.
     async fn run(&mut self, targets: &[WatchTarget]) -> Result<(), Failure> {
         let job = self.job;
         let export = Export {
@@ -173,25 +168,13 @@ impl Source<'_> {
             output: job.output(),
             progress: &|_| {},
         };
-        let mut attempt = 1;
-        loop {
-            let before = self.last.clone();
-            let is_prefix = matches!(targets, [WatchTarget::Prefix(_)]);
-            let reading = Reading {
-                start: before.clone().filter(|_| is_prefix),
-                keys_only: self.keys_only,
-                // A move takes only current values.
-                uses_history: !job.is_move() && !self.keys_only,
-            };
-            match export.read(&reading, self).await {
-                Err(Failure::Api(Error::ViewNotFound)) if attempt < ATTEMPTS => {
-                    attempt = if self.last == before { attempt + 1 } else { 1 };
-                    self.seen.is_mixed |= self.last.is_some();
-                    self.abandon();
-                }
-                read => break read.map(drop)?,
-            }
-        }
+        let reading = Reading {
+            start: None,
+            keys_only: self.keys_only,
+            // A move takes only current values.
+            uses_history: !job.is_move() && !self.keys_only,
+        };
+        export.read_all(reading, self).await?;
         self.end_batch();
         self.flush().await
     }
@@ -240,6 +223,17 @@ impl Source<'_> {
         } else {
             None
         }
+    }
+}
+
+impl Resumable for Source<'_> {
+    fn last(&self) -> Option<Bytes> {
+        self.last.clone()
+    }
+
+    fn resume(&mut self) {
+        self.seen.is_mixed |= self.last.is_some();
+        self.abandon();
     }
 }
 

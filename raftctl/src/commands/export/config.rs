@@ -64,6 +64,11 @@ pub(super) struct ConfigArgs {
 }
 
 impl ConfigArgs {
+    /// Whether the user asks for configuration.
+    pub(super) fn is_chosen(&self) -> bool {
+        self.format.is_some() || self.nested
+    }
+
     /// Returns the format, or `None` for JSON lines. Only `--nested` asks the name of the file, because scripts rely
     /// on JSON lines under any name.
     ///

@@ -1,6 +1,7 @@
-//! `raftctl export`: writes a namespace at one revision as JSON lines, or as configuration.
+//! `raftctl export`: writes a namespace at one revision as JSON lines, as configuration, or to Redis.
 
 mod config;
+mod redis;
 mod reload;
 pub(super) mod select;
 mod watch;
@@ -18,9 +19,10 @@ use common::{
     types::{Revision, WatchTarget},
 };
 
-use super::Invocation;
+use super::{Invocation, import::OnConflict};
 use crate::{
     cli::args::{PastArgs, bytes},
+    connection::redis::Server,
     operations::export,
     output::{
         self, Failure, Output, Record, Value,
@@ -46,6 +48,11 @@ Without --format, the first line describes the export, and the last one is {\"en
 between them is a key: {\"key\":..,\"value\":..,\"ttl_ms\":..}. Bytes that are not UTF-8 are \
 base64, in key_b64 and value_b64. Keys that do not expire have no ttl_ms. A Bloom filter has \
 bloom_b64, and its blocks follow. A collection has its type and length, and its elements follow.
+
+A URL such as redis://HOST:6379/0 copies the keys into that database, with their TTLs, collections \
+and consumer groups. If one of the keys exists there, nothing is written, unless you pass \
+--on-conflict. Warnings name what Redis cannot take. The password is in the URL or in \
+REDISCLI_AUTH. Plain output: KEYS, REVISION, SKIPPED.
 
 --format writes only names and values, and removes a prefix such as app/ from the names:
   env      the variables of `raftctl exec`, for a shell
@@ -73,7 +80,7 @@ pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
     namespace: String,
-    /// File to write, or folder for --format dir; by default, write to stdout
+    /// File to write, folder for --format dir, or redis:// URL; by default, write to stdout
     file: Option<PathBuf>,
     /// The same as FILE
     #[arg(
@@ -89,6 +96,9 @@ pub(crate) struct Args {
     /// Add the current settings of the namespace; `raftctl import` creates it with them
     #[arg(long, conflicts_with = "configuration")]
     settings: bool,
+    /// What to do if a key exists in Redis: skip, overwrite or fail [default: fail]
+    #[arg(long, value_enum, value_name = "WHAT", hide_possible_values = true, conflicts_with_all = ["configuration", "settings"])]
+    on_conflict: Option<OnConflict>,
     #[command(flatten)]
     past: PastArgs,
     #[command(flatten)]
@@ -99,9 +109,33 @@ impl Args {
     fn path(&self) -> Option<&Path> {
         self.file.as_deref().or(self.file_option.as_deref())
     }
+
+    /// Returns the Redis that the keys go to, unless they go to a file.
+    fn redis(&self) -> Result<Option<Server>, Failure> {
+        let is_url = |path: &&Path| {
+            path.to_string_lossy().contains("://") && !path.parent().is_some_and(Path::exists)
+        };
+        let Some(url) = self.path().filter(is_url) else {
+            let unused = Failure::usage(
+                "--on-conflict needs a redis:// URL",
+                "omit it to write a file",
+            );
+            return self.on_conflict.map_or(Ok(None), |_| Err(unused));
+        };
+        if self.settings || self.config.is_chosen() || self.config.select != SelectArgs::default() {
+            return Err(Failure::usage(
+                "Redis takes the keys as they are",
+                "omit the options for files, such as --format and --settings",
+            ));
+        }
+        Server::parse(&url.to_string_lossy()).map(Some)
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    if let Some(server) = args.redis()? {
+        return redis::run(args, server, invocation).await;
+    }
     if let Some(format) = args.config.format(args.path())? {
         return config::run(args, format, invocation).await;
     }

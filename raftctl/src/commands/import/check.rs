@@ -300,6 +300,7 @@ impl<'a> Check<'a> {
             .largest
             .as_ref()
             .is_none_or(|(_, size)| largest > *size)
+            && !self.unit.may_split(item)
         {
             self.largest = Some((Item::new(item.line, item.key.clone(), ""), largest));
         }

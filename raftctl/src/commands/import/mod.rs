@@ -51,6 +51,9 @@ ttl_ms. In JSON, key_b64 and value_b64 hold any bytes. Without a TTL, keys of an
 Redis never expire, and other keys get the default TTL of the namespace. An etcd namespace skips \
 keys with a TTL, and keys with a lease that --leases does not describe.
 
+From Redis, each key arrives or is counted as skipped, and warnings name what stays behind. \
+--dry-run also names the commands that the server has run and raftnode lacks.
+
 An export that was made with --settings creates the namespace with them. A namespace that exists \
 keeps its own, and a warning names the differences.
 

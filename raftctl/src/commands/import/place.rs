@@ -24,6 +24,11 @@ impl Unit {
         }
     }
 
+    /// Returns whether a value that is too long is stored as a bitmap. Redis does not tell those from other strings.
+    pub(super) fn may_split(self, item: &Item) -> bool {
+        self == Self::Key && item.origin.is_none() && item.is_long_binary()
+    }
+
     /// Returns the error for a key that must not exist.
     pub(super) fn exists(self, item: &Item) -> Failure {
         let message = format!("{self} {}: key {} exists", item.line, excerpt(&item.key));

@@ -48,8 +48,12 @@ pub(super) async fn run(
     checked?;
     check.finish(reader).await?;
     reader.lists.check(client, args, output).await;
+    let skipped = match reader.skipped {
+        0 => String::new(),
+        count => format!("; it would skip {}", counted(count, "key")),
+    };
     output.note(&format!(
-        "nothing was written: the import would add {}, change {changed} and keep {kept}",
+        "nothing was written: the import would add {}, change {changed} and keep {kept}{skipped}",
         counted(added, "key")
     ));
     if args.on_conflict == OnConflict::Fail && changed + kept > 0 {

@@ -20,9 +20,10 @@ use tokio::{
 
 use super::{Args, OnConflict, lists::Lists, place::Unit};
 use crate::{
+    connection::redis::Server,
     formats::{
         Item,
-        read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis::Server},
+        read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis},
     },
     output::{Exit, Failure, Output, warning},
     system::input,
@@ -165,7 +166,7 @@ impl Source {
         };
         let (name, progress, limit) = (self.name(), bar.clone(), args.batch as usize);
         let (sender, events) = mpsc::channel(2);
-        let (copy, is_verbose) = (target.clone(), output.is_verbose());
+        let (copy, is_verbose, is_dry_run) = (target.clone(), output.is_verbose(), args.dry_run);
         let thread = task::spawn_blocking(move || {
             let mut send = |event| {
                 match &event {
@@ -187,7 +188,7 @@ impl Source {
                         read::stream(progress.wrap_read(stream.reader), &options, sink)
                     }
                     Self::Folder(path) => folder::read(&path, sink),
-                    Self::Redis(server) => server.read(sink),
+                    Self::Redis(server) => redis::read(&server, is_dry_run, sink),
                 }
             })
         });

@@ -215,11 +215,11 @@ impl<'a> Import<'a> {
                     parts.extend([second, part]);
                 }
                 Err(error) => {
-                    // Redis does not tell bitmaps from other strings.
-                    let may_split =
-                        self.unit == Unit::Key && matches!(error, Error::TooLarge { .. });
-                    let blocks = part.first().filter(|it| may_split && it.origin.is_none());
-                    let blocks = blocks.and_then(Item::to_bitmap);
+                    let is_too_large = matches!(error, Error::TooLarge { .. });
+                    let long = part
+                        .first()
+                        .filter(|it| is_too_large && self.unit.may_split(it));
+                    let blocks = long.map(Item::to_bitmap);
                     let blocks = blocks.ok_or_else(|| self.unit.refused(&part, error))?;
                     parts.extend(blocks.into_iter().rev().map(|it| vec![it]));
                 }

@@ -1,9 +1,12 @@
 //! Reads a collection from Redis, a page at a time.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
 use bytes::Bytes;
-use common::types::{CollectionKind, Element, StreamId};
+use common::{
+    json::Fields,
+    types::{CollectionKind, Element, StreamId},
+};
 use redis::{Connection, ErrorKind, RedisError, RedisResult, Value, cmd, from_redis_value};
 
 /// The number of elements that a request asks for.
@@ -14,8 +17,8 @@ pub(super) const MAX_JSON_BYTES: usize = 1 << 20;
 
 /// The remaining pages of a collection.
 pub(super) struct Pages<'a> {
-    key: &'a [u8],
-    kind: CollectionKind,
+    pub(super) key: &'a [u8],
+    pub(super) kind: CollectionKind,
     /// The index, cursor or id of the next page.
     next: Option<u128>,
 }
@@ -85,24 +88,25 @@ impl<'a> Pages<'a> {
 }
 
 /// Returns the last id of a stream, and whether it has consumer groups. A user may lack the right to ask.
-pub(super) fn stream_info(redis: &mut Connection, key: &[u8]) -> (Option<StreamId>, bool) {
+pub(super) fn stream_info(redis: &mut Connection, key: &[u8]) -> Option<(Option<StreamId>, bool)> {
     let info = cmd("XINFO").arg("STREAM").arg(key).query(redis);
-    let mut info: HashMap<String, Value> = info.unwrap_or_default();
+    let mut info: HashMap<String, Value> = info.ok()?;
     let mut text = |name: &str| from_redis_value::<String>(info.remove(name)?).ok();
     let last_id = text("last-generated-id").and_then(|id| StreamId::parse(&id));
-    (last_id, text("groups").is_some_and(|groups| groups != "0"))
+    Some((last_id, text("groups").is_some_and(|groups| groups != "0")))
 }
 
 /// Returns a hash as the JSON object that the Redis protocol of raftnode stores, if a value can hold it.
 pub(super) fn to_json(fields: &[Element]) -> Option<Vec<u8>> {
-    let mut object = BTreeMap::new();
+    let mut object = Fields::default();
     for field in fields {
         if let Element::Field(name, value) = field {
-            object.insert(str::from_utf8(name).ok()?, str::from_utf8(value).ok()?);
+            // Released imports make a collection of a hash with other bytes.
+            str::from_utf8(name).and(str::from_utf8(value)).ok()?;
+            object.0.insert(name.to_vec(), value.to_vec());
         }
     }
-    let json = serde_json::to_vec(&object).ok();
-    json.filter(|json| json.len() <= MAX_JSON_BYTES && !object.is_empty())
+    Some(object.to_json()).filter(|json| json.len() <= MAX_JSON_BYTES && !object.0.is_empty())
 }
 
 /// Returns the fields of a hash, if this reply to `HSCAN` has all of them.

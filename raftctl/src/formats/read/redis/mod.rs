@@ -1,172 +1,180 @@
 //! A running Redis. Its keys are read with their TTLs, and nothing is written to it.
 //!
-//! The copy is not a snapshot: `SCAN` may miss keys that are added while it runs. No message contains the password.
+//! Each key of the scan arrives, or is counted as skipped. A warning names whatever a key loses. The copy is not a
+//! snapshot: `SCAN` may miss keys that are added while it runs.
 
 mod collection;
+mod commands;
+mod field_ttls;
 mod groups;
+mod survey;
 
-use std::{
-    collections::{BTreeMap, HashSet},
-    env,
-    time::Duration,
-};
+use std::time::Duration;
 
 use common::types::{CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
-use redis::{
-    Client, Connection, IntoConnectionInfo, RedisError, RedisResult, Value, cmd, from_redis_value,
-    pipe,
-};
+use redis::{Connection, RedisError, RedisResult, Value, cmd, from_redis_value, pipe};
 
-use self::collection::{MAX_JSON_BYTES, Pages, stream_info, to_json, whole_hash};
-use super::Sink;
+use self::{
+    collection::{MAX_JSON_BYTES, Pages, stream_info, to_json, whole_hash},
+    field_ttls::FieldTtls,
+};
+use super::{Sink, excerpt, seen::Seen};
 use crate::{
+    connection::redis::Server,
     formats::{Item, collection::Parts},
-    output::{
-        Exit, Failure,
-        text::{counted, quote},
-    },
+    output::Failure,
 };
 
 /// The number of keys that a request asks for.
 const PAGE: usize = 200;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The reason for a key that is gone when its content is read.
+const GONE: &str = "it has expired or changed during the import";
 
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The number of skipped keys that are named for each reason.
-const EXAMPLES: usize = 10;
-
-/// A database of a server.
-pub(crate) struct Server {
-    client: Client,
-    /// The URL without user and password.
-    pub(crate) name: String,
+/// Reads all keys. A dry run also tells which commands of the server's clients raftnode lacks.
+///
+/// # Errors
+/// If the server cannot be reached or rejects a command.
+pub(crate) fn read(server: &Server, is_dry_run: bool, sink: &mut Sink) -> Result<(), Failure> {
+    let failure = |error| server.failure("read", &error);
+    let mut redis = server.connect().map_err(failure)?;
+    // A wrong address or password must not cause the remarks below.
+    cmd("SCAN").arg(0).exec(&mut redis).map_err(failure)?;
+    if is_dry_run {
+        commands::report(&mut redis, sink);
+    }
+    survey::warn_of_the_rest(&mut redis, server.database(), sink);
+    let mut reader = Reader {
+        field_ttls: FieldTtls::new(&mut redis),
+        redis,
+        sink,
+        number: 0,
+    };
+    reader.scan().map_err(|stop| match stop {
+        Stop::Redis(error) => failure(error),
+        Stop::Import(failure) => failure,
+    })
 }
 
-impl Server {
-    /// Parses a URL. Without a password in it, `REDISCLI_AUTH` counts, as for `redis-cli`.
-    ///
-    /// # Errors
-    /// If it is not a URL of Redis.
-    pub(crate) fn parse(url: &str) -> Result<Self, Failure> {
-        let invalid = || {
-            Failure::usage(
-                "the URL is not supported",
-                "use redis://[[USER]:PASSWORD@]HOST[:PORT][/DB], without TLS; \
-                 REDISCLI_AUTH can hold a password with special characters",
-            )
-        };
-        let rest = url.strip_prefix("redis://").ok_or_else(invalid)?;
-        // These would turn a part of the password into the host.
-        let credentials = rest.rsplit_once('@').unwrap_or_default().0;
-        if credentials.contains(['/', '?', '#']) {
-            return Err(invalid());
-        }
-        let mut info = url.into_connection_info().map_err(|_| invalid())?;
-        let settings = info.redis_settings().clone();
-        let name = format!("redis://{}/{}", info.addr(), settings.db());
-        if let (None, Ok(password)) = (settings.password(), env::var("REDISCLI_AUTH")) {
-            info = info.set_redis_settings(settings.set_password(password));
-        }
-        let client = Client::open(info).map_err(|_| invalid())?;
-        Ok(Self { client, name })
-    }
+/// Why reading ends early.
+#[derive(Debug, thiserror::Error)]
+enum Stop {
+    #[error(transparent)]
+    Redis(#[from] RedisError),
+    #[error(transparent)]
+    Import(#[from] Failure),
+}
 
-    /// Reads all keys.
-    ///
-    /// # Errors
-    /// If the server cannot be reached or rejects a command.
-    pub(crate) fn read(&self, sink: &mut Sink) -> Result<(), Failure> {
-        let mut connection = self.connect().map_err(|error| self.failure(&error))?;
-        self.warn_of_other_keys(&mut connection, sink);
-        let mut skipped = BTreeMap::<String, (u64, Vec<String>)>::new();
+struct Reader<'a, 's> {
+    redis: Connection,
+    sink: &'a mut Sink<'s>,
+    field_ttls: FieldTtls,
+    /// The number of keys that were passed on.
+    number: u64,
+}
+
+impl Reader<'_, '_> {
+    fn scan(&mut self) -> Result<(), Stop> {
         // A scan may return a key twice.
-        let mut seen = HashSet::new();
-        let (mut cursor, mut number) = (0, 0);
+        let (mut cursor, mut seen) = (0, Seen::default());
         loop {
             let mut scan = cmd("SCAN");
             scan.arg(cursor).arg("COUNT").arg(PAGE);
-            let reply = scan.query::<(u64, Vec<Vec<u8>>)>(&mut connection);
-            let (next, mut keys) = reply.map_err(|error| self.failure(&error))?;
-            keys.retain(|key| seen.insert(key.clone()));
-            let values = fetch(&mut connection, &keys).map_err(|error| self.failure(&error))?;
-            for (key, (value, ttl)) in keys.into_iter().zip(values) {
-                let lifetime = match ttl {
-                    -1 => Lifetime::Forever,
-                    ..=0 => continue,
-                    _ => Lifetime::Ttl(Duration::from_millis(ttl.unsigned_abs())),
-                };
-                let value = match lifetime {
-                    Lifetime::Ttl(ttl) if ttl > MAX_TTL => Err("with a TTL over 10 years".into()),
-                    _ if key.is_empty() => Err("without a name".into()),
-                    _ => value,
-                };
-                match value {
-                    Ok(content) => {
-                        number += 1;
-                        let item = Item {
-                            lifetime,
-                            ..Item::new(number, key, "")
-                        };
-                        match content {
-                            Content::Value(value_type, value) => sink.item(Item {
-                                value_type,
-                                value: value.into(),
-                                ..item
-                            })?,
-                            Content::Collection(kind) => {
-                                self.copy(&mut connection, item, kind, sink)?
-                            }
-                        }
-                    }
-                    Err(reason) => {
-                        let (count, names) = skipped.entry(reason).or_default();
-                        *count += 1;
-                        names.extend((names.len() < EXAMPLES).then(|| quote(&key)));
-                    }
-                }
+            let (next, mut keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.redis)?;
+            keys.retain(|key| seen.replace(key, 0).is_none());
+            let fetched = fetch(&mut self.redis, &keys)?;
+            let hashes = keys
+                .iter()
+                .zip(&fetched)
+                .filter_map(|(key, it)| match &it.0 {
+                    Ok(Content::Hash(fields)) => Some((&key[..], &fields[..])),
+                    _ => None,
+                });
+            self.field_ttls.check(&mut self.redis, hashes, self.sink)?;
+            for (key, fetched) in keys.into_iter().zip(fetched) {
+                self.key(key, fetched)?;
             }
             cursor = next;
             if cursor == 0 {
-                break;
+                return Ok(());
             }
         }
-        for (reason, (count, names)) in skipped {
-            let more = if count > EXAMPLES as u64 { ", ..." } else { "" };
-            let (count, names) = (counted(count, "key"), names.join(", "));
-            sink.warn(format!("skipped {count} {reason}: {names}{more}"));
-        }
-        Ok(())
     }
 
-    /// Reads a collection. A hash becomes a value if it fits.
-    fn copy(
-        &self,
-        redis: &mut Connection,
-        item: Item,
-        kind: CollectionKind,
-        sink: &mut Sink,
-    ) -> Result<(), Failure> {
-        let (key, line) = (item.key.clone(), item.line);
-        let (last_id, has_groups) = match kind {
-            CollectionKind::Stream => stream_info(redis, &key),
-            _ => (None, false),
+    fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched) -> Result<(), Stop> {
+        let content = match content {
+            _ if key.is_empty() => Err("a key needs a name".to_owned()),
+            _ if ttl == 0 || ttl < -1 => Err(GONE.to_owned()),
+            content => content,
         };
-        // Before the items, so that no group is ahead of them.
-        let groups = has_groups.then(|| groups::read(redis, &key)).transpose();
-        let groups = groups.map_err(|error| self.failure(&error))?;
+        let content = match content {
+            Ok(content) => content,
+            Err(reason) => {
+                self.sink.skip(&key, &reason);
+                return Ok(());
+            }
+        };
+        let ttl = u64::try_from(ttl).ok().map(Duration::from_millis);
+        if ttl.is_some_and(|ttl| ttl > MAX_TTL) {
+            let key = excerpt(&key);
+            let text = format!("the TTL of key {key} is shortened to the limit of ten years");
+            self.sink.warn_of("long TTL", text);
+        }
+        self.number += 1;
+        let item = Item {
+            lifetime: ttl.map_or(Lifetime::Forever, |ttl| Lifetime::Ttl(ttl.min(MAX_TTL))),
+            ..Item::new(self.number, key, "")
+        };
+        match content {
+            Content::String(value) => Ok(self.sink.item(Item {
+                value_type: ValueType::of_string(&value),
+                value: value.into(),
+                ..item
+            })?),
+            Content::Hash(fields) => self.hash(item, fields),
+            Content::Collection(kind) => self.collection(item, kind),
+        }
+    }
+
+    /// Passes on a hash with all its fields. It becomes a value if it fits.
+    fn hash(&mut self, item: Item, fields: Vec<Element>) -> Result<(), Stop> {
+        if let Some(json) = to_json(&fields) {
+            return Ok(self.sink.item(Item {
+                value: json.into(),
+                value_type: Some(ValueType::Hash),
+                ..item
+            })?);
+        }
+        let (key, line) = (item.key.clone(), item.line);
+        let mut parts = Parts::new(item, CollectionKind::Hash, None);
+        for field in fields {
+            parts.push(line, field, self.sink)?;
+        }
+        self.finish(&key, parts)
+    }
+
+    /// Reads a collection, a page at a time.
+    fn collection(&mut self, item: Item, kind: CollectionKind) -> Result<(), Stop> {
+        let (key, line) = (item.key.clone(), item.line);
+        let (mut last_id, mut groups) = (None, Vec::new());
+        if kind == CollectionKind::Stream {
+            match stream_info(&mut self.redis, &key) {
+                // Before the items, so that no group is ahead of them.
+                Some((id, true)) => (last_id, groups) = (id, groups::read(&mut self.redis, &key)?),
+                Some((id, false)) => last_id = id,
+                None => {
+                    let key = excerpt(&key);
+                    let text =
+                        format!("stream {key} loses any consumer groups, because XINFO has failed");
+                    self.sink.warn_of("groups", text);
+                }
+            }
+        }
         let mut pages = Pages::new(&key, kind);
-        let mut next = || pages.read(redis).map_err(|error| self.failure(&error));
         let (mut first, mut bytes) = (Vec::new(), 0);
         while kind == CollectionKind::Hash && bytes <= MAX_JSON_BYTES {
-            let Some(page) = next()? else {
-                let Some(json) = to_json(&first) else { break };
-                return sink.item(Item {
-                    value: json.into(),
-                    value_type: Some(ValueType::Hash),
-                    ..item
-                });
+            let Some(page) = self.next_page(&mut pages)? else {
+                return self.hash(item, first);
             };
             let length = |field: &Element| match field {
                 Element::Field(name, value) => name.len() + value.len(),
@@ -179,57 +187,39 @@ impl Server {
         let mut page = Some(first);
         while let Some(elements) = page {
             for element in elements {
-                parts.push(line, element, sink)?;
+                parts.push(line, element, self.sink)?;
             }
-            page = next()?;
+            page = self.next_page(&mut pages)?;
         }
-        for row in groups.into_iter().flatten() {
-            parts.push(line, row.into(), sink)?;
+        for row in groups {
+            parts.push(line, row.into(), self.sink)?;
         }
-        parts.finish(sink)
+        self.finish(&key, parts)
     }
 
-    fn connect(&self) -> RedisResult<Connection> {
-        let connection = self.client.get_connection_with_timeout(CONNECT_TIMEOUT)?;
-        connection.set_read_timeout(Some(REPLY_TIMEOUT))?;
-        connection.set_write_timeout(Some(REPLY_TIMEOUT))?;
-        Ok(connection)
+    fn next_page(&mut self, pages: &mut Pages) -> RedisResult<Option<Vec<Element>>> {
+        let page = pages.read(&mut self.redis)?;
+        if pages.kind == CollectionKind::Hash {
+            let fields = page.as_deref().map(|fields| (pages.key, fields));
+            self.field_ttls.check(&mut self.redis, fields, self.sink)?;
+        }
+        Ok(page)
     }
 
-    /// Names the keys that a scan does not see. A user may lack the right to ask.
-    fn warn_of_other_keys(&self, connection: &mut Connection, sink: &mut Sink) {
-        let own = self.client.get_connection_info().redis_settings().db();
-        let info: String = cmd("INFO").query(connection).unwrap_or_default();
-        for (name, value) in info.lines().filter_map(|line| line.split_once(':')) {
-            let database = name
-                .strip_prefix("db")
-                .and_then(|it| it.parse::<i64>().ok());
-            if let Some(other) = database.filter(|database| *database != own) {
-                sink.warn_of(
-                    "database",
-                    format!("skipped database {other}; a URL that ends with /{other} imports it"),
-                );
-            } else if (name, value) == ("cluster_enabled", "1") {
-                sink.warn("this is one node of a Redis Cluster; import each primary".to_owned());
-            }
+    fn finish(&mut self, key: &[u8], parts: Parts) -> Result<(), Stop> {
+        match parts.into_last() {
+            Some(last) => self.sink.item(last)?,
+            None => self.sink.skip(key, GONE),
         }
-    }
-
-    fn failure(&self, error: &RedisError) -> Failure {
-        let mut message = format!("cannot read: {error}");
-        // A server that does not know a command repeats its arguments.
-        let settings = self.client.get_connection_info().redis_settings();
-        if settings.password().is_some_and(|it| message.contains(it)) {
-            message = format!("cannot read: {}", error.category());
-        }
-        Failure::new(Exit::ERROR, "invalid_input", message)
-            .with_hint("check the address, and the password in the URL or in REDISCLI_AUTH")
+        Ok(())
     }
 }
 
 /// The content of a key.
 enum Content {
-    Value(Option<ValueType>, Vec<u8>),
+    String(Vec<u8>),
+    /// All fields of a short hash.
+    Hash(Vec<Element>),
     /// Its elements are not read yet.
     Collection(CollectionKind),
 }
@@ -267,17 +257,15 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
         let reply = replies.next().unwrap_or(Value::Nil);
         let ttl = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
         let value = match (kind.as_str(), reply) {
-            ("string", Value::BulkString(value)) => {
-                Ok(Content::Value(ValueType::of_string(&value), value))
-            }
-            ("string" | "none", _) => Err("that changed during import".to_owned()),
-            ("hash", reply) => match whole_hash(reply).and_then(|fields| to_json(&fields)) {
-                Some(json) => Ok(Content::Value(Some(ValueType::Hash), json)),
+            ("string", Value::BulkString(value)) => Ok(Content::String(value)),
+            ("string" | "none", _) => Err(GONE.to_owned()),
+            ("hash", reply) => match whole_hash(reply) {
+                Some(fields) => Ok(Content::Hash(fields)),
                 None => Ok(Content::Collection(CollectionKind::Hash)),
             },
             _ => CollectionKind::from_name(kind)
                 .map(Content::Collection)
-                .ok_or_else(|| format!("of type {kind}")),
+                .ok_or_else(|| format!("raftnode cannot import its type, {}", excerpt(kind))),
         };
         fetched.push((value, ttl));
     }

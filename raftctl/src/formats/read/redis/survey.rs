@@ -1,0 +1,43 @@
+//! Names what a server has besides the keys that a scan finds.
+
+use std::collections::HashMap;
+
+use redis::{Connection, Value, cmd, from_redis_value};
+
+use crate::{
+    connection::redis::info,
+    formats::read::{Sink, excerpt},
+};
+
+/// Warns of other databases, other nodes and functions. A user may lack the right to ask.
+pub(super) fn warn_of_the_rest(redis: &mut Connection, database: i64, sink: &mut Sink) {
+    let fields = info(redis, "default");
+    let databases = fields
+        .keys()
+        .filter_map(|name| name.strip_prefix("db")?.parse::<i64>().ok());
+    for other in databases.filter(|it| *it != database) {
+        let text = format!("skipped database {other}; a URL that ends with /{other} imports it");
+        sink.warn_of("database", text);
+    }
+    if fields.get("cluster_enabled").is_some_and(|it| it == "1") {
+        sink.warn("this is one node of a Redis Cluster; import each primary".to_owned());
+    }
+    let libraries: Vec<HashMap<String, Value>> = match cmd("FUNCTION").arg("LIST").query(redis) {
+        Err(error) if error.code() == Some("NOPERM") => {
+            let text = "any functions stay behind, and this user may not list them";
+            return sink.warn(text.to_owned());
+        }
+        // A server before version 7 has none.
+        libraries => libraries.unwrap_or_default(),
+    };
+    for mut library in libraries {
+        let name = library
+            .remove("library_name")
+            .map(from_redis_value::<Vec<u8>>);
+        let text = format!(
+            "skipped the functions of library {}; raftnode has no FCALL, so send their code with EVAL",
+            excerpt(name.and_then(Result::ok).unwrap_or_default())
+        );
+        sink.warn_of("functions", text);
+    }
+}

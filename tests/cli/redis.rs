@@ -1,0 +1,288 @@
+//! The move from Redis, and the way back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ::redis::{Cmd, Connection, Value, cmd};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
+
+use super::single;
+use crate::harness::{
+    cluster::Cluster,
+    redis_server::Redis,
+    resp::{Client, command},
+    skip,
+};
+
+/// Returns bytes, text, JSON, or a text that looks like the encoding of a binary field.
+fn bytes(random: &mut StdRng) -> Vec<u8> {
+    match random.random_range(0..8) {
+        0 => Vec::from_iter((0..random.random_range(0..20)).map(|_| random.random::<u8>())),
+        1 => br#"{"a":"1"}"#.to_vec(),
+        2 => b"data:;base64,/w==".to_vec(),
+        _ => format!("é {}", random.random_range(0..5000)).into_bytes(),
+    }
+}
+
+/// Returns the commands that create a key of one type.
+fn random_key(random: &mut StdRng, key: &[u8], number: usize) -> Vec<Cmd> {
+    let on = |name: &str| command(name).arg(key).to_owned();
+    // Some collections need several pages.
+    let length = if number % 37 < 2 {
+        2500
+    } else {
+        random.random_range(1..6)
+    };
+    let mut commands = Vec::from_iter((1..=length).map(|at| {
+        match number % 8 {
+            0 => on("SET").arg(bytes(random)).to_owned(),
+            1 => on("RPUSH").arg(bytes(random)).to_owned(),
+            2 => on("SADD").arg(bytes(random)).to_owned(),
+            3 => {
+                let scores = [f64::INFINITY, -1e-9, 1e300, random.random::<f64>()];
+                on("ZADD").arg(scores[at % 4]).arg(bytes(random)).to_owned()
+            }
+            4 => on("HSET").arg(bytes(random)).arg(bytes(random)).to_owned(),
+            5 => on("PFADD").arg(bytes(random)).to_owned(),
+            6 => on("SETBIT")
+                .arg(random.random_range(0..100_000))
+                .arg(1)
+                .to_owned(),
+            _ => on("XADD")
+                .arg(at)
+                .arg(bytes(random))
+                .arg(bytes(random))
+                .to_owned(),
+        }
+    }));
+    if number % 8 == 7 {
+        commands.extend([
+            on("XGROUP CREATE").arg(("new", "$")).to_owned(),
+            on("XGROUP CREATE").arg(("busy", 0)).to_owned(),
+            on("XGROUP CREATECONSUMER").arg(("busy", "idle")).to_owned(),
+            on("XREADGROUP GROUP busy ada COUNT 700 STREAMS")
+                .arg(">")
+                .to_owned(),
+            on("XCLAIM").arg(("busy", "bob", 0, 1)).to_owned(),
+            on("XADD").arg(("9000", "f", "v")).to_owned(),
+            on("XSETID").arg("9999-3").to_owned(),
+        ]);
+    }
+    commands.extend(
+        random
+            .random_bool(0.3)
+            .then(|| on("EXPIRE").arg(5400).to_owned()),
+    );
+    commands
+}
+
+/// Returns all that a program can read of each key, with its TTL in hours.
+fn contents(redis: &mut Connection, database: u32) -> BTreeMap<Vec<u8>, String> {
+    cmd("SELECT").arg(database).exec(redis).expect("SELECT");
+    let keys: Vec<Vec<u8>> = command("KEYS *").query(redis).expect("KEYS");
+    let describe = |key: Vec<u8>| {
+        let mut ask = |name: &str, more: &[&str]| {
+            let reply = command(name).arg(&key).arg(more).query::<Value>(redis);
+            reply.expect(name)
+        };
+        let (kind, ttl): (String, i64) = (convert(ask("TYPE", &[])), convert(ask("TTL", &[])));
+        let content = match &*kind {
+            "string" => format!("{:?}", convert::<Vec<u8>>(ask("GET", &[]))),
+            "list" => format!("{:?}", ask("LRANGE", &["0", "-1"])),
+            "set" => format!("{:?}", convert::<BTreeSet<Vec<u8>>>(ask("SMEMBERS", &[]))),
+            "zset" => format!("{:?}", ask("ZRANGE", &["0", "-1", "WITHSCORES"])),
+            "hash" => format!(
+                "{:?}",
+                convert::<BTreeMap<Vec<u8>, Vec<u8>>>(ask("HGETALL", &[]))
+            ),
+            _ => {
+                let mut info: BTreeMap<String, Value> = convert(ask("XINFO STREAM", &[]));
+                let groups = ask("XINFO GROUPS", &[]);
+                let mut pending = Vec::new();
+                if groups != Value::Array(Vec::new()) {
+                    let rows: Vec<Vec<Value>> =
+                        convert(ask("XPENDING", &["busy", "-", "+", "9999"]));
+                    // Without the idle time.
+                    pending.extend(rows.iter().map(|row| [0, 1, 3].map(|at| row[at].clone())));
+                }
+                let mut groups: Vec<BTreeMap<String, Value>> = convert(groups);
+                // Redis may know the lag of a group without this number.
+                groups
+                    .iter_mut()
+                    .for_each(|group| drop(group.remove("entries-read")));
+                let (last, items) = (info.remove("last-generated-id"), ask("XRANGE", &["-", "+"]));
+                format!("{last:?} {items:?} {groups:?} {pending:?}")
+            }
+        };
+        (key, format!("{kind} {} {content}", ttl.div_euclid(3600)))
+    };
+    keys.into_iter().map(describe).collect()
+}
+
+fn convert<T: ::redis::FromRedisValue>(value: Value) -> T {
+    ::redis::from_redis_value(value).expect("a reply of this type")
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn data_of_every_type_comes_back_equal() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, mut redis)) = Redis::start(cluster.directory(), &[]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let (mut random, mut all) = (StdRng::seed_from_u64(1), ::redis::pipe());
+    for number in 0..400 {
+        let key = [&bytes(&mut random)[..], number.to_string().as_bytes()].concat();
+        for command in random_key(&mut random, &key, number) {
+            all.add_command(command);
+        }
+    }
+    for line in ["SETBIT sparse 20000000 1", "XADD empty MAXLEN 0 7-7 f v"] {
+        all.add_command(command(line));
+    }
+    all.exec(&mut redis).expect("the data");
+    let url = |database| format!("redis://127.0.0.1:{}/{database}", server.port);
+    raftctl
+        .run(&["-q", "import", "default", &url(0)])
+        .prints("");
+    raftctl
+        .run(&["-q", "export", "default", &url(1)])
+        .prints("");
+    let (before, after) = (contents(&mut redis, 0), contents(&mut redis, 1));
+    assert_eq!((before.len(), after.len()), (402, 402));
+    for (key, content) in before {
+        let (key, found) = (key.escape_ascii(), &after[&key]);
+        assert!(
+            *found == content,
+            "{key}: {content:.2000}\nbecame {found:.2000}"
+        );
+    }
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn an_import_and_its_dry_run_name_all_that_stays_behind() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, _)) = Redis::start(cluster.directory(), &[]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let address = format!("127.0.0.1:{}", server.port);
+    let mut old = Client::connect(&address);
+    old.run("SET long v EX 2147483647; SET  nameless; SETBIT bits 20000000 1; HSET tokens a 1 b 2");
+    old.run("GEOADD places 1 1 here; CLIENT TRACKING off; SLOWLOG GET");
+    let library = "#!lua name=shop\nredis.register_function('seven', function() return 7 end)";
+    assert_eq!(
+        old.pipeline(&[command("FUNCTION LOAD").arg(library).to_owned()]),
+        ["shop"]
+    );
+    let mut losses = vec!["TTL of key \"long\"", "skipped \"\"", "library \"shop\""];
+    match &*old.run("HEXPIRE tokens 600 FIELDS 1 a") {
+        "[1]" => losses.push("fields of hash \"tokens\""),
+        _ => eprintln!("fields expire only from Redis 7.4 on, so that part is skipped"),
+    }
+    let import = [
+        "import",
+        "default",
+        &format!("redis://{address}"),
+        "-o",
+        "plain",
+    ];
+    let dry = raftctl.run(&[&import[..], &["--dry-run"]].concat());
+    let real = raftctl.run(&import);
+    for run in [&dry, &real] {
+        assert!(
+            run.code == 0 && losses.iter().all(|it| run.stderr.contains(it)),
+            "{}",
+            run.stderr
+        );
+    }
+    assert!(real.text().starts_with("4\t1\t"), "{real:?}");
+    for said in [
+        "would add 4 keys, change 0 and keep 0; it would skip 1 key",
+        "errors: \"CLIENT TRACKING\" (1 call), \"FUNCTION LOAD\" (1 call), \"GEOADD\" (1 call)",
+        "monitoring send: \"SLOWLOG GET\" (1 call)\n",
+    ] {
+        assert!(dry.stderr.contains(said), "{}", dry.stderr);
+    }
+    let ttl = Client::connect(cluster.address(0)).run("TTL long");
+    assert!(ttl.starts_with("315"), "{ttl}");
+}
+
+#[tokio::test]
+async fn the_dry_run_knows_the_commands_of_the_daemon() {
+    let cluster = Cluster::single(&[]).await;
+    let known = include_str!("../../raftctl/src/formats/read/redis/commands.txt");
+    let (subcommands, known): (Vec<_>, Vec<_>) =
+        known.split_whitespace().partition(|it| it.contains('|'));
+    let mut client = ::redis::Client::open(format!("redis://{}", cluster.address(0))).expect("URL");
+    let names: Vec<String> = command("COMMAND LIST").query(&mut client).expect("names");
+    assert_eq!(known, names);
+    let has_command = |name: &&str| name.split_once('|').is_some_and(|it| known.contains(&it.0));
+    assert!(subcommands.iter().all(has_command));
+}
+
+/// A member stands in for Redis.
+#[tokio::test]
+async fn an_export_overwrites_nothing_unasked_and_names_what_it_leaves_out() {
+    let (cluster, raftctl, _) = single().await;
+    let mut client = Client::connect(cluster.address(0));
+    client.run(
+        "SET a new; RPUSH b new; SET c new EX 900; BF.ADD filter x; SELECT 1; SET b old; SET c old",
+    );
+    let url = format!("redis://{}/1", cluster.address(0));
+    let export =
+        |more: &[&str]| raftctl.run(&[&["export", "default", &url, "-o", "plain"], more].concat());
+
+    let refused = export(&[]);
+    assert!(
+        refused.code == 4 && refused.stderr.contains("key \"b\" exists in Redis"),
+        "{refused:?}"
+    );
+    assert_eq!(client.run("KEYS *"), "[b c]");
+
+    let skipping = export(&["--on-conflict", "skip"]);
+    assert!(
+        skipping.text().starts_with("1\t") && skipping.text().ends_with("\t3\n"),
+        "{skipping:?}"
+    );
+    assert!(
+        skipping.stderr.contains("key \"filter\" is skipped"),
+        "{skipping:?}"
+    );
+    assert_eq!(
+        client.run("KEYS *; MGET a b c; TTL c"),
+        "[a b c]; [new old old]; -1"
+    );
+
+    assert_eq!(export(&["--on-conflict", "overwrite"]).code, 0);
+    assert_eq!(
+        client.run("KEYS *; LRANGE b 0 -1; TTL b; GET c"),
+        "[a b c]; [new]; -1; new"
+    );
+    assert!((800..=900).contains(&client.run("TTL c").parse().expect("TTL")));
+    assert_eq!(export(&["--format", "env"]).code, 2);
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn a_full_redis_gets_no_part_of_a_collection() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, _)) = Redis::start(cluster.directory(), &["--maxmemory", "4mb"]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let push = command("RPUSH jobs").arg("v".repeat(100_000)).to_owned();
+    Client::connect(cluster.address(0)).pipeline(&vec![push; 70]);
+    let address = format!("127.0.0.1:{}", server.port);
+    let failed = raftctl.run(&["export", "default", &format!("redis://{address}")]);
+    assert!(
+        failed.code == 1 && failed.stderr.matches("maxmemory").count() == 1,
+        "{failed:?}"
+    );
+    let mut redis = Client::connect(&address);
+    let left = redis.run("RANDOMKEY");
+    assert_eq!(redis.run("EXISTS jobs"), "0");
+    assert_ne!(
+        redis.run(&format!("TTL {left}")),
+        "-1",
+        "{left} stays for ever"
+    );
+}
