@@ -122,7 +122,6 @@ async fn an_inspection_is_no_use() {
         client.run("EXISTS 0; MEMORY USAGE 1; CLIENT NO-TOUCH ON; MGET 2 missing; MULTI; STRLEN 3; DEL x; EXEC"),
         "1; 2; OK; [v nil]; OK; QUEUED; QUEUED; [1 0]"
     );
-    assert!(client.run("CLIENT INFO").contains(" flags=T "));
     // As in Redis, TOUCH always uses its keys.
     client.run("TOUCH 4; CLIENT NO-TOUCH OFF; GET 5");
     wait_for("the reads are reported", async || {

@@ -42,7 +42,7 @@ impl Selection {
         let selected = clients.iter().filter(|it| is_selected(it.id as i64));
         let describe = |client: &ConnectedClient| match client.id as i64 == session.origin.id {
             true => own_line(session),
-            false => line(session, client, "", "", "N"),
+            false => line(session, client, "", ""),
         };
         selected.map(describe).collect()
     }
@@ -60,23 +60,11 @@ pub(super) fn own_line(session: &Session) -> String {
     own.age_ms = origin.opened.elapsed().as_millis() as u64;
     let member = address(origin.member).unwrap_or_default();
     let version = format!(" resp={}", settings.version as i64);
-    let flags = match (settings.no_evict, settings.no_touch) {
-        (false, false) => "N",
-        (true, false) => "e",
-        (false, true) => "T",
-        (true, true) => "eT",
-    };
-    line(session, &own, &member, &version, flags)
+    line(session, &own, &member, &version)
 }
 
 /// Libraries expect numbers for what does not apply, too.
-fn line(
-    session: &Session,
-    client: &ConnectedClient,
-    member: &str,
-    version: &str,
-    flags: &str,
-) -> String {
+fn line(session: &Session, client: &ConnectedClient, member: &str, version: &str) -> String {
     let word = |text: &Option<String>| {
         let text = text.as_deref().unwrap_or_default().replace(' ', "%20");
         text.replace(|it: char| it.is_control() || it.is_whitespace(), "?")
@@ -87,7 +75,7 @@ fn line(
         .and_then(|it| session.databases.number_of(it));
     let library = session.gateway.service.library(client.id);
     format!(
-        "id={} addr={} laddr={member} name={} age={} idle={} flags={flags} db={} sub=0 psub=0 ssub=0 \
+        "id={} addr={} laddr={member} name={} age={} idle={} flags=N db={} sub=0 psub=0 ssub=0 \
          multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 obl=0 oll=0 omem=0 tot-mem=0{version} \
          namespace={} user={} protocol={} lib-name={} lib-ver={}\n",
         client.id,
