@@ -105,10 +105,13 @@ fn contents(redis: &mut Connection, database: u32) -> BTreeMap<Vec<u8>, String> 
                     pending.extend(rows.iter().map(|row| [0, 1, 3].map(|at| row[at].clone())));
                 }
                 let mut groups: Vec<BTreeMap<String, Value>> = convert(groups);
-                // Redis may know the lag of a group without this number.
-                groups
-                    .iter_mut()
-                    .for_each(|group| drop(group.remove("entries-read")));
+                for group in &mut groups {
+                    group.remove("entries-read");
+                    // Redis does not know the lag of a group that was created at the end, but the copy may.
+                    if group["name"] == Value::BulkString(b"new".into()) {
+                        group.remove("lag");
+                    }
+                }
                 let (last, items) = (info.remove("last-generated-id"), ask("XRANGE", &["-", "+"]));
                 format!("{last:?} {items:?} {groups:?} {pending:?}")
             }

@@ -98,7 +98,7 @@ fn messages() -> Vec<Row> {
 /// Consumer groups, and the commands that the leader runs like scripts.
 #[rustfmt::skip]
 fn groups_and_procedures() -> Vec<Row> {
-    let refused = |words: &str| one(words, [""; 0], Refusal("changed nothing"));
+    let refused = |words: &str, error| one(words, [""; 0], Refusal(error));
     let many = |words: &str| (0..1000).map(|number| command(&words.replace('#', &number.to_string()))).collect::<Vec<_>>();
     vec![
         row("xgroup", many("XGROUP CREATE stream g# 0"), Success),
@@ -114,9 +114,9 @@ fn groups_and_procedures() -> Vec<Row> {
         repeated("COPY stream copy REPLACE", 2),
         one("XACK stream g1", numbers(LONG), Success),
         repeated("COPY zset copy REPLACE", 2),
-        refused("COPY heavy copy REPLACE"),
+        refused("COPY heavy copy REPLACE", "exceeds the limit"),
         repeated("SORT list BY weight:* STORE copy", 2),
-        refused("SORT_RO heavy ALPHA"),
+        refused("SORT_RO heavy ALPHA", "changed nothing"),
         one("SORT_RO list", repeat_n(["GET", "#"], 10_000).flatten(), Refusal("changed nothing")).long(),
         one("SORT_RO list", repeat_n(["GET", "missing:*"], 10_000).flatten(), Refusal("changed nothing")).long(),
     ]
