@@ -40,7 +40,7 @@ macro_rules! scripts {
         $(
             #[tokio::test]
             async fn $name() {
-                run(Path::new(FOLDER), stringify!($name), &[]).await;
+                run(Path::new(FOLDER), stringify!($name), &[], &[]).await;
             }
         )*
     };
@@ -75,8 +75,9 @@ fn names(folder: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Runs a script. It does not compare a result if one of its lines has a text of `outdated`.
-async fn run(folder: &Path, name: &str, outdated: &[&str]) {
+/// Runs a script. It does not compare a result if one of its lines has a text of `outdated`. It ignores
+/// the lines of a result that start with a text of `added`.
+async fn run(folder: &Path, name: &str, outdated: &[&str], added: &[&str]) {
     let Some(&(_, access, count, settings)) = SCRIPTS.iter().find(|row| row.0 == name) else {
         panic!("add {name} to `scripts!`");
     };
@@ -104,7 +105,8 @@ async fn run(folder: &Path, name: &str, outdated: &[&str]) {
     for step in &steps {
         let (place, command) = (&step.place, &step.command);
         // The comment names the place if the command never ends.
-        let result = shell.transcript(&format!("# {place}\n{command}"));
+        let mut result = shell.transcript(&format!("# {place}\n{command}"));
+        result.retain(|line| !added.iter().any(|it| line.starts_with(it)));
         let is_outdated = |line: &String| outdated.iter().any(|it| line.contains(it));
         if step.expected.iter().any(is_outdated) {
             println!("SKIPPED: {place}: the result of `{command}` is outdated");
@@ -124,12 +126,17 @@ mod on_request {
     use std::{env, path::PathBuf};
 
     /// The results of 0.4 which say that the delete of a collection cannot be undone. That would be false from feature level
-    /// 4 on. Their formats remain, for a delete that the history cannot keep.
-    const OUTDATED: [&str; 3] = [
+    /// 4 on. Their formats remain, for a delete that the history cannot keep. The last one is a hint whose command
+    /// fails as printed.
+    const OUTDATED: [&str; 4] = [
         r#""a/jobs", so there is no undo for those"#,
         r#"{"warning":"...\"a/jobs\"..."}"#,
         r#""undoable":false "key":"seen""#,
+        "`raftctl ns set orders` changes them",
     ];
+
+    /// The remarks on stderr that 0.4 lacks. It changed types in silence.
+    const ADDED: [&str; 2] = ["! warning: the type of key ", "! note: the type of key "];
 
     /// Each script gets the cluster of today's script with the same name.
     #[tokio::test]
@@ -140,7 +147,7 @@ mod on_request {
         let names = super::names(&folder);
         assert!(!names.is_empty(), "no scripts in {}", folder.display());
         for name in names {
-            super::run(&folder, &name, &OUTDATED).await;
+            super::run(&folder, &name, &OUTDATED, &ADDED).await;
         }
     }
 }
