@@ -40,7 +40,7 @@ const VALUES: [(&str, &str); 11] = [
     (" ID", " 5f3a9c1e7b20d846"),
 ];
 
-/// What the other holes of a format string may be: one argument, two, none, a grant or an option.
+/// Sample values for the other placeholders of a format string: one argument, two, none, a grant or an option.
 const FILLINGS: [&str; 5] = ["1", "1 1", "", "monitor", " --max-keys 1"];
 
 /// With these invalid variables, the programs stop after they have parsed their command line.

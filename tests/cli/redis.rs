@@ -286,6 +286,6 @@ async fn a_full_redis_gets_no_part_of_a_collection() {
     assert_ne!(
         redis.run(&format!("TTL {left}")),
         "-1",
-        "{left} stays for ever"
+        "{left} never expires"
     );
 }

@@ -16,7 +16,7 @@ pub(super) struct Merged {
     pub(super) conflicts: Changes,
 }
 
-/// What one side has done to a list.
+/// The change that one side of a merge has made to a list.
 #[derive(Clone, Copy)]
 enum ListEdit {
     ChangesOne,

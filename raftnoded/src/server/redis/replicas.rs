@@ -3,7 +3,7 @@
 //! A Sentinel names another member as the master, so it names its own member as the replica. Many clients then connect,
 //! and check that role with INFO or ROLE. But the same port is a master to other clients, and nothing in a new connection
 //! tells which role it expects. So each answer of the Sentinel makes one [appointment](Appointments): the next new
-//! connection from that address that asks for the role is told `slave`.
+//! connection from that address that asks for the role gets the reply `slave`.
 //!
 //! # Caveats
 //!

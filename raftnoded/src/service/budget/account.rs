@@ -37,7 +37,7 @@ const INLINE_BYTES: usize = 64 << 10;
 /// How long a client may take for [`MIN_PROGRESS`] while others wait for its memory.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
-/// The same for a client that has asked not to be evicted. It must not block the others for ever, either.
+/// The same for a client that has asked not to be evicted. It is finite, because others are waiting.
 pub(super) const LONG_PATIENCE: Duration = Duration::from_secs(20);
 
 /// See [`PATIENCE`].

@@ -43,7 +43,7 @@ struct Draft {
     end: Option<Instant>,
 }
 
-/// What is not sent yet.
+/// The buffered commands and keys.
 #[derive(Default)]
 struct Batch {
     /// The commands for drafts.
