@@ -95,6 +95,37 @@ async fn collections_survive_an_export_and_an_import() {
 }
 
 #[tokio::test]
+async fn short_collections_are_imported_together_with_values() {
+    let cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let mut redis = Client::connect(cluster.address(0));
+    redis.run("RPUSH a 1 2; SET b 1; SADD c 1; ZADD d 1 x");
+    let export = raftctl.run(&["export", "default"]);
+    let import = |namespace: &str, more: &[&str]| {
+        let arguments = [&["-o", "json", "import", namespace], more].concat();
+        raftctl.run_with_input(&export.stdout, &arguments)
+    };
+    assert_eq!(import("1", &[]).objects()[0]["imported"], 4);
+    let listed = raftctl.run(&["-o", "json", "ls", "1"]).objects();
+    let is_one_write = listed
+        .iter()
+        .all(|it| it["revision"] == listed[0]["revision"]);
+    assert!(
+        is_one_write && !listed[0]["revision"].is_null(),
+        "{listed:?}"
+    );
+
+    // The batch shrinks to one collection.
+    redis.run("SELECT 1; DEL a; SET b new");
+    let resumed = &import("1", &["--on-conflict", "skip"]).objects()[0];
+    assert_eq!(
+        (&resumed["imported"], &resumed["skipped"]),
+        (&json!(1), &json!(3))
+    );
+    assert_eq!(redis.run("LRANGE a 0 -1; GET b"), "[1 2]; new");
+}
+
+#[tokio::test]
 async fn a_backup_has_the_elements() {
     let (cluster, raftctl) = filled().await;
     let expected = exported(&raftctl, "default");

@@ -24,6 +24,15 @@ pub(crate) struct CollectionPart {
     pub(crate) is_last: bool,
 }
 
+impl CollectionPart {
+    /// Whether it is a whole collection that no error in its elements can refuse. So it can share a transaction.
+    pub(super) fn can_join(&self) -> bool {
+        use CollectionKind::{List, Set, SortedSet};
+        let is_whole = self.is_last && self.so_far.length == self.elements.len() as u64;
+        is_whole && matches!(self.so_far.kind, List | Set | SortedSet)
+    }
+}
+
 /// A collection that is being read.
 pub(crate) struct Parts {
     /// The key, with the line of the latest element.

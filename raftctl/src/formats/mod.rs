@@ -116,9 +116,15 @@ impl Item {
             .is_some_and(|part| !part.blocks.is_empty())
     }
 
-    /// Whether this needs a separate batch, because no transaction can write it.
+    /// Whether this is a Bloom filter or a collection, or a part of one.
     pub(crate) fn is_part(&self) -> bool {
         self.filter.is_some() || self.collection.is_some()
+    }
+
+    /// Whether this needs a separate batch. `cp` and `mv` handle each collection on its own.
+    fn is_alone(&self) -> bool {
+        let joins = |part: &CollectionPart| part.can_join() && self.origin.is_none();
+        self.is_part() && !self.collection.as_ref().is_some_and(joins)
     }
 
     /// Returns the size of the value, even if it is omitted.
@@ -129,7 +135,9 @@ impl Item {
 
     /// Returns the size in a transaction that compares, writes or reads each key.
     fn size(&self) -> usize {
-        3 * (OVERHEAD + self.key.len()) + self.value_size()
+        let elements = self.collection.iter().flat_map(|part| &part.elements);
+        let elements: usize = elements.map(|it| OVERHEAD + it.size() as usize).sum();
+        3 * (OVERHEAD + self.key.len()) + self.value_size() + elements
     }
 }
 
@@ -164,8 +172,8 @@ impl Batches {
             first.line = item.line;
             return None;
         }
-        let fits = !item.is_part()
-            && !self.batch.first().is_some_and(Item::is_part)
+        let fits = !item.is_alone()
+            && !self.batch.first().is_some_and(Item::is_alone)
             && self.batch.len() < self.limit
             && self.size + item.size() <= MAX_DELETE_BYTES
             && !self.keys.contains(&item.key);

@@ -5,6 +5,7 @@ pub(super) mod check;
 pub(super) mod etcd;
 mod guard;
 mod lists;
+mod mixed;
 pub(super) mod place;
 pub(super) mod plan;
 mod preview;

@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use super::{
     Args, Invocation, OnConflict,
     check::Check,
-    etcd,
+    etcd, mixed,
     place::Unit,
     settings::{self, Created},
     source::Reader,
@@ -66,6 +66,8 @@ pub(crate) struct Import<'a> {
     pub(super) existing: Vec<Bytes>,
     /// False once the cluster has refused the type of a value.
     stores_types: bool,
+    /// False once the cluster has refused collections in a batch with other keys.
+    joins_collections: bool,
     target: Target,
     /// A Bloom filter whose blocks are skipped, too.
     skipped_filter: Option<Bytes>,
@@ -126,6 +128,7 @@ impl<'a> Import<'a> {
             has_settings: false,
             existing: Vec::new(),
             stores_types: true,
+            joins_collections: true,
             target,
             skipped_filter: None,
             unfinished: None,
@@ -192,6 +195,12 @@ impl<'a> Import<'a> {
                 continue;
             };
             let lines = (first.line, last.line);
+            let is_mixed = part.len() > 1 && part.iter().any(Item::is_part);
+            if is_mixed && !self.can_join(&part) {
+                let second = part.split_off(part.len() / 2);
+                parts.extend([second, part]);
+                continue;
+            }
             self.in_doubt = Some(lines);
             let (bounds, revision) = (self.bounds.clone(), self.revision);
             self.cover(&part);
@@ -210,6 +219,10 @@ impl<'a> Import<'a> {
                 Ok(None) if self.unfinished.is_some() => {}
                 Ok(None) => self.line = lines.1,
                 Ok(Some(existing)) => return Err(self.unit.exists(&existing)),
+                Err(Error::UpgradeRequired { .. }) if is_mixed => {
+                    self.joins_collections = false;
+                    parts.push(part);
+                }
                 Err(error) if error.code() == ErrorCode::TooLarge && part.len() > 1 => {
                     let second = part.split_off(part.len() / 2);
                     parts.extend([second, part]);
@@ -226,6 +239,13 @@ impl<'a> Import<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the collections in a batch can share a transaction with its other keys.
+    fn can_join(&self, items: &[Item]) -> bool {
+        self.joins_collections
+            && self.target.etcd.is_none()
+            && items.iter().all(|it| etcd::lease(it).is_none())
     }
 
     /// Writes keys in one transaction. Returns a key that exists and must not, or removes those that
@@ -293,6 +313,7 @@ impl<'a> Import<'a> {
     ) -> Result<bool, Error> {
         let mut sent = self.send(&compare, deletes, items).await;
         if matches!(sent, Err(Error::UpgradeRequired { .. }))
+            && !items.iter().any(Item::is_part)
             && std::mem::take(&mut self.stores_types)
         {
             output::warning(
@@ -327,6 +348,8 @@ impl<'a> Import<'a> {
             )
         };
         let changed = match (compare, deletes, items) {
+            // `--replace` refuses collections, so there are no comparisons or deletes.
+            _ if items.iter().any(Item::is_part) => return self.send_mixed(items).await,
             // `--leases` excludes `--replace`, so there are only puts.
             _ if items.iter().any(|it| etcd::lease(it).is_some()) => return as_etcd().await,
             // The largest value fits into a put, but not into a transaction.
@@ -354,6 +377,23 @@ impl<'a> Import<'a> {
         };
         Ok(changed.map(|(revision, replies)| {
             self.created_namespace |= replies.iter().any(|it| it.namespace_created);
+            revision
+        }))
+    }
+
+    /// Stores values and whole collections. Returns `None` if a key exists and must not.
+    async fn send_mixed(&mut self, items: &[Item]) -> Result<Option<Revision>, Error> {
+        let steps = items.iter().map(|item| match &item.collection {
+            Some(part) => mixed::load(self.namespace, item, part),
+            None => self.put(item, None).into(),
+        });
+        let absent = match self.on_conflict {
+            OnConflict::Overwrite => &[],
+            OnConflict::Fail | OnConflict::Skip => items,
+        };
+        let stored = mixed::store(self.client, self.namespace, absent, steps.collect()).await?;
+        Ok(stored.map(|(revision, has_created)| {
+            self.created_namespace |= has_created;
             revision
         }))
     }
