@@ -211,11 +211,16 @@ async fn a_sentinel_is_the_replica_for_the_connection_that_it_has_sent_there() {
     // A slow machine may miss the appointment.
     wait_for("a new connection finds a replica", async || {
         let named = sentinel.run("SENTINEL replicas shop");
-        assert!(earlier.run("ROLE").starts_with("[master "));
-        let replies = raw_replies(address, "INFO; ROLE; GET color");
+        let mut reader = Client::connect(address);
         let is_named = named.starts_with(&format!("[[name {address} "));
-        let expected = ["role:slave", "$5\r\nslave", "blue"];
-        (is_named && expected.iter().all(|it| replies.contains(it))).then_some(())
+        let mut is_replica = || {
+            let info = redis::cmd("INFO").arg("replication").to_owned();
+            reader.pipeline(&[info])[0].contains("role:slave")
+        };
+        (is_named && is_replica()).then(|| {
+            assert!(reader.run("ROLE").starts_with("[slave "));
+            assert_eq!(reader.run("GET color"), "blue");
+        })
     })
     .await;
     assert!(raw_replies(address, "INFO").contains("role:master"));
@@ -224,6 +229,10 @@ async fn a_sentinel_is_the_replica_for_the_connection_that_it_has_sent_there() {
         "SENTINEL MASTERS; INFO server; SENTINEL replicas shop",
     );
     assert!(checked.ends_with("*0\r\n+OK\r\n"), "{checked}");
+
+    // An appointment could now mislead the next connection of a program that writes.
+    assert!(earlier.run("ROLE").starts_with("[master "));
+    assert_eq!(sentinel.run("SENTINEL replicas shop"), "[]");
 }
 
 #[tokio::test]

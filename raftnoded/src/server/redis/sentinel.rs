@@ -188,7 +188,10 @@ impl Sentinel {
     fn replica(&self, session: &Session) -> Option<([String; 2], [String; 2])> {
         let service = &session.gateway.service;
         // StackExchange.Redis would find two masters when it reconnects, and spread its commands over both.
-        if session.role == Role::CheckedSentinel || !is_last_resort(service) {
+        if session.role == Role::CheckedSentinel
+            || !is_last_resort(service)
+            || self.appointments.has_writer(session)
+        {
             return None;
         }
         let own = Addresses::own(service).for_client(session)?;

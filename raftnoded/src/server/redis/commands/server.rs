@@ -151,6 +151,7 @@ pub(super) fn role(session: &mut Session) -> Plan<Reply> {
             offset,
         ]));
     }
+    session.note_writer();
     Ok(Reply::Array(vec![
         Reply::text("master"),
         offset,
