@@ -7,8 +7,10 @@
 //! is a measure of both its time and its memory.
 
 use std::collections::{BTreeMap, btree_map};
-use std::ops::{Bound, RangeInclusive};
+use std::ops::{Bound, RangeBounds, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use foldhash::HashMap;
 
 use super::{EngineError, RawKey, Reader, Record, Scan, Slice, is_empty_range};
 use crate::limits::RECORD_WORK;
@@ -74,7 +76,7 @@ pub struct Batch<'a> {
     base: &'a dyn Reader,
     writes: Writes,
     /// For each savepoint, what `writes` had then for the keys that changed since.
-    savepoints: Vec<BTreeMap<RawKey, Option<Option<Slice>>>>,
+    savepoints: Vec<HashMap<RawKey, Option<Option<Slice>>>>,
     work: AtomicU64,
     max_work: u64,
     locks: Vec<Lock>,
@@ -162,7 +164,7 @@ impl<'a> Batch<'a> {
 
     /// Sets a savepoint.
     pub fn set_savepoint(&mut self) {
-        self.savepoints.push(BTreeMap::new());
+        self.savepoints.push(HashMap::default());
     }
 
     /// Returns whether a savepoint is set.
@@ -170,15 +172,17 @@ impl<'a> Batch<'a> {
         !self.savepoints.is_empty()
     }
 
-    /// Returns the records in a range that were written since the last savepoint. It counts no work.
+    /// Returns the records in a range that were written since the last savepoint, in key order. It counts no work.
     pub fn changes<'b>(
         &'b self,
         start: Bound<&'b [u8]>,
         end: Bound<&'b [u8]>,
     ) -> impl Iterator<Item = Result<Changed<'b>, EngineError>> {
-        let undo = self.savepoints.last().into_iter();
-        let written = undo.flat_map(move |undo| undo.range::<[u8], _>((start, end)));
-        written.map(|(key, before)| {
+        let undo = self.savepoints.last().into_iter().flatten();
+        let is_within = |key: &[u8]| RangeBounds::<[u8]>::contains(&(start, end), key);
+        let mut written = Vec::from_iter(undo.filter(|(key, _)| is_within(key)));
+        written.sort_unstable_by_key(|(key, _)| *key);
+        written.into_iter().map(|(key, before)| {
             Ok(Changed {
                 key,
                 before: before.clone().map_or_else(|| self.base.get(key), Ok)?,
@@ -200,9 +204,13 @@ impl<'a> Batch<'a> {
     /// Removes the last savepoint and keeps the writes.
     pub fn release_savepoint(&mut self) {
         let released = self.savepoints.pop().unwrap_or_default();
-        if let Some(undo) = self.savepoints.last_mut() {
-            for (key, before) in released {
-                undo.entry(key).or_insert(before);
+        match self.savepoints.last_mut() {
+            None => {}
+            Some(undo) if undo.is_empty() => *undo = released,
+            Some(undo) => {
+                for (key, before) in released {
+                    undo.entry(key).or_insert(before);
+                }
             }
         }
     }

@@ -31,6 +31,7 @@ use crate::state_machine::commands::{self, run};
 use crate::state_machine::context::{lookup, meter::Meter};
 use crate::state_machine::layout::globals::applied;
 use crate::state_machine::layout::proposal::{self, Action, Proposal};
+use crate::state_machine::layout::{keys::Key, namespace};
 use crate::state_machine::reads::kv;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::Store;
@@ -141,8 +142,11 @@ impl Stage<'_, '_> {
             return Ok(None);
         }
         let mut keys = Vec::new();
-        for key in &delete.keys {
-            keys.extend(lookup::shown(self.store, &delete.namespace, key)?.map(|_| key.clone()));
+        if let Some(space) = namespace::find(&self.store.batch, &delete.namespace)? {
+            for key in &delete.keys {
+                let found = lookup::find_live(self.store, Key::Entry(space.id, key))?;
+                keys.extend(found.map(|_| key.clone()));
+            }
         }
         self.store
             .charge((delete.keys.len() - keys.len()) as u64 * INDEX_WORK)?;
