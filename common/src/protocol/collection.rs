@@ -153,6 +153,8 @@ pub enum Mutation {
     CombineBits(BitOperator, Vec<Bytes>),
     /// Replaces any key by a list that `SORT` has made. `Number` is the new length.
     StoreSorted(Vec<Bytes>),
+    /// Replaces any key by the elements of this one. `Number` is the new length.
+    StoreCopy(Bytes),
 }
 
 impl Lookup {
@@ -192,6 +194,7 @@ impl Mutation {
             true => Feature::ConsumerGroups,
             false if matches!(self, Self::SetBits(_) | Self::CombineBits(..)) => Feature::Bitmaps,
             false if matches!(self, Self::StoreSorted(_)) => Feature::SortedLists,
+            false if matches!(self, Self::StoreCopy(_)) => Feature::Copies,
             false => Feature::Collections,
         }
     }
@@ -241,6 +244,7 @@ impl Mutation {
                 kind == CollectionKind::Stream
             }
             Self::Load { elements, .. } => elements.iter().all(|it| it.fits(kind)),
+            Self::StoreCopy(_) => kind != CollectionKind::Bitmap,
         }
     }
 }

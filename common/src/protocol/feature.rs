@@ -137,6 +137,8 @@ features! {
         KeptLogs,
         /// The leader runs `DBSIZE` and `KEYS` of a Redis transaction as procedures.
         ListingProcedures,
+        /// One step copies a collection within its namespace.
+        Copies,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads of a collection that exceed the limit of an ordinary reply. No frame could hold them, so the member of the
+//! Reads of collections that exceed the limit of an ordinary reply. No frame could hold them, so the member of the
 //! client runs them.
 
 use common::{
@@ -10,7 +10,6 @@ use common::{
 use super::{
     Call, Service,
     access::Permit,
-    internal,
     read::{Read, ReadView, Reading},
     rules::AnyQuery,
 };
@@ -22,7 +21,6 @@ use crate::{
 
 #[derive(Clone)]
 struct LargeRead {
-    /// It has one step.
     read: ReadSteps,
     scale: Scale,
 }
@@ -50,24 +48,23 @@ impl Read for LargeRead {
         view: &ReadView,
         _: &Permit,
     ) -> Result<StepsReply, StoreError> {
-        state_machine::read_large(state, &self.read.0[0], self.scale, view.now)
+        state_machine::read_large(state, &self.read.0, self.scale, view.now)
     }
 }
 
 impl Service {
-    /// Runs a step that only reads, and returns up to [`max_local_reply`](crate::limits::max_local_reply). The caller
-    /// reserves that memory.
-    pub(crate) async fn read_large_step(
+    /// Runs steps that only read, on one state. They return up to
+    /// [`max_local_reply`](crate::limits::max_local_reply), and the caller reserves that memory.
+    pub(crate) async fn read_large_steps(
         &self,
         call: &Call,
-        step: Step,
-    ) -> Result<StepResult, Error> {
+        steps: Vec<Step>,
+    ) -> Result<Vec<StepResult>, Error> {
         let request = LargeRead {
-            read: ReadSteps(vec![step]),
+            read: ReadSteps(steps),
             scale: self.bounds().scale,
         };
         let reply = self.read_locally(call, Consistency::Linearizable, &request);
-        let result = reply.await?.results.pop();
-        result.ok_or_else(|| internal("a read has no result"))
+        Ok(reply.await?.results)
     }
 }

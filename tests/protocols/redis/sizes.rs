@@ -93,6 +93,60 @@ async fn a_client_and_a_script_read_more_than_a_reply_between_members_holds() {
 }
 
 #[tokio::test]
+async fn a_transaction_reads_and_copies_more_than_a_reply_between_members_holds() {
+    let cluster = Cluster::start(&["--max-memory", "512MiB"]).await;
+    let mut client = Client::connect(cluster.address(cluster.follower().await));
+    let value = vec![0_u8; 1 << 20];
+    client.pipeline(&vec![command("RPUSH jobs").arg(&value).to_owned(); 12]);
+    let add = |id| {
+        command(&format!("XADD log {id}-1 f"))
+            .arg(&value)
+            .to_owned()
+    };
+    client.pipeline(&Vec::from_iter((1..=9).map(add)));
+    let mut run = |commands: &str| {
+        let replies = client.run(commands).replace("1048576 bytes", "#");
+        replies.replace("QUEUED; ", "")
+    };
+    let jobs = format!("[{}]", ["#"; 12].join(" "));
+    assert_eq!(
+        run("SET name a; MULTI; GET name; LRANGE jobs 0 -1; EXEC"),
+        format!("OK; OK; [a {jobs}]")
+    );
+    assert_eq!(run("COPY jobs copy; COPY log other; XLEN other"), "1; 1; 9");
+    let streams = run("XREAD STREAMS log other 0 0");
+    assert_eq!(streams.matches('#').count(), 18, "{streams}");
+
+    // A transaction that is still too large deletes nothing.
+    let refused =
+        run("MULTI; LRANGE jobs 0 -1; LRANGE copy 0 -1; LRANGE jobs 0 -1; DEL jobs; EXEC");
+    assert!(refused.contains("the limit is"), "{refused}");
+    assert_eq!(
+        run("MULTI; LRANGE jobs 0 -1; GET name; LLEN copy; DEL jobs; LLEN jobs; EXEC"),
+        format!("OK; [{jobs} a 12 1 0]")
+    );
+}
+
+#[tokio::test]
+async fn a_transaction_that_takes_a_long_list_loses_no_value_of_another_client() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+    let push = command("RPUSH jobs").arg(vec![0_u8; 1 << 20]).to_owned();
+    client.pipeline(&vec![push; 12]);
+    let mut producer = Client::connect(cluster.address(0));
+    let producer =
+        std::thread::spawn(move || (0..200).for_each(|_| drop(producer.run("RPUSH jobs @"))));
+    let mut taken = String::new();
+    let mut is_done = false;
+    while !is_done {
+        is_done = producer.is_finished();
+        taken += &client.run("MULTI; LRANGE jobs 0 -1; DEL jobs; EXEC");
+    }
+    assert_eq!(taken.matches("1048576 bytes").count(), 12, "{taken}");
+    assert_eq!(taken.matches('@').count(), 200, "{taken}");
+}
+
+#[tokio::test]
 #[ignore = "test-all: heavy load"]
 async fn stalled_readers_of_a_large_list_do_not_end_a_member() {
     const MEMORY: u64 = 4 << 30;
@@ -107,7 +161,10 @@ async fn stalled_readers_of_a_large_list_do_not_end_a_member() {
         .arg(vec!["v".repeat(500); 1000])
         .to_owned();
     client.pipeline(&vec![push.clone(); 16]);
-    assert_eq!(client.run("COPY jobs copy; LLEN copy"), "1; 16000");
+    assert_eq!(
+        client.run("COPY jobs copy DB 1; COPY jobs copy; LLEN copy"),
+        "1; 1; 16000"
+    );
     client.pipeline(&vec![push; 119]);
     let mut readers = Vec::from_iter((0..50).map(|_| Client::connect(cluster.address(0))));
     readers

@@ -36,7 +36,7 @@ use std::{collections::VecDeque, io, ops::Range};
 
 use common::{
     Rejection,
-    protocol::{Run, Step, StepResult},
+    protocol::{Run, StepResult},
     types::MAX_DELETE_BYTES,
 };
 use futures::future::join_all;
@@ -280,11 +280,10 @@ impl Connection<'_> {
                 Ok(true) if work.may_repeat(&command) => break None,
                 Ok(true) if self.needs_large_read(work, &command) => {
                     // The later reads run again, so that none sees an older state.
-                    work.results.0.truncate(command.len() - 1);
-                    let step = work.steps[command.end - 1..command.end][0].clone();
+                    work.results.0.clear();
+                    let steps = work.steps[command].to_vec();
                     // Boxed to keep the connection's future small.
-                    let result = Box::pin(self.read_large(step)).await?;
-                    work.results.0.push_back(result);
+                    work.results.0 = Box::pin(self.read_large(steps)).await?.into();
                     return Ok(None);
                 }
                 Ok(true) if command.len() == 1 && work.results.0.len() == 1 => {
@@ -320,14 +319,11 @@ impl Connection<'_> {
         }
     }
 
-    /// Returns whether the last step of the current command is a large read, and no later write has run.
+    /// Returns whether a step of the current command is a large read, and no later write has run.
     fn needs_large_read(&self, work: &Work, command: &Range<usize>) -> bool {
         let ran = &work.steps[command.start..command.start + work.results.0.len()];
-        let last = command.len().checked_sub(1);
-        last.is_some_and(|last| self.is_large_read(&ran[last], &work.results.0[last]))
-            // With other reads, the command would see two states.
-            && ran[..command.len() - 1].iter().all(|it| matches!(it, Step::GetType(_)))
-            && only_read(ran)
+        let mut own = ran.iter().zip(&work.results.0).take(command.len());
+        own.any(|(step, result)| self.is_large_read(step, result)) && only_read(ran)
     }
 
     /// Makes the reply to a command from the next results.

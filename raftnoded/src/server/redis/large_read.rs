@@ -1,18 +1,75 @@
-//! Repeats the read of a collection that was too large for the [`pipeline`](super::pipeline).
+//! Repeats the reads of collections that were too large for the [`pipeline`](super::pipeline), or for the reply to a
+//! transaction.
 //!
 //! Few reads are that large, so only the second attempt waits for its memory. It fills the pool of results on most
 //! members, so such reads take turns.
+//!
+//! A transaction may read a large collection and then change it, as in `LRANGE` and `DEL`. This member then takes those
+//! reads, and the log entry with the other steps requires that their keys are unchanged.
+
+use std::collections::BTreeSet;
 
 use common::{
     Rejection,
-    protocol::{Lookup, Step, StepResult},
+    protocol::{Lookup, Run, Step, StepResult},
+    types::{Comparison, Get, Operator, Target},
 };
 
 use super::{Outcome, TIMEOUT, connection::Connection};
 use crate::{
     limits::max_local_reply,
+    redis::{commands::results_size, reply::Reply},
     service::{Call, budget::Use},
 };
+
+/// How often a transaction reads again, because another client has changed what it has read.
+const ATTEMPTS: usize = 5;
+
+const KEEPS_CHANGING: &str = "the transaction reads more than 8 MiB of a key that keeps changing, and changed nothing; RENAME the key first, or read less";
+
+/// Returns whether this member can take a step for a transaction. It can if the result depends only on the revisions of
+/// its keys. That excludes consumer groups, which have idle times.
+fn is_separable(step: &Step) -> bool {
+    matches!(step, Step::Lookup(it) if !matches!(it.operation, Lookup::Bits(_) | Lookup::Groups(_)))
+}
+
+/// Returns the steps before the first write.
+fn leading_reads(run: &Run) -> &[Step] {
+    let count = run.steps.iter().take_while(|it| it.only_reads()).count();
+    &run.steps[..count]
+}
+
+/// Returns whether [`Connection::run_with_large_reads`] can lift the limit of a transaction.
+pub(super) fn may_read_large(run: &Run) -> bool {
+    leading_reads(run).iter().any(is_separable) && !run.has_scripts()
+}
+
+/// Returns a read of each key that lookups depend on.
+fn keys_of(lookups: &[Step]) -> Vec<Get> {
+    let mut keys = BTreeSet::new();
+    for step in lookups {
+        if let Step::Lookup(it) = step {
+            let all = [&it.key].into_iter().chain(it.operation.sources());
+            keys.extend(all.map(|key| (&it.namespace, key)));
+        }
+    }
+    let keys = keys.into_iter();
+    keys.map(|(namespace, key)| Get::new(namespace, key.clone()))
+        .collect()
+}
+
+/// Returns the comparison that holds while a read has this result.
+fn unchanged(get: &Get, result: StepResult) -> Comparison {
+    let revision = match result {
+        StepResult::Entry(Some(entry)) => entry.revision,
+        _ => 0,
+    };
+    Comparison {
+        namespace: get.namespace.clone(),
+        key: get.key.clone(),
+        target: Target::Revision(Operator::Equal, revision),
+    }
+}
 
 impl Connection<'_> {
     /// Returns whether a step has this result only because it returns too much for the pipeline.
@@ -27,17 +84,78 @@ impl Connection<'_> {
             && *size <= max_local_reply(self.session.bounds.scale)
     }
 
-    /// Runs such a step, and counts its result for the connection.
-    pub(super) async fn read_large(&mut self, step: Step) -> Outcome<StepResult> {
+    /// Runs steps that only read on one state, and counts their results for the connection.
+    pub(super) async fn read_large(&mut self, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
         let most = max_local_reply(self.session.bounds.scale);
         let _reserved = self.expect(most as usize).await?;
         let (service, call) = (
             &self.server.gateway.service,
             Call::new(self.sender, TIMEOUT),
         );
-        let result = self.attend(service.read_large_step(&call, step)).await??;
+        let results = self
+            .attend(service.read_large_steps(&call, steps))
+            .await??;
         self.link.usage.resume();
-        self.link.usage.hold(Use::Results, result.size() as usize);
-        Ok(result)
+        self.link.usage.hold(Use::Results, results_size(&results));
+        Ok(results)
+    }
+
+    /// Like [`read_large`](Self::read_large), but fails if the results are too large.
+    async fn read_all(&mut self, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
+        let results = self.read_large(steps).await?;
+        match results.first() {
+            Some(StepResult::Rejected(limit @ Rejection::ReplyTooLarge { .. })) => {
+                Err(Reply::from(limit).into())
+            }
+            _ => Ok(results),
+        }
+    }
+
+    /// Repeats a transaction whose reply was too large. Returns `None` if a watched key has changed.
+    pub(super) async fn run_with_large_reads(
+        &mut self,
+        run: Run,
+    ) -> Outcome<Option<Vec<StepResult>>> {
+        let reads = leading_reads(&run).len();
+        if run.compare.is_empty() && reads == run.steps.len() {
+            return self.read_all(run.steps).await.map(Some);
+        }
+        let (mut lookups, mut others, mut is_lookup) = (Vec::new(), Vec::new(), Vec::new());
+        for (at, step) in run.steps.into_iter().enumerate() {
+            is_lookup.push(at < reads && is_separable(&step));
+            match is_lookup[at] {
+                true => lookups.push(step),
+                false => others.push(step),
+            }
+        }
+        let keys = keys_of(&lookups);
+        let count = lookups.len();
+        lookups.extend(keys.iter().cloned().map(Step::Get));
+        for _ in 0..ATTEMPTS {
+            let mut found = self.read_all(lookups.clone()).await?;
+            let revisions = keys.iter().zip(found.split_off(count));
+            let revisions = revisions.map(|(get, result)| unchanged(get, result));
+            let rest = Run {
+                compare: run.compare.iter().cloned().chain(revisions).collect(),
+                steps: others.clone(),
+                all_or_none: true,
+            };
+            match self.submit(rest).await? {
+                Some(taken) => {
+                    let (mut found, mut taken) = (found.into_iter(), taken.into_iter());
+                    let results = is_lookup.iter().filter_map(|is_lookup| match is_lookup {
+                        true => found.next(),
+                        false => taken.next(),
+                    });
+                    let results = Vec::from_iter(results);
+                    self.link.usage.hold(Use::Results, results_size(&results));
+                    return Ok(Some(results));
+                }
+                // A client that watches keys repeats the transaction itself.
+                None if !run.compare.is_empty() => return Ok(None),
+                None => self.link.usage.hold(Use::Results, 0),
+            }
+        }
+        Err(Reply::error(KEEPS_CHANGING).into())
     }
 }

@@ -11,12 +11,15 @@
 //!   become a [`Txn`](common::types::Txn). For others with MSET, the quota is then checked before. Concurrent
 //!   writes can use it up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
 
 use bytes::Bytes;
 use common::{
     Error, Rejection,
-    protocol::{Feature, Requeue, Run, Step, StepResult, TypedPut},
+    protocol::{Feature, Requeue, Run, RunReply, Step, StepResult, TypedPut},
     types::{
         Comparison, Consistency, DescribeNamespace, Get, MAX_DELETE_BYTES, NamespaceInfo, Operator,
         Quota, Revision, Target,
@@ -30,6 +33,7 @@ use super::{
     commands::{self, Planned},
     connection::Connection,
     existing,
+    large_read::may_read_large,
     pipeline::store_if,
     session::Transaction,
 };
@@ -246,17 +250,21 @@ impl Connection<'_> {
         };
         let mut results = Results(results.into());
         let mut replies = Vec::with_capacity(unit.replies.len());
-        let mut bytes = 0;
+        let (mut bytes, mut of_values) = (0, 0);
         for pending in unit.replies {
             replies.push(match pending {
                 Pending::Ready(reply) => reply,
                 Pending::Waiting(call) => {
+                    // A short value can make a long reply. Elements have passed their limit, and may be deleted now.
+                    let mut own = results.0.iter().take(call.steps);
+                    let is_of_values = !own.any(|it| matches!(it, StepResult::Found(_)));
                     let reply = self.answer(call, &mut results).await?;
                     let size = reply.size();
-                    if size > size_of::<Reply>() && bytes + size > MAX_COMMAND_BYTES {
+                    let counted = if is_of_values { size } else { 0 };
+                    if counted > size_of::<Reply>() && of_values + counted > MAX_COMMAND_BYTES {
                         Reply::too_large()
                     } else {
-                        bytes += size;
+                        (bytes, of_values) = (bytes + size, of_values + counted);
                         self.link.usage.hold(Use::Reply, bytes);
                         reply
                     }
@@ -300,7 +308,7 @@ impl Connection<'_> {
             self.check_quota(namespace, &steps).await?;
         }
         let (compare, steps) = (watched.comparisons(), steps.into_vec());
-        let _reserved = self.expect(self.max_result_bytes(&steps)).await?;
+        let reserved = self.expect(self.max_result_bytes(&steps)).await?;
         if !watched.keys.is_empty() {
             self.attend(catch_up(service)).await??;
             let mut guards = watched.keys.values_mut();
@@ -314,8 +322,18 @@ impl Connection<'_> {
                 steps,
                 all_or_none: true,
             };
-            let again = self.jobs.may_return_job(&run.steps).then(|| run.clone());
-            return match (self.submit(run).await, again) {
+            let (count, may_requeue) = (run.steps.len(), self.jobs.may_return_job(&run.steps));
+            let mut again = (may_requeue || may_read_large(&run)).then(|| run.clone());
+            let sent = self.send_run(run).await?;
+            if let Err(Error::Rejected(Rejection::ReplyTooLarge { .. })) = sent
+                && let Some(run) = again.take_if(|run| may_read_large(run))
+            {
+                // A large read waits for the whole pool.
+                drop(reserved);
+                // Boxed to keep the connection's future small.
+                return Box::pin(self.run_with_large_reads(run)).await;
+            }
+            return match (self.results_of(count, sent), again.filter(|_| may_requeue)) {
                 (Err(Failed::Reply(full)), Some(mut run))
                     if full.is_full()
                         && self
@@ -340,10 +358,25 @@ impl Connection<'_> {
         self.submit(run).await
     }
 
-    async fn submit(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
+    /// Like [`run_all_or_none`](Self::run_all_or_none), but the caller holds the memory.
+    pub(super) async fn submit(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
         let count = run.steps.len();
+        let sent = self.send_run(run).await?;
+        self.results_of(count, sent)
+    }
+
+    async fn send_run(&mut self, run: Run) -> io::Result<Result<RunReply, Error>> {
         let backend = self.backend.clone();
-        let results = self.attend(backend.client.request(run)).await??.results;
+        self.attend(backend.client.request(run)).await
+    }
+
+    /// Returns the results of a run with `count` steps, and counts them for the connection.
+    fn results_of(
+        &mut self,
+        count: usize,
+        sent: Result<RunReply, Error>,
+    ) -> Outcome<Option<Vec<StepResult>>> {
+        let results = sent?.results;
         if let Some(results) = results.as_ref().filter(|it| it.len() < count) {
             // The leader has replaced all steps by the reason why it refuses them.
             if let [StepResult::Scripted(error)] = &results[..] {

@@ -279,6 +279,7 @@ fn of_mutation(mutation: &Mutation) -> (Contents<'_>, bool) {
             let sources = [slice::from_ref(source), &[]];
             (Contents::span(&selection.span).reading(sources), true)
         }
+        Mutation::StoreCopy(source) => (none.reading([slice::from_ref(source), &[]]), true),
         Mutation::StoreCombination(first, it) => {
             let sources = [slice::from_ref(first), &it.others];
             let weights = Contents::uniform(it.weights.len(), 0);

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Answer, BitOperator, GroupLookup, GroupRow, Lookup, Mutation, Span, Step, StepResult,
-        TypedPut,
+        Answer, BitOperator, Feature, GroupLookup, GroupRow, Lookup, Mutation, Span, Step,
+        StepResult, TypedPut,
     },
     types::{CollectionKind, Element, Get, Lifetime, Put},
 };
@@ -91,18 +91,24 @@ impl Host<'_, '_, '_> {
     }
 
     fn steps_to_copy(&mut self, from: On<'_>, to: &Bytes) -> Result<Vec<Step>, Stop> {
-        let load = |elements, is_first, last_id| Mutation::Load {
+        let load = |elements, is_first| Mutation::Load {
             elements,
             is_first,
-            last_id,
+            last_id: None,
             lifetime: if is_first {
                 Lifetime::Default
             } else {
                 Lifetime::Keep
             },
         };
-        let all = elements(self.look_up(from, Lookup::Select(Span::ALL.into()))?);
         let mut mutations = Vec::new();
+        if from.1 == self.namespace && self.stage.has(Feature::Copies) {
+            // The elements then stay out of the log.
+            mutations.push(Mutation::StoreCopy(from.2.clone()));
+        } else {
+            let all = elements(self.look_up(from, Lookup::Select(Span::ALL.into()))?);
+            mutations.push(load(all, true));
+        }
         if from.0 == CollectionKind::Stream
             && let Answer::Stream(_, counters) = self.look_up(from, Lookup::Describe)?
         {
@@ -118,15 +124,12 @@ impl Host<'_, '_, '_> {
                     group.lag = None;
                 }
             }
-            mutations.push(load(all, true, Some(counters.last)));
             mutations.push(Mutation::SetCounters {
                 last: counters.last,
                 added: Some(counters.added),
                 last_removed: Some(counters.last_removed),
             });
-            mutations.extend((!rows.is_empty()).then(|| load(rows, false, None)));
-        } else {
-            mutations.push(load(all, true, None));
+            mutations.extend((!rows.is_empty()).then(|| load(rows, false)));
         }
         let on = On(from.0, &self.namespace, to);
         Ok(mutations.into_iter().map(|it| on.mutation(it)).collect())

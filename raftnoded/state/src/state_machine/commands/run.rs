@@ -258,10 +258,11 @@ pub fn read_steps(
     })
 }
 
-/// Takes a step that only reads, and may return more than a frame holds.
+/// Takes steps that only read, and may return more than a frame holds. If they exceed a limit together, each result is
+/// that rejection.
 pub fn read_large(
     reader: &dyn Reader,
-    step: &Step,
+    steps: &[Step],
     scale: Scale,
     now: u64,
 ) -> Result<StepsReply, StoreError> {
@@ -269,9 +270,24 @@ pub fn read_large(
         scale,
         ..Policy::default()
     });
-    let result = as_result(read(State::new(reader, clock(reader)?, &meter), step, now))?;
+    let state = State::new(reader, clock(reader)?, &meter);
+    let mut results = Vec::with_capacity(steps.len());
+    for step in steps {
+        let result = as_result(read(state, step, now).and_then(|result| {
+            // A lookup has counted its elements.
+            if !matches!(result, StepResult::Found(_)) {
+                meter.hold(0, result.size())?;
+            }
+            Ok(result)
+        }))?;
+        if let StepResult::Rejected(Rejection::ReplyTooLarge { .. }) = result {
+            results = vec![result; steps.len()];
+            break;
+        }
+        results.push(result);
+    }
     Ok(StepsReply {
-        results: vec![result],
+        results,
         has_expired: meter.has_expired(now),
     })
 }

@@ -262,6 +262,7 @@ fn add_mutation(
         | Mutation::Load { .. }
         | Mutation::CombineBits(..)
         | Mutation::StoreSorted(_)
+        | Mutation::StoreCopy(_)
             if notification.name == DEL =>
         {
             return;
@@ -275,7 +276,7 @@ fn add_mutation(
         Mutation::SetBits(_) => "setbit",
         Mutation::CombineBits(..) => SET,
         Mutation::StoreSorted(_) => "sortstore",
-        Mutation::Load { .. } => "restore",
+        Mutation::Load { .. } | Mutation::StoreCopy(_) => "restore",
         Mutation::Append { .. } => "xadd",
         Mutation::Trim(_) => "xtrim",
         Mutation::RemoveItems(_) => "xdel",

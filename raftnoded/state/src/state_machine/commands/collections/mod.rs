@@ -205,6 +205,11 @@ fn run(
             let elements = source.select(selection)?;
             save(store, target, &elements)
         }
+        Mutation::StoreCopy(source) => {
+            let source = target.with_key(source).read(store)?;
+            let elements = source.select(&Span::ALL.into())?;
+            save(store, target, &elements)
+        }
         Mutation::StoreCombination(first, combination) => {
             let (state, first) = (State::of(store, target.meter), (target.namespace, first));
             let elements = combine::combine(state, first, target.kind, combination)?;
