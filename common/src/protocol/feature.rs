@@ -139,6 +139,8 @@ features! {
         ListingProcedures,
         /// One step copies a collection within its namespace.
         Copies,
+        /// A follower tells the leader that clients wait for its commits.
+        AwaitedCommits,
     }
 }
 

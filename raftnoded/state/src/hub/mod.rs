@@ -163,6 +163,12 @@ impl Hub {
         self.state().history.budget()
     }
 
+    /// Returns whether a watcher or a guard waits for a change.
+    pub fn is_awaited(&self) -> bool {
+        let state = self.state();
+        !state.waiters.is_empty() || !state.guards.is_empty()
+    }
+
     /// Returns whether a search from a revision on would pass many events.
     pub fn is_far(&self, revision: u64) -> bool {
         self.state().history.count_from(revision) > PIECE

@@ -26,6 +26,7 @@ use tokio::sync::{Semaphore, watch};
 use super::{batching::Batcher, reads::ReadIndex, settings::Settings, term_proof::TermProof};
 use crate::{
     engine::Engine,
+    hub::Hub,
     process::{failure::Failure, tasks::essential},
     raft::{
         peer::{
@@ -84,6 +85,7 @@ pub struct Consensus {
     log: LogStore,
     files: SnapshotFiles,
     engine: Arc<dyn Engine>,
+    hub: Hub,
     progress: Arc<Progress>,
     space: Arc<FreeSpace>,
     clock: Clock,
@@ -128,7 +130,7 @@ impl Consensus {
         });
         let factory = Factory::new(Arc::clone(&context));
         let config = Arc::new(settings.to_config()?);
-        let engine = machine.engine();
+        let (engine, hub) = (machine.engine(), machine.hub());
         let replayed = machine::replay::replay(log.clone(), &mut machine).await;
         replayed
             .map_err(|error| start_failure(error).for_lack_of_space(progress.ran_out_of_space()))?;
@@ -186,6 +188,7 @@ impl Consensus {
             peers,
             timing,
             leadership,
+            hub,
             known_level: AtomicU8::new(0),
             stop,
         }))
@@ -500,6 +503,10 @@ impl Consensus {
     /// Returns whether the level of the state has a feature.
     pub fn has(&self, feature: Feature) -> bool {
         self.has_level(feature.level())
+    }
+
+    pub(crate) fn hub(&self) -> &Hub {
+        &self.hub
     }
 
     pub(crate) fn disk_hangs(&self) -> bool {

@@ -10,7 +10,7 @@ use std::{
     },
 };
 
-use common::transport::Connection;
+use common::{protocol::Feature, transport::Connection};
 use futures::{FutureExt, SinkExt, StreamExt, future::ready};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 
@@ -70,6 +70,11 @@ impl Channels {
         self.consensus.free_space().can_store(entries, committed)
     }
 
+    /// Returns whether the leader should send each commit at once.
+    fn awaits_commits(&self) -> bool {
+        self.consensus.hub().is_awaited() && self.consensus.has(Feature::AwaitedCommits)
+    }
+
     pub(super) async fn serve_append(
         self: &Arc<Self>,
         from: u64,
@@ -105,7 +110,12 @@ impl Channels {
                 }
                 let reply = AppendReply {
                     disk: self.consensus.free_space().level(),
-                    result: result.into(),
+                    result: match result.into() {
+                        AppendResult::Matching(last) if self.awaits_commits() => {
+                            AppendResult::Awaited(last)
+                        }
+                        result => result,
+                    },
                 };
                 replies.feed(reply).await?;
                 if rejected {

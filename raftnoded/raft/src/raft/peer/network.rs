@@ -188,7 +188,7 @@ impl Link {
         let peers = &self.context.peers;
         peers.replied(self.id, reply.disk);
         Ok(match reply.result {
-            AppendResult::Matching(matching) => {
+            AppendResult::Matching(matching) | AppendResult::Awaited(matching) => {
                 let matching: Option<LogId> = matching.map(Into::into);
                 let is_cut = matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
                 if is_cut && had_entries {

@@ -1,7 +1,8 @@
 //! Decides how long a commit waits for new entries to travel with.
 //!
 //! That saves two of four messages per batch and follower. The follower also applies one batch while it syncs the
-//! next. The wait delays its reads and watches, so it is long only under a steady load.
+//! next. The wait delays its reads and watches, so it is long only under a steady load. There is none for a follower
+//! whose clients wait for changes.
 
 use std::time::Duration;
 
@@ -19,11 +20,16 @@ const STEADY: u32 = 16;
 /// The size from which a batch is large.
 const LARGE_BYTES: usize = 512;
 
+/// How long a follower counts as awaited. A client is between two polls now and then.
+const AWAITED_FOR: Duration = Duration::from_secs(1);
+
 /// The recent load of one follower.
 #[derive(Default)]
 pub(super) struct Pace {
     last: Option<Instant>,
     batches: u32,
+    /// When the follower has last said that its clients wait.
+    awaited: Option<Instant>,
 }
 
 impl Pace {
@@ -39,7 +45,17 @@ impl Pace {
         };
     }
 
-    /// Returns how long the next commit waits.
+    /// Notes that clients of the follower wait for changes.
+    pub(super) fn note_awaited(&mut self, now: Instant) {
+        self.awaited = Some(now);
+    }
+
+    /// Returns whether a commit must not wait at all.
+    pub(super) fn is_awaited(&self, now: Instant) -> bool {
+        self.awaited.is_some_and(|since| now - since < AWAITED_FOR)
+    }
+
+    /// Returns how long the next commit waits otherwise.
     pub(super) fn delay(&self) -> Duration {
         if self.batches >= STEADY { LONG } else { SHORT }
     }

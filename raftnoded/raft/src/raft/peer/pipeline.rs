@@ -14,7 +14,7 @@ use super::{
 };
 use crate::raft::types::{
     TypeConfig,
-    codec::{Append, size_of},
+    codec::{Append, AppendResult, size_of},
 };
 
 fn bytes_of(request: &AppendEntriesRequest<TypeConfig>) -> usize {
@@ -41,6 +41,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
     /// Returns the next request to send.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         loop {
+            let is_due = self.commit.is_some() && self.pace.is_awaited(Instant::now());
             tokio::select! {
                 biased;
                 request = self.input.next() => match request {
@@ -56,6 +57,8 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
                     }
                     None => return self.commit.take(),
                 },
+                // A timer would take until the next millisecond.
+                () = async {}, if is_due => return self.commit.take(),
                 () = &mut self.delay, if self.commit.is_some() => {
                     self.pace.expired();
                     return self.commit.take();
@@ -129,6 +132,9 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
                     let result = match reply {
                         Ok(reply) => {
                             self.answered(sent);
+                            if let AppendResult::Awaited(_) = reply.result {
+                                self.requests.pace.note_awaited(Instant::now());
+                            }
                             self.link.replied(self.term, bytes > 0, reply)
                         }
                         Err(error) => Err(broken(&error)),
@@ -222,5 +228,41 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
             };
         }
         connection.flush().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::channel::mpsc;
+
+    use super::*;
+    use crate::raft::types::Vote;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_commit_waits_for_entries_unless_clients_of_the_follower_wait() {
+        let (input, received) = mpsc::unbounded();
+        let mut requests = Requests {
+            input: received.fuse(),
+            commit: None,
+            delay: Box::pin(tokio::time::sleep(Duration::ZERO)),
+            pace: Pace::default(),
+        };
+        let delay = async |requests: &mut Requests<_>| {
+            let commit = AppendEntriesRequest {
+                vote: Vote::new_committed(1, 1),
+                prev_log_id: None,
+                entries: Vec::new(),
+                leader_commit: None,
+            };
+            let began = Instant::now();
+            input.unbounded_send(commit).unwrap();
+            requests.next().await.unwrap();
+            began.elapsed()
+        };
+        assert!(delay(&mut requests).await > Duration::ZERO);
+        requests.pace.note_awaited(Instant::now());
+        assert_eq!(delay(&mut requests).await, Duration::ZERO);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(delay(&mut requests).await > Duration::ZERO);
     }
 }

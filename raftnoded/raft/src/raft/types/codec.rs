@@ -278,6 +278,9 @@ pub(crate) enum AppendResult {
     Conflict(WireLogId),
     HigherVote(WireVote),
     DiskFull,
+    /// Like `Matching`, and clients of the follower wait for changes. It needs
+    /// [`Feature::AwaitedCommits`](common::protocol::Feature::AwaitedCommits).
+    Awaited(Option<WireLogId>),
 }
 
 impl From<raft::AppendResult<TypeConfig>> for AppendResult {

@@ -215,6 +215,10 @@ impl Machine {
         Arc::clone(&self.engine)
     }
 
+    pub(crate) fn hub(&self) -> Hub {
+        self.hub.clone()
+    }
+
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.progress)
     }
