@@ -276,3 +276,45 @@ async fn many_watches_resume_unless_they_have_missed_something() {
 }
 
 simulated!(many_watches_resume_unless_they_have_missed_something);
+
+#[tokio::test]
+async fn each_watch_of_one_key_gets_its_own_events() {
+    const WATCHES: usize = 150;
+    let (_cluster, client) = start(&[]).await;
+    let put = async |value: usize| {
+        let reply = client.call(Put::new("k", value.to_string())).await;
+        reply.unwrap().header.revision
+    };
+    let first = put(0).await;
+    // Most are alike. Some want the previous value, and some start later.
+    let (wants_previous, skipped) = (|id| id % 50 == 7, |id| 2 * usize::from(id % 50 == 9));
+    let watch = |id| Watch {
+        previous: wants_previous(id),
+        start: first + 1 + skipped(id) as i64,
+        ..Watch::key("k")
+    };
+    let mut stream = client.watch(watch(0)).await.unwrap();
+    for id in 1..WATCHES {
+        stream.send(watch(id).into());
+        assert!(stream.next().await.unwrap().created);
+    }
+    let mut revisions = Vec::new();
+    for value in 1..=20 {
+        revisions.push(put(value).await);
+    }
+    let (mut received, mut complete) = (vec![Vec::new(); WATCHES], 0);
+    while complete < WATCHES {
+        let update = stream.next().await.unwrap();
+        let id = update.id as usize;
+        for event in update.events {
+            assert_eq!(event.previous.is_some(), wants_previous(id), "watch {id}");
+            received[id].push(event.pair.revision);
+            complete += usize::from(event.pair.value == "20");
+        }
+    }
+    for (id, received) in received.into_iter().enumerate() {
+        let start = watch(id).start;
+        let expected = revisions.iter().copied().filter(|it| *it >= start);
+        assert_eq!(received, Vec::from_iter(expected), "watch {id}");
+    }
+}

@@ -125,8 +125,7 @@ impl Encoding {
         match self {
             Self::Grpc => {
                 let mut bytes = Vec::with_capacity(PREFIX + length);
-                bytes.push(0);
-                bytes.extend_from_slice(&(length as u32).to_be_bytes());
+                append_prefix(&mut bytes, length);
                 message.encode_raw(&mut bytes);
                 bytes
             }
@@ -205,6 +204,18 @@ impl Encoding {
         response.headers_mut().insert(CONTENT_TYPE, content_type);
         response
     }
+}
+
+fn append_prefix(bytes: &mut Vec<u8>, length: usize) {
+    bytes.push(0);
+    bytes.extend_from_slice(&(length as u32).to_be_bytes());
+}
+
+/// Appends one message of gRPC with the `encoded` fields and those of `more`. Their order does not matter in Protobuf.
+pub(super) fn append_merged(bytes: &mut Vec<u8>, encoded: &[u8], more: &impl Message) {
+    append_prefix(bytes, encoded.len() + more.encoded_len());
+    bytes.extend_from_slice(encoded);
+    more.encode_raw(bytes);
 }
 
 /// Returns a measure for the memory of parsed JSON. An object of seven bytes takes hundreds. Base64 counts nothing.

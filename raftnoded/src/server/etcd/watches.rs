@@ -16,7 +16,7 @@ use prost::Message;
 use super::{
     call::Call,
     connection::Charge,
-    encoding::{Encoding, keeping},
+    encoding::{Encoding, append_merged, keeping},
     messages::*,
     requests::Requests,
     status::{self, Status},
@@ -239,6 +239,7 @@ impl Stream {
             }
             Update::Events {
                 id,
+                twins,
                 revision,
                 events,
                 memory,
@@ -249,7 +250,8 @@ impl Stream {
                 (response.header, response.watch_id) = (self.call.header(revision), id);
                 let (encoding, size) =
                     (self.call.encoding, events.iter().map(|it| it.size()).sum());
-                let encode = move || responses(response, &events, (form, encoding), memory);
+                let encode =
+                    move || responses((response, &twins), &events, (form, encoding), memory);
                 self.responses = self.call.account().compute(size, encode).await??;
             }
         }
@@ -263,8 +265,10 @@ fn reason_of(Status { code, message }: &Status) -> String {
 }
 
 /// Encodes the responses with some events. The last one has the header of `empty`. Together they keep the memory.
+///
+/// Twins get so few events that one response holds them.
 fn responses(
-    empty: WatchResponse,
+    (empty, twins): (WatchResponse, &[WatchId]),
     events: &[state_machine::Event],
     (form, encoding): (Form, Encoding),
     memory: Reserved,
@@ -294,7 +298,16 @@ fn responses(
             size = 0;
         }
     }
-    encoded.push(encoding.encode(&response, true));
+    debug_assert!(twins.is_empty() || encoded.is_empty());
+    match encoding {
+        Encoding::Grpc if !twins.is_empty() => encoded.push(for_twins(response, twins)),
+        Encoding::Grpc | Encoding::Json => {
+            for id in [&empty.watch_id].into_iter().chain(twins) {
+                response.watch_id = *id;
+                encoded.push(encoding.encode(&response, true));
+            }
+        }
+    }
     let lengths = encoded.iter().map(Vec::len).collect::<Vec<_>>();
     let joined = if encoded.len() == 1 {
         encoded.swap_remove(0)
@@ -306,4 +319,21 @@ fn responses(
         .into_iter()
         .map(|length| all.split_to(length))
         .collect())
+}
+
+/// Encodes a response of gRPC for its watch and for each twin. All but the id is encoded once.
+fn for_twins(mut response: WatchResponse, twins: &[WatchId]) -> Vec<u8> {
+    /// The prefix of a message, and its id.
+    const OWN_BYTES: usize = 16;
+    let first = std::mem::take(&mut response.watch_id);
+    let shared = response.encode_to_vec();
+    let mut bytes = Vec::with_capacity((1 + twins.len()) * (shared.len() + OWN_BYTES));
+    for &watch_id in [&first].into_iter().chain(twins) {
+        let own = WatchResponse {
+            watch_id,
+            ..WatchResponse::default()
+        };
+        append_merged(&mut bytes, &shared, &own);
+    }
+    bytes
 }

@@ -5,6 +5,8 @@
 //! in the [hub](crate::hub), and costs a round nothing. A page from the history takes long, so a round reads only one.
 //! Before its first such page, a watch waits for a [shared scan](super::sifting).
 //!
+//! Watches with the same options and the same position are *twins*. They share one search, and park in the next round.
+//!
 //! # Invariants
 //!
 //! - A watch has got all its events before `from`, and none after the target.
@@ -13,6 +15,7 @@
 
 use std::{
     collections::{HashMap, VecDeque},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -48,6 +51,9 @@ const HISTORY_PAGE: usize = 4 << 20;
 /// How many times events take their size, until their encoded form is sent.
 const GROWTH: usize = 3;
 
+/// The maximum size of the events in an update, times the number of its twins.
+const MAX_TWIN_BYTES: usize = 32 << 10;
+
 /// How often the stream checks its token.
 const TICK: Duration = Duration::from_secs(1);
 
@@ -72,11 +78,20 @@ pub(crate) struct WatchOptions {
     pub(crate) wants_progress: bool,
 }
 
+impl WatchOptions {
+    /// Returns whether two watches get the same events from one position on.
+    fn selects_like(&self, other: &Self) -> bool {
+        let filters = |it: &Self| (it.previous, it.skips_puts, it.skips_deletes);
+        self.keys == other.keys && filters(self) == filters(other)
+    }
+}
+
 /// A message for the client.
 pub(crate) enum Update {
-    /// A watch has got all its events up to `revision` with these. The memory is enough to send them.
+    /// A watch and its twins have got all their events up to `revision` with these. The memory is enough to send them.
     Events {
         id: WatchId,
+        twins: Vec<WatchId>,
         revision: Revision,
         events: Vec<Event>,
         memory: Reserved,
@@ -168,6 +183,8 @@ pub(crate) struct Watches {
     /// The watches that need the history, and the one of them that may read it in this round.
     behind: VecDeque<WatchId>,
     scanning: Option<WatchId>,
+    /// Whether the last round has served twins.
+    had_twins: bool,
     updates: VecDeque<Update>,
     requested: Option<Requested>,
     next_tick: Instant,
@@ -198,6 +215,7 @@ impl Watches {
             due: VecDeque::new(),
             behind: VecDeque::new(),
             scanning: None,
+            had_twins: false,
             updates: VecDeque::new(),
             requested: None,
             next_tick: Instant::now() + TICK,
@@ -297,6 +315,9 @@ impl Watches {
                 Some(woken) = self.woken.recv() => self.wake(woken),
                 () = sleep_until(until) => {}
             }
+        } else if std::mem::take(&mut self.had_twins) {
+            // Other streams send the same events before the twins park.
+            tokio::task::yield_now().await;
         } else {
             tokio::task::coop::consume_budget().await;
         }
@@ -402,6 +423,7 @@ impl Watches {
         let Some(watch) = self.all.get_mut(&id).filter(|it| it.parked.is_none()) else {
             return Ok(None);
         };
+        let from = watch.from;
         let reader = PageReader {
             service: &self.service,
             replica: &self.replica,
@@ -456,10 +478,12 @@ impl Watches {
             return Ok(None);
         }
         watch.is_quiet = false;
-        let (revision, subject) = (self.target.min(watch.from - 1), watch.subject.clone());
+        let (until, subject) = (watch.from, watch.subject.clone());
         // After the read, so that no event is newer than the rights.
         self.check_rights(&subject).await?;
-        let bytes = GROWTH * size_of_all(&events);
+        let size = size_of_all(&events);
+        let twins = self.take_twins(&subject.options, from..until, MAX_TWIN_BYTES / size);
+        let bytes = GROWTH * size * (1 + twins.len());
         let mut memory = match memory {
             Some(memory) => memory,
             None => self.account.reserve(Purpose::Replies, bytes).await,
@@ -467,10 +491,36 @@ impl Watches {
         memory.shrink(bytes);
         Ok(Some(Update::Events {
             id,
-            revision,
+            twins,
+            revision: self.target.min(until - 1),
             events,
             memory,
         }))
+    }
+
+    /// Takes up to `most` of the next watches out of the round, if they want the same events of these revisions.
+    fn take_twins(
+        &mut self,
+        options: &WatchOptions,
+        served: Range<Revision>,
+        most: usize,
+    ) -> Vec<WatchId> {
+        let mut twins = Vec::new();
+        while twins.len() < most
+            && let Some(round) = &mut self.round
+            && let Some(&id) = round.front()
+            && let Some(twin) = self.all.get_mut(&id)
+            && twin.parked.is_none()
+            && twin.from == served.start
+            && twin.subject.options.selects_like(options)
+        {
+            round.pop_front();
+            (twin.from, twin.is_resuming, twin.is_quiet) = (served.end, false, false);
+            self.due.push_back(id);
+            twins.push(id);
+        }
+        self.had_twins |= !twins.is_empty();
+        twins
     }
 }
 
