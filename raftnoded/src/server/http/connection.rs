@@ -126,6 +126,8 @@ impl Server {
             .header_read_timeout(HEAD)
             .max_header_size(MAX_HEAD_BYTES)
             .max_buf_size(BUFFER)
+            // Most responses are short, and one buffer is faster for those.
+            .writev(false)
             .serve_connection(TokioIo::new(socket), service);
         let mut stopped = false;
         loop {
