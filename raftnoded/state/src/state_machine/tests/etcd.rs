@@ -186,6 +186,57 @@ fn the_events_give_each_past_state_and_its_pages_on_every_engine() {
 }
 
 #[test]
+fn a_first_page_reads_few_keys_if_an_earlier_count_or_the_other_keys_help() {
+    let mut it = tenant(TestEngine::memory());
+    let fill = |it: &mut Store, prefix: &str, keys: usize| {
+        for key in 0..keys {
+            it.act(txn([store(format!("{prefix}/{key:03}"), "", 0)]))
+                .unwrap();
+        }
+    };
+    // Returns the count, and about how many keys were read.
+    let first_page = |it: &Store, revision, counts: &etcd::Counts| {
+        let work = std::cell::Cell::new(0);
+        let limits = etcd::Limits {
+            spend: &|more| {
+                work.set(work.get() + more);
+                Ok(())
+            },
+            max_bytes: u64::MAX,
+            counts: Some(counts),
+        };
+        let read = Operation::Range(Range {
+            keys: Keys::with_prefix("pods/"),
+            limit: 5,
+            revision,
+            ..Range::default()
+        });
+        let answers = etcd::read(&**it.engine(), (SPACE, it.index), &read.into(), limits);
+        let Some(Answer::Range(page)) = answers.unwrap().pop() else {
+            panic!("no page");
+        };
+        (page.count, work.get() / crate::limits::ETCD_VISIT_WORK)
+    };
+    fill(&mut it, "pods", 400);
+    fill(&mut it, "a", 2);
+    fill(&mut it, "z", 2);
+    let counts = etcd::Counts::default();
+    assert!(matches!(first_page(&it, 0, &counts), (400, ..80)));
+
+    fill(&mut it, "z", 500);
+    assert!(matches!(first_page(&it, 0, &counts), (400, 400..500)));
+    let keys = Keys::with_prefix("pods/00");
+    let previous = false;
+    it.act(txn([Operation::Delete(api::Delete { keys, previous })]))
+        .unwrap();
+    let deleted = it.index;
+    fill(&mut it, "pods/new", 3);
+    fill(&mut it, "pods", 1);
+    assert!(matches!(first_page(&it, deleted, &counts), (390, ..40)));
+    assert!(matches!(first_page(&it, 0, &counts), (394, ..40)));
+}
+
+#[test]
 fn tests_see_the_state_before_a_transaction_and_reads_its_writes() {
     let mut it = tenant(TestEngine::memory());
     it.act(txn([store("a", "old", 0)])).unwrap();

@@ -3,8 +3,11 @@
 //! Each page of a listing tells how many keys are left. Counting them for each page would take quadratic time. All
 //! pages have the same revision and the same end, so a page only subtracts the keys since an earlier one. That need
 //! not be the last page, because clients send their requests to the members in turn.
+//!
+//! A first page starts from the count of an earlier listing, and adds the changes since then. Counting reads every value,
+//! which takes RocksDB as long as the listing itself.
 
-use std::collections::VecDeque;
+use std::{cmp::Reverse, collections::VecDeque};
 
 use bytes::Bytes;
 use common::types::{MAX_KEY_BYTES, Revision};
@@ -40,6 +43,26 @@ impl Counts {
         let all = self.0.lock();
         let closest = all.iter().filter(is_usable).max_by_key(|it| &it.after)?;
         Some((closest.after.clone(), closest.count))
+    }
+
+    /// Returns a key from `start` on, the revision of an earlier listing with the same end, and how many keys followed
+    /// that key then. It chooses the latest revision, and then the first key.
+    pub(super) fn earlier(
+        &self,
+        listing: &Listing,
+        start: &[u8],
+    ) -> Option<(Bytes, Revision, u64)> {
+        let is_usable = |Known {
+                             listing: it, after, ..
+                         }: &&Known| {
+            (it.namespace, &it.end) == (listing.namespace, &listing.end)
+                && it.revision <= listing.revision
+                && after[..] >= *start
+        };
+        let all = self.0.lock();
+        let usable = all.iter().filter(is_usable);
+        let best = usable.min_by_key(|it| (Reverse(it.listing.revision), &it.after))?;
+        Some((best.after.clone(), best.listing.revision, best.count))
     }
 
     /// Notes how many keys of a listing follow a key.

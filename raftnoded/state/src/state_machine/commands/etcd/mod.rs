@@ -17,6 +17,7 @@
 //! - etcd clients see each stored entry, so a key changes only together with its event.
 //! - Only a state with [`Feature::Etcd`](common::protocol::Feature::Etcd) has these records.
 
+mod count;
 mod counts;
 mod lease;
 mod range;

@@ -1,9 +1,6 @@
 //! Reads of a range, for clients and inside transactions.
 
-use std::{
-    cmp::Ordering,
-    ops::Bound::{Excluded, Unbounded},
-};
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 use common::{
@@ -12,14 +9,10 @@ use common::{
     types::Revision,
 };
 
-use super::{
-    FIRST_REVISION, Space,
-    counts::{Counts, Listing},
-};
+use super::{FIRST_REVISION, Space, counts::Counts};
 use crate::engine::{EngineError, Reader, Slice};
 use crate::limits::ETCD_VISIT_WORK;
 use crate::state_machine::commands::txn::compares;
-use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::entry::pair;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;
@@ -45,12 +38,14 @@ type Records<'a> = Box<dyn Iterator<Item = Result<(Bytes, Slice), EngineError>> 
 
 /// An etcd namespace at one revision.
 pub(super) struct State<'a> {
-    reader: &'a dyn Reader,
-    space: &'a Space<'a>,
-    revision: Revision,
+    pub(super) reader: &'a dyn Reader,
+    pub(super) space: &'a Space<'a>,
+    pub(super) revision: Revision,
+    /// The revision of the state that `reader` has.
+    pub(super) newest: Revision,
     /// `None` for the current state.
-    past: Option<Past<'a>>,
-    limits: Limits<'a>,
+    pub(super) past: Option<Past<'a>>,
+    pub(super) limits: Limits<'a>,
 }
 
 impl<'a> State<'a> {
@@ -85,13 +80,14 @@ impl<'a> State<'a> {
             reader,
             space,
             revision,
+            newest,
             past,
             limits,
         })
     }
 
     /// Returns the first records of a range, at most `most`.
-    fn records(
+    pub(super) fn records(
         &self,
         range: KeyRange<'_>,
         reverse: bool,
@@ -128,55 +124,6 @@ impl<'a> State<'a> {
             past.require_value(&key, &stored)?;
         }
         Ok(pair(key, &stored, with_value)?)
-    }
-
-    fn count(&self, range: KeyRange<'_>) -> Result<u64, StoreError> {
-        if range.as_key().is_some() {
-            let found = self.records(range, false, 1)?.next().transpose()?;
-            (self.limits.spend)(
-                ETCD_VISIT_WORK + found.as_ref().map_or(0, |it| it.1.len() as u64),
-            )?;
-            return Ok(found.is_some().into());
-        }
-        let mut current = 0;
-        if range == KeyRange::ALL {
-            require_unlocked(self.reader, self.space.name, range)?;
-            current = self.space.record.keys;
-        } else {
-            let entries = keys::entries(self.space.record.id, range);
-            for found in scan(self.reader, entries, false) {
-                (self.limits.spend)(ETCD_VISIT_WORK + found?.1.len() as u64)?;
-                current += 1;
-            }
-        }
-        Ok(match &self.past {
-            Some(past) => past.count_given(range, current)?,
-            None => current,
-        })
-    }
-
-    /// Returns the number of keys in a range, after a full page of its first ones.
-    fn count_after(&self, keys: &Keys, page: &[Pair]) -> Result<u64, StoreError> {
-        let range = KeyRange::from(keys);
-        let (Some(counts), Some(last)) = (self.limits.counts, page.last()) else {
-            return self.count(range);
-        };
-        let listing = Listing {
-            namespace: self.space.record.id,
-            revision: self.revision,
-            end: keys.end.to_vec(),
-        };
-        let count = match counts.before(&listing, &keys.key) {
-            Some((after, rest)) => {
-                let passed = KeyRange::ALL.within(Excluded(&after), Excluded(&keys.key));
-                rest.saturating_sub(self.count(passed)?)
-            }
-            None if range == KeyRange::ALL => self.count(range)?,
-            None => page.len() as u64 + self.count(range.within(Excluded(&last.key), Unbounded))?,
-        };
-        let rest = count.saturating_sub(page.len() as u64);
-        counts.add(listing, last.key.clone(), rest);
-        Ok(count)
     }
 
     /// Returns whether a test holds for all keys of a range.

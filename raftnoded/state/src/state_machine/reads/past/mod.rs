@@ -247,20 +247,20 @@ impl<'a> Past<'a> {
     }
 
     /// Counts the keys of a range that has `keys` now.
-    pub(crate) fn count_given(
-        &self,
-        range: KeyRange<'_>,
-        mut keys: u64,
-    ) -> Result<u64, EngineError> {
-        let mut written = 0;
+    pub(crate) fn count_given(&self, range: KeyRange<'_>, keys: u64) -> Result<u64, EngineError> {
+        Ok(keys.saturating_add_signed(-self.growth(range)?))
+    }
+
+    /// Returns how many more keys a range has now.
+    pub(crate) fn growth(&self, range: KeyRange<'_>) -> Result<i64, EngineError> {
+        let mut growth = 0;
         self.log.after(self.revision, |change| {
             if range.contains(change.key) {
-                keys += u64::from(change.old.is_some());
-                written += u64::from(change.head.leaves_key());
+                growth += i64::from(change.head.leaves_key()) - i64::from(change.old.is_some());
             }
             CONTINUE
         })?;
-        Ok(keys.saturating_sub(written))
+        Ok(growth)
     }
 
     /// Returns a page, like [`kv::list_typed`].
