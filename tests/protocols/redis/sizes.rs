@@ -125,6 +125,16 @@ async fn a_transaction_reads_and_copies_more_than_a_reply_between_members_holds(
         run("MULTI; LRANGE jobs 0 -1; GET name; LLEN copy; DEL jobs; LLEN jobs; EXEC"),
         format!("OK; [{jobs} a 12 1 0]")
     );
+
+    // The results of all commands count together.
+    run("SETBIT bits 160000000 1");
+    let refused = run("MULTI; LLEN copy; GETRANGE bits 0 -1; GETRANGE bits 0 -1; EXEC");
+    assert!(refused.contains("the limit is"), "{refused}");
+    let fields = command("HSET hash f").arg(vec![b'v'; 1_000_000]).to_owned();
+    assert_eq!(client.pipeline(&[fields]), ["1"]);
+    let reads = "HGETALL hash; ".repeat(10);
+    let refused = client.run(&format!("MULTI; {reads}DEL hash; EXEC; EXISTS hash"));
+    assert!(refused.ends_with("read fewer keys; 1"), "{refused}");
 }
 
 #[tokio::test]

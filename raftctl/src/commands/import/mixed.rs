@@ -25,6 +25,8 @@ pub(super) fn load(namespace: &str, item: &Item, part: &CollectionPart) -> Step 
 
 /// Takes all steps or none. Returns the revision and whether the namespace is new, or `None` if a key of `absent` exists.
 ///
+/// Only a limit can refuse one of these steps, and that refuses them all.
+///
 /// # Errors
 /// [`Error::UpgradeRequired`] if a quota of the cluster could refuse single steps.
 pub(super) async fn store(
@@ -38,7 +40,7 @@ pub(super) async fn store(
         key: item.key.clone(),
         target: Target::Exists(false),
     });
-    // This read needs the feature level at which a quota judges the steps as a whole.
+    // This read only makes an older cluster refuse the batch. A quota could refuse single steps there.
     let key = steps.iter().find_map(|step| match step {
         Step::Mutate(load) => Some(load.key.clone()),
         _ => None,

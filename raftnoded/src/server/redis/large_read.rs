@@ -15,9 +15,9 @@ use common::{
     types::{Comparison, Get, Operator, Target},
 };
 
-use super::{Outcome, TIMEOUT, connection::Connection};
+use super::{Outcome, TIMEOUT, connection::Connection, transaction::Watched};
 use crate::{
-    limits::max_local_reply,
+    limits::{MAX_REPLY, max_local_reply},
     redis::{commands::results_size, reply::Reply},
     service::{Call, budget::Use},
 };
@@ -84,7 +84,8 @@ impl Connection<'_> {
             && *size <= max_local_reply(self.session.bounds.scale)
     }
 
-    /// Runs steps that only read on one state, and counts their results for the connection.
+    /// Runs steps that only read on one state, and counts their results for the connection. It waits for the memory
+    /// of the largest possible results.
     pub(super) async fn read_large(&mut self, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
         let most = max_local_reply(self.session.bounds.scale);
         let _reserved = self.expect(most as usize).await?;
@@ -115,6 +116,7 @@ impl Connection<'_> {
     pub(super) async fn run_with_large_reads(
         &mut self,
         run: Run,
+        mut watched: Watched,
     ) -> Outcome<Option<Vec<StepResult>>> {
         let reads = leading_reads(&run).len();
         if run.compare.is_empty() && reads == run.steps.len() {
@@ -135,6 +137,14 @@ impl Connection<'_> {
             let mut found = self.read_all(lookups.clone()).await?;
             let revisions = keys.iter().zip(found.split_off(count));
             let revisions = revisions.map(|(get, result)| unchanged(get, result));
+            // A hash may be a value. The reply could not hold more of those, and the writes may delete them.
+            let values = found.iter().filter(|it| matches!(it, StepResult::Entry(_)));
+            if results_size(values) > MAX_REPLY as usize {
+                return Err(Reply::too_large().into());
+            }
+            if self.has_changed(&mut watched).await? {
+                return Ok(None);
+            }
             let rest = Run {
                 compare: run.compare.iter().cloned().chain(revisions).collect(),
                 steps: others.clone(),
@@ -151,8 +161,6 @@ impl Connection<'_> {
                     self.link.usage.hold(Use::Results, results_size(&results));
                     return Ok(Some(results));
                 }
-                // A client that watches keys repeats the transaction itself.
-                None if !run.compare.is_empty() => return Ok(None),
                 None => self.link.usage.hold(Use::Results, 0),
             }
         }

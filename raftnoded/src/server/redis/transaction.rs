@@ -255,7 +255,7 @@ impl Connection<'_> {
             replies.push(match pending {
                 Pending::Ready(reply) => reply,
                 Pending::Waiting(call) => {
-                    // A short value can make a long reply. Elements have passed their limit, and may be deleted now.
+                    // A short value can make a long reply. Elements are never cut: the transaction may have deleted them.
                     let mut own = results.0.iter().take(call.steps);
                     let is_of_values = !own.any(|it| matches!(it, StepResult::Found(_)));
                     let reply = self.answer(call, &mut results).await?;
@@ -309,12 +309,8 @@ impl Connection<'_> {
         }
         let (compare, steps) = (watched.comparisons(), steps.into_vec());
         let reserved = self.expect(self.max_result_bytes(&steps)).await?;
-        if !watched.keys.is_empty() {
-            self.attend(catch_up(service)).await??;
-            let mut guards = watched.keys.values_mut();
-            if guards.any(|(_, guard)| guard.has_changed()) {
-                return Ok(None);
-            }
+        if self.has_changed(&mut watched).await? {
+            return Ok(None);
         }
         if !is_txn {
             let run = Run {
@@ -331,7 +327,7 @@ impl Connection<'_> {
                 // A large read waits for the whole pool.
                 drop(reserved);
                 // Boxed to keep the connection's future small.
-                return Box::pin(self.run_with_large_reads(run)).await;
+                return Box::pin(self.run_with_large_reads(run, watched)).await;
             }
             return match (self.results_of(count, sent), again.filter(|_| may_requeue)) {
                 (Err(Failed::Reply(full)), Some(mut run))
@@ -352,13 +348,24 @@ impl Connection<'_> {
             .await??)
     }
 
+    /// Returns whether a guard has noticed an acknowledged change.
+    pub(super) async fn has_changed(&mut self, watched: &mut Watched) -> Outcome<bool> {
+        if watched.keys.is_empty() {
+            return Ok(false);
+        }
+        self.attend(catch_up(&self.server.gateway.service))
+            .await??;
+        let mut guards = watched.keys.values_mut();
+        Ok(guards.any(|(_, guard)| guard.has_changed()))
+    }
+
     /// Runs steps outside the pipeline.
     pub(super) async fn run_all_or_none(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
         let _reserved = self.expect(self.max_result_bytes(&run.steps)).await?;
         self.submit(run).await
     }
 
-    /// Like [`run_all_or_none`](Self::run_all_or_none), but the caller holds the memory.
+    /// Like [`run_all_or_none`](Self::run_all_or_none), but reserves no memory for the results.
     pub(super) async fn submit(&mut self, run: Run) -> Outcome<Option<Vec<StepResult>>> {
         let count = run.steps.len();
         let sent = self.send_run(run).await?;

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use common::{
     protocol::{
-        Command, Effects, ExpiringWrite, Fault, Feature, Outcome, Run, RunReply, Step, StepResult,
-        StepsReply, TypedPut,
+        Command, Effects, ExpiringWrite, Fault, Feature, Lookup, Outcome, Run, RunReply, Step,
+        StepResult, StepsReply, TypedPut,
     },
     types::{Rejection, Touch},
 };
@@ -274,8 +274,12 @@ pub fn read_large(
     let mut results = Vec::with_capacity(steps.len());
     for step in steps {
         let result = as_result(read(state, step, now).and_then(|result| {
-            // A lookup has counted its elements.
-            if !matches!(result, StepResult::Found(_)) {
+            // A lookup has counted its elements, but no value and no bits.
+            let has_elements = matches!(
+                (step, &result),
+                (Step::Lookup(it), StepResult::Found(_)) if !matches!(it.operation, Lookup::Bits(_))
+            );
+            if !has_elements {
                 meter.hold(0, result.size())?;
             }
             Ok(result)
