@@ -20,7 +20,8 @@ use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::Past;
 use crate::state_machine::refusal::StoreError;
 
-/// The scan of a range does this many times the work of that of the other keys. So the attempt costs little if it fails.
+/// The keys inside and outside a range are scanned together, until one scan ends. The inner one does this many times the
+/// work of the outer one, which therefore costs little if the namespace has many other keys.
 const INSIDE_SHARE: u64 = 8;
 
 /// Returns the bound of the keys on the other side of a bound.

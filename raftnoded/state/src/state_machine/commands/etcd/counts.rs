@@ -4,8 +4,8 @@
 //! pages have the same revision and the same end, so a page only subtracts the keys since an earlier one. That need
 //! not be the last page, because clients send their requests to the members in turn.
 //!
-//! A first page starts from the count of an earlier listing, and adds the changes since then. Counting reads every value,
-//! which takes RocksDB as long as the listing itself.
+//! A first page starts from the count of an earlier listing, and adds the changes since then. A new count reads every
+//! value, so it takes as long as the listing.
 
 use std::{cmp::Reverse, collections::VecDeque};
 
