@@ -19,7 +19,7 @@ fn pod(number: usize) -> Put {
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench-etcd`"]
 async fn pages() {
-    println!("\n| server | keys | seconds, median of 5 |\n| --- | --- | --- |");
+    println!("\n| server | keys | seconds, first | median of 5 |\n| --- | --- | --- | --- |");
     for name in list("BENCH_SUBJECTS", SUBJECTS) {
         let (subject, mut stored) = (Subject::start(&name).await, 0);
         let client = subject.client(subject.leader().await);
@@ -47,10 +47,9 @@ async fn pages() {
                 seconds.push(began.elapsed().as_secs_f64());
                 assert_eq!(listed, stored);
             }
-            println!(
-                "| {name} | {keys} | {:.2} |",
-                quartiles(seconds.into_iter())[1]
-            );
+            // The later lists start from the count of the first one.
+            let (first, median) = (seconds[0], quartiles(seconds.into_iter())[1]);
+            println!("| {name} | {keys} | {first:.2} | {median:.2} |");
         }
     }
 }
