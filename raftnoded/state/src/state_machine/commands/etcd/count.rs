@@ -5,13 +5,16 @@
 
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 
-use common::protocol::etcd::{Keys, Pair};
+use common::{
+    protocol::etcd::{Keys, Pair},
+    types::Revision,
+};
 
 use super::{
+    Space,
     counts::{Counts, Listing},
-    range::State,
 };
-use crate::engine::{EngineError, RawKey, Record};
+use crate::engine::{EngineError, RawKey, Reader, Record};
 use crate::limits::ETCD_VISIT_WORK;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::keys;
@@ -33,16 +36,23 @@ fn opposite(bound: &Bound<RawKey>) -> Bound<RawKey> {
     }
 }
 
-impl State<'_> {
+/// Counts in an etcd namespace at one revision.
+pub(super) struct Counter<'a> {
+    pub reader: &'a dyn Reader,
+    pub space: &'a Space<'a>,
+    pub revision: Revision,
+    /// The revision of the state that `reader` has.
+    pub newest: Revision,
+    /// `None` for that state.
+    pub past: Option<&'a Past<'a>>,
+    /// See [`Limits`](super::Limits).
+    pub spend: &'a dyn Fn(u64) -> Result<(), StoreError>,
+    pub counts: Option<&'a Counts>,
+}
+
+impl Counter<'_> {
     /// Counts the keys of a range.
     pub(super) fn count(&self, range: KeyRange<'_>) -> Result<u64, StoreError> {
-        if range.as_key().is_some() {
-            let found = self.records(range, false, 1)?.next().transpose()?;
-            (self.limits.spend)(
-                ETCD_VISIT_WORK + found.as_ref().map_or(0, |it| it.1.len() as u64),
-            )?;
-            return Ok(found.is_some().into());
-        }
         let current = match range == KeyRange::ALL {
             true => self.count_all()?,
             false => self.scan_current(range)?,
@@ -53,7 +63,7 @@ impl State<'_> {
     /// Returns the number of keys in a range, after a full page of its first ones.
     pub(super) fn count_after(&self, keys: &Keys, page: &[Pair]) -> Result<u64, StoreError> {
         let range = KeyRange::from(keys);
-        let (Some(counts), Some(last)) = (self.limits.counts, page.last()) else {
+        let (Some(counts), Some(last)) = (self.counts, page.last()) else {
             return self.count(range);
         };
         let listing = Listing {
@@ -96,7 +106,7 @@ impl State<'_> {
             earlier => earlier?,
         };
         require_unlocked(self.reader, name, range)?;
-        (self.limits.spend)(revisions * ETCD_VISIT_WORK)?;
+        (self.spend)(revisions * ETCD_VISIT_WORK)?;
         let growth = earlier.growth(range.within(Excluded(&after), Unbounded))?;
         let first = self.scan_current(range.within(Unbounded, Included(&after)))?;
         let current = first + rest.saturating_add_signed(growth);
@@ -105,7 +115,7 @@ impl State<'_> {
 
     /// Counts the keys of a range that has `current` keys in the newest state.
     fn count_given(&self, range: KeyRange<'_>, current: u64) -> Result<u64, StoreError> {
-        Ok(match &self.past {
+        Ok(match self.past {
             Some(past) => past.count_given(range, current)?,
             None => current,
         })
@@ -123,13 +133,13 @@ impl State<'_> {
         let (all, (start, end)) = (keys::entries(id, KeyRange::ALL), keys::entries(id, range));
         let sides = [(all.0, opposite(&start)), (opposite(&end), all.1)].into_iter();
         let mut others = sides.flat_map(|side| scan(self.reader, side, false));
-        let total = self.limits.counts.and_then(|_| self.count_all().ok());
+        let total = self.counts.and_then(|_| self.count_all().ok());
         // The number of keys, and their work.
         let (mut inside, mut outside) = ((0, 0), (0, ETCD_VISIT_WORK));
         let visit = |(keys, work): &mut (u64, u64), found: Result<Record, EngineError>| {
             let own = ETCD_VISIT_WORK + found?.1.len() as u64;
             (*keys, *work) = (*keys + 1, *work + own);
-            (self.limits.spend)(own)
+            (self.spend)(own)
         };
         for found in scan(self.reader, (start, end), false) {
             visit(&mut inside, found)?;

@@ -9,7 +9,7 @@ use common::{
     types::Revision,
 };
 
-use super::{FIRST_REVISION, Space, counts::Counts};
+use super::{FIRST_REVISION, Space, count::Counter, counts::Counts};
 use crate::engine::{EngineError, Reader, Slice};
 use crate::limits::ETCD_VISIT_WORK;
 use crate::state_machine::commands::txn::compares;
@@ -38,14 +38,14 @@ type Records<'a> = Box<dyn Iterator<Item = Result<(Bytes, Slice), EngineError>> 
 
 /// An etcd namespace at one revision.
 pub(super) struct State<'a> {
-    pub(super) reader: &'a dyn Reader,
-    pub(super) space: &'a Space<'a>,
-    pub(super) revision: Revision,
+    reader: &'a dyn Reader,
+    space: &'a Space<'a>,
+    revision: Revision,
     /// The revision of the state that `reader` has.
-    pub(super) newest: Revision,
+    newest: Revision,
     /// `None` for the current state.
-    pub(super) past: Option<Past<'a>>,
-    pub(super) limits: Limits<'a>,
+    past: Option<Past<'a>>,
+    limits: Limits<'a>,
 }
 
 impl<'a> State<'a> {
@@ -87,7 +87,7 @@ impl<'a> State<'a> {
     }
 
     /// Returns the first records of a range, at most `most`.
-    pub(super) fn records(
+    fn records(
         &self,
         range: KeyRange<'_>,
         reverse: bool,
@@ -124,6 +124,29 @@ impl<'a> State<'a> {
             past.require_value(&key, &stored)?;
         }
         Ok(pair(key, &stored, with_value)?)
+    }
+
+    fn counter(&self) -> Counter<'_> {
+        Counter {
+            reader: self.reader,
+            space: self.space,
+            revision: self.revision,
+            newest: self.newest,
+            past: self.past.as_ref(),
+            spend: self.limits.spend,
+            counts: self.limits.counts,
+        }
+    }
+
+    fn count(&self, range: KeyRange<'_>) -> Result<u64, StoreError> {
+        if range.as_key().is_some() {
+            let found = self.records(range, false, 1)?.next().transpose()?;
+            (self.limits.spend)(
+                ETCD_VISIT_WORK + found.as_ref().map_or(0, |it| it.1.len() as u64),
+            )?;
+            return Ok(found.is_some().into());
+        }
+        self.counter().count(range)
     }
 
     /// Returns whether a test holds for all keys of a range.
@@ -169,7 +192,7 @@ impl<'a> State<'a> {
         let count = match (visited < most, request.is_descending) {
             (true, _) => visited as u64,
             (false, true) => self.count(range)?,
-            (false, false) => self.count_after(&request.keys, &pairs)?,
+            (false, false) => self.counter().count_after(&request.keys, &pairs)?,
         };
         Ok(Page {
             pairs,
