@@ -114,7 +114,8 @@ fn groups_and_procedures() -> Vec<Row> {
         repeated("COPY stream copy REPLACE", 2),
         one("XACK stream g1", numbers(LONG), Success),
         repeated("COPY zset copy REPLACE", 2),
-        refused("COPY heavy copy REPLACE", "exceeds the limit"),
+        repeated("COPY heavy copy REPLACE", 2),
+        refused("COPY heavy copy DB 1", "exceeds the limit"),
         repeated("SORT list BY weight:* STORE copy", 2),
         refused("SORT_RO heavy ALPHA", "changed nothing"),
         one("SORT_RO list", repeat_n(["GET", "#"], 10_000).flatten(), Refusal("changed nothing")).long(),
@@ -144,7 +145,7 @@ pub(super) fn table() -> Vec<Row> {
         one("ZMSCORE zset", numbers(LONG), Success),
         one("XREAD STREAMS", repeat_n("stream", 1000).chain(repeat_n("0", 1000)), Success).long(),
         transaction("LPOS list missing", 1000, Refusal(TOO_MUCH_WORK)).long(),
-        transaction("SMEMBERS set", 1000, Refusal("the limit is 8388608")).long(),
+        transaction("SMEMBERS set", 1000, Refusal("the limit is 34603008")).long(),
         // Patterns.
         one("SSCAN long-set 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
         one("ZSCAN long-zset 0 MATCH", [&slow_pattern], Refusal("the pattern takes too long")),
