@@ -256,7 +256,8 @@ async fn a_deleted_list_comes_back() {
     let mut screen = open(&cluster, &[]);
     screen.expect("leader");
     screen.press(":ns default\rD");
-    screen.expect("queue");
+    // The overview has the name of the key, too.
+    screen.expect("- (list of 2)");
     screen.press("U");
     screen.expect("+ recreate  queue");
     answer(&mut screen, "\t\r");
