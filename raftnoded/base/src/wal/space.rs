@@ -20,6 +20,8 @@ use crate::process::release::Obsolete;
 
 /// Zero-filled bytes kept in front of the write position.
 const AHEAD: u32 = 8 << 20;
+/// Zeros are added whenever the writer has used this many. Megabytes at once would delay its syncs.
+const STEP: u32 = 256 << 10;
 /// Released files kept for reuse.
 pub(super) const SPARES: usize = 2;
 
@@ -144,7 +146,22 @@ impl Space {
     pub fn needs_preallocation(&self, active: &Segment) -> bool {
         let oldest = self.segments.read().keys().next().copied();
         let release = self.release_before.load(Ordering::Acquire);
-        oldest.is_some_and(|it| it < release.min(active.sequence)) || self.needs_room(active)
+        oldest.is_some_and(|it| it < release.min(active.sequence))
+            || self.needs_room(active)
+            || self.lacks_step(active)
+    }
+
+    /// Returns whether a [`STEP`] of zeros is missing, in the active segment or in the next one.
+    fn lacks_step(&self, active: &Segment) -> bool {
+        let due = active
+            .end()
+            .saturating_add(self.ahead())
+            .saturating_sub(STEP);
+        let next = || Some(self.stock.try_lock()?.next.as_ref()?.filled());
+        match due.checked_sub(self.segment_bytes) {
+            None => active.filled() < due,
+            Some(spill) => next().is_some_and(|filled| filled < spill),
+        }
     }
 
     fn needs_room(&self, active: &Segment) -> bool {
@@ -277,6 +294,27 @@ mod tests {
 
     use super::*;
     use crate::wal::segment::{NoHook, segment_path};
+
+    #[test]
+    fn zeros_are_added_in_small_steps_also_across_segments() {
+        const BYTES: u32 = 2 * AHEAD;
+
+        let dir = tempfile::tempdir().unwrap();
+        let (path, hook) = (dir.path().to_owned(), Arc::new(NoHook));
+        let space = Space::new(path, BYTES, false, hook, BTreeMap::new(), Vec::new());
+        let active = space.roll(1).unwrap();
+        space.prepare().unwrap();
+        let zeros =
+            || active.filled() + space.stock.lock().next.as_ref().map_or(0, |it| it.filled());
+        for end in (PAGE..BYTES).step_by(STEP as usize / 4) {
+            active.set_end(end);
+            assert!(zeros() + 2 * STEP >= end + AHEAD, "{end}");
+            if space.needs_preallocation(&active) {
+                space.prepare().unwrap();
+                assert!(!space.needs_preallocation(&active), "{end}");
+            }
+        }
+    }
 
     #[test]
     fn a_segment_is_freed_in_steps_after_its_name_is_gone() {

@@ -21,7 +21,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(10);
 const BUSY: Duration = Duration::from_millis(100);
 
 /// The snapshot must grow this many times as fast as the log.
-const LEAD: u64 = 16;
+const LEAD: u64 = 4;
 
 pub(super) struct Throttle<F> {
     /// Returns the size of the log after the snapshot, or `None` if the snapshot is urgent.
