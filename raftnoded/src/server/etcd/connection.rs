@@ -32,8 +32,9 @@ use crate::{
     },
 };
 
-/// The bytes that a client may send on a stream before the member reads them.
-const STREAM_WINDOW: u32 = 64 << 10;
+/// The bytes that a client may send on a stream before the member reads them. A value of 64 KiB and its key need no
+/// second round trip.
+const STREAM_WINDOW: u32 = 72 << 10;
 
 /// The same for all streams of a connection.
 const CONNECTION_WINDOW: u32 = 8 << 20;
