@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use foldhash::HashMap;
 
-use super::{EngineError, RawKey, Reader, Record, Scan, Slice, is_empty_range};
+use super::{EngineError, RawKey, Reader, Scan, Slice, is_empty_range, merge::merge};
 use crate::limits::RECORD_WORK;
 
 /// Puts and deletes, at most one per key.
@@ -251,88 +251,22 @@ impl Reader for Batch<'_> {
             self.spend(work_of(Some(&value)))?;
             Ok((key, value))
         }));
-        let written = self.writes.0.range::<[u8], _>((start, end)).inspect(|_| {
-            self.work.fetch_add(RECORD_WORK, Relaxed);
-        });
+        let written = self
+            .writes
+            .0
+            .range::<[u8], _>((start, end))
+            .map(|(key, value)| {
+                self.work.fetch_add(RECORD_WORK, Relaxed);
+                (key.clone(), value.clone())
+            });
         if reverse {
-            Box::new(Merge::new(base, written.rev(), true))
+            merge(base, written.rev(), true)
         } else {
-            Box::new(Merge::new(base, written, false))
+            merge(base, written, false)
         }
     }
 }
 
 fn work_of(value: Option<&Slice>) -> u64 {
     RECORD_WORK + value.map_or(0, |value| value.len() as u64)
-}
-
-/// Merges the records of `base` with the writes. A write hides the record of its key.
-struct Merge<'a, W> {
-    base: Scan<'a>,
-    written: W,
-    next_base: Option<Record>,
-    next_written: Option<(&'a RawKey, &'a Option<Slice>)>,
-    reverse: bool,
-    started: bool,
-    failed: bool,
-}
-
-impl<'a, W: Iterator<Item = (&'a RawKey, &'a Option<Slice>)>> Merge<'a, W> {
-    fn new(base: Scan<'a>, written: W, reverse: bool) -> Self {
-        Self {
-            base,
-            written,
-            next_base: None,
-            next_written: None,
-            reverse,
-            started: false,
-            failed: false,
-        }
-    }
-
-    fn advance(&mut self) -> Result<Option<Record>, EngineError> {
-        if !self.started {
-            self.started = true;
-            self.next_base = self.base.next().transpose()?;
-            self.next_written = self.written.next();
-        }
-        loop {
-            let written_is_due = match (&self.next_base, self.next_written) {
-                (None, None) => return Ok(None),
-                (None, Some(_)) => true,
-                (Some(_), None) => false,
-                (Some((below, _)), Some((above, _))) => {
-                    if below[..] == above[..] {
-                        self.next_base = self.base.next().transpose()?;
-                        true
-                    } else {
-                        (above[..] < below[..]) != self.reverse
-                    }
-                }
-            };
-            if !written_is_due {
-                let following = self.base.next().transpose()?;
-                return Ok(std::mem::replace(&mut self.next_base, following));
-            }
-            if let Some((key, value)) =
-                std::mem::replace(&mut self.next_written, self.written.next())
-                && let Some(value) = value
-            {
-                return Ok(Some((key.clone(), value.clone())));
-            }
-        }
-    }
-}
-
-impl<'a, W: Iterator<Item = (&'a RawKey, &'a Option<Slice>)>> Iterator for Merge<'a, W> {
-    type Item = Result<Record, EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.failed {
-            return None;
-        }
-        let step = self.advance();
-        self.failed = step.is_err();
-        step.transpose()
-    }
 }

@@ -16,13 +16,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::RwLock;
 
 use super::{
-    Aborted, Engine, EngineError, RawKey, Reader, Record, ReplaceError, Scan, Slice, View, Writes,
-    is_empty_range,
+    Aborted, Engine, EngineError, LARGE_BATCH, RawKey, Reader, Record, ReplaceError, Scan, Slice,
+    View, Writes, is_empty_range,
     tree::{self, Tree},
 };
-
-/// A larger batch blocks readers for more than about ten milliseconds.
-const LARGE_BATCH: usize = 10_000;
 
 /// The memory of a record besides its key and value: its place in a node that deletes have left a third full, and the
 /// header of its value.

@@ -21,6 +21,8 @@
 mod batch;
 mod key;
 pub mod memory;
+mod merge;
+pub mod prefetch;
 pub mod remains;
 #[cfg(feature = "rocksdb")]
 pub mod rocksdb;
@@ -43,6 +45,9 @@ pub use rocksdb::RocksDb;
 
 /// When a client should retry while the member loads a snapshot.
 const LOADING: Duration = Duration::from_millis(100);
+
+/// A larger batch blocks readers for more than about ten milliseconds.
+const LARGE_BATCH: usize = 10_000;
 
 /// A shared byte string.
 pub type Slice = Arc<[u8]>;

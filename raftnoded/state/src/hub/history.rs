@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::{Bounds, Compacted, Cursor, Found, Selection, large_changes::LargeChanges};
+use crate::engine::prefetch;
 use crate::state_machine::{Event, Purge};
 
 /// Events in the order of the log, oldest first.
@@ -68,6 +69,9 @@ impl History {
     }
 
     pub(super) fn push(&mut self, events: Vec<Event>) {
+        // About as many events are dropped as are added.
+        let oldest = self.events.iter().take(events.len());
+        prefetch::counts(oldest.flat_map(|it| it.new.iter().chain(&it.old)));
         for event in events {
             if event.revision <= self.floor {
                 // The revision is larger than the history.

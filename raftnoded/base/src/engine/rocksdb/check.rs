@@ -12,8 +12,9 @@ use super::{
     handle::{self, Handle},
     options,
     replacement::Replacement,
+    view::Rows,
 };
-use crate::engine::{Aborted, Draft, Engine, EngineError, Reader, ReplaceError};
+use crate::engine::{Aborted, Draft, Engine, EngineError, ReplaceError};
 
 /// The resources of the second instance.
 const CACHE_BYTES: usize = 1 << 20;
@@ -48,7 +49,7 @@ fn read_files(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
     options.set_max_open_files(OPEN_FILES);
     options.set_use_direct_reads(is_direct);
     // A scan keeps its tables from being deleted.
-    let _tables = engine.scan(Unbounded, Unbounded, false);
+    let _tables = Rows::owned(current.clone(), Unbounded, Unbounded, false);
     let second = Handle::open_read_only(&options, current.path().to_owned())?;
     verify_checksums(&second.db).map_err(|message| {
         if message.starts_with("Corruption") || handle::is_unreadable(&message) {
@@ -105,7 +106,7 @@ mod tests {
     use std::{fs, os::unix::fs::FileExt, path::Path};
 
     use super::*;
-    use crate::engine::Batch;
+    use crate::engine::{Batch, Reader};
 
     #[test]
     fn damage_behind_a_cache_or_an_open_file_is_found_and_healed() {

@@ -1,30 +1,22 @@
-//! An open database, its views and its scans. Each view and scan keeps the database open, even if
-//! it is replaced.
-
-#![allow(unsafe_code)] // Two self-references that the crate's lifetimes cannot express; see each.
+//! An open database: its writes, its properties and its errors.
 
 use std::fs;
-use std::mem;
-use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
 use ::rocksdb as rdb;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use super::{
-    EngineError, Reader, Record, Scan, Slice, is_empty_range, recent::Recent, resume::Attempts,
+    EngineError, Slice, Writes,
+    buffer::{self, Buffer},
+    recent::Recent,
+    resume::Attempts,
 };
-use crate::process::disk::names_lack_of_space;
-
-/// The number of tombstones after which [`Handle::is_vacant`] gives up.
-const MAX_TOMBSTONES: u64 = 100;
-
-/// The number of records that a quick view may read from RocksDB.
-const QUICK_READS: u32 = 8;
+use crate::{engine::LARGE_BATCH, process::disk::names_lack_of_space};
 
 /// The pause between two checks whether RocksDB takes writes again.
 const STOPPED_PAUSE: Duration = Duration::from_millis(1);
@@ -33,18 +25,25 @@ pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
     pub(super) db: rdb::DB,
     files: Files,
+    /// A view or scan of `db` must begin under this lock. Then it has no write that is newer than the buffer.
+    pub(super) buffer: RwLock<Buffer>,
+    /// Locked while writes leave the buffer. That may wait for the disk, so readers never take it.
+    draining: Mutex<()>,
+    is_closing: AtomicBool,
+    /// The number of [errors](Self::background_errors) after which RocksDB is known to take writes.
+    overcome_errors: AtomicU64,
     pub(super) recent: Recent,
     pub(super) attempts: Mutex<Attempts>,
-    damage: Damage,
+    pub(super) damage: Damage,
 }
 
 /// The first damage that was found in a database.
 #[derive(Clone, Default)]
-struct Damage(Arc<OnceLock<String>>);
+pub(super) struct Damage(Arc<OnceLock<String>>);
 
 impl Damage {
     /// Converts an error, and remembers it if it is damage. Many callers drop their errors.
-    fn note(&self, action: &'static str, error: rdb::Error) -> EngineError {
+    pub(super) fn note(&self, action: &'static str, error: rdb::Error) -> EngineError {
         let error = fault(action, error);
         if let EngineError::Damaged { .. } = error {
             self.0.get_or_init(|| error.to_string());
@@ -90,6 +89,10 @@ impl Handle {
         Self {
             db,
             files: Files { path, obsolete },
+            buffer: RwLock::default(),
+            draining: Mutex::default(),
+            is_closing: AtomicBool::new(false),
+            overcome_errors: AtomicU64::new(0),
             recent: Recent::new(recent_bytes),
             attempts: Mutex::default(),
             damage: Damage::default(),
@@ -119,11 +122,54 @@ impl Handle {
         Ok(found.map(|value| Slice::from(&*value)))
     }
 
-    /// See [`Reader::is_vacant`].
-    pub fn is_vacant(&self, first: &[u8], last: &[u8], mut options: rdb::ReadOptions) -> bool {
-        options.set_max_skippable_internal_keys(MAX_TOMBSTONES);
-        let (start, end) = (Bound::Included(first), Bound::Included(last));
-        Rows::new(self, options, start, end, false).next().is_none()
+    /// Stores all writes or none. The buffer gets them if they fit in `limit` bytes. Calls must not overlap.
+    pub fn store(&self, writes: &Writes, limit: usize) -> Result<(), EngineError> {
+        // The check would wait for a drain, so it runs only after new errors.
+        let errors = self.background_errors();
+        if errors > self.overcome_errors.load(Ordering::Relaxed) {
+            self.check_background()?;
+            self.overcome_errors.store(errors, Ordering::Relaxed);
+        }
+        let bytes: usize = writes
+            .iter()
+            .map(|(key, value)| buffer::size(key, value))
+            .sum();
+        // Once this is true, it stays true. Otherwise the drain empties the buffer, so a direct write keeps the order.
+        let fits = || writes.len() <= LARGE_BATCH && self.buffer.read().memory() + bytes <= limit;
+        if !fits() {
+            self.drain_until(fits)?;
+        }
+        self.recent.write(writes.iter(), || {
+            if !fits() {
+                return self.write(batch_of(writes.iter(), bytes));
+            }
+            self.buffer.write().add(writes);
+            Ok(())
+        })
+    }
+
+    /// Moves all earlier writes from the buffer into RocksDB. That changes nothing for readers.
+    pub fn drain(&self) -> Result<(), EngineError> {
+        self.drain_until(|| false)
+    }
+
+    fn drain_until(&self, is_enough: impl Fn() -> bool) -> Result<(), EngineError> {
+        let _draining = self.draining.lock();
+        let layers = self.buffer.read().layer_count();
+        for _ in (0..layers).take_while(|_| !is_enough()) {
+            let layer = self.buffer.write().freeze();
+            self.write(batch_of(layer.writes(), layer.bytes()))?;
+            self.buffer.write().release();
+        }
+        Ok(())
+    }
+
+    /// Drains the buffer for the last time, unless that would have to wait. The Raft log replays what is missing.
+    pub fn close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        if let Err(error) = self.drain() {
+            tracing::debug!(%error, "buffer of RocksDB dropped");
+        }
     }
 
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
@@ -138,8 +184,9 @@ impl Handle {
     /// recovery would queue behind the write.
     fn await_room(&self) -> Result<(), rdb::Error> {
         loop {
+            let may_wait = !self.is_closing.load(Ordering::Relaxed);
             match self.write_nothing() {
-                Err(error) if error.kind() == rdb::ErrorKind::Incomplete => {}
+                Err(error) if may_wait && error.kind() == rdb::ErrorKind::Incomplete => {}
                 result => return result,
             }
             // A mere slowdown ends by itself.
@@ -158,8 +205,9 @@ impl Handle {
         self.db.write_opt(rdb::WriteBatch::default(), &options)
     }
 
-    /// Writes the memtables to disk.
+    /// Writes the buffer and the memtables to disk.
     pub fn flush(&self) -> Result<(), EngineError> {
+        self.drain()?;
         self.db
             .flush()
             .map_err(|error| self.damage.note("flush", error))
@@ -167,7 +215,8 @@ impl Handle {
 
     /// Fails if a flush or compaction in the background has failed, and RocksDB takes no writes because of that.
     pub fn check_background(&self) -> Result<(), EngineError> {
-        self.write(rdb::WriteBatch::default())
+        self.await_room()
+            .map_err(|error| self.damage.note("write", error))
     }
 
     /// Returns a property that is a number, or 0 if it is unknown.
@@ -191,8 +240,8 @@ impl Handle {
             .db
             .property_int_value("rocksdb.oldest-snapshot-sequence");
         let oldest = oldest.map_err(|error| fault("list its views", error))?;
-        // It is 0 without views.
-        Ok(oldest.filter(|sequence| *sequence > 0))
+        // It is 0 without views, and also for a view from before the first drain.
+        Ok(oldest.filter(|_| self.number(rdb::properties::NUM_SNAPSHOTS) > 0))
     }
 
     /// Returns the bytes of level 0 and of the level that it is merged into, rounded up.
@@ -243,194 +292,20 @@ impl Handle {
     }
 }
 
-/// The purpose of a view.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Usage {
-    Ordinary,
-    /// It adds nothing to the cache of records, and its scans bypass the block cache.
-    Bulk,
-    /// It reads at most [`QUICK_READS`] records that are not in the cache of records.
-    Quick,
-}
-
-pub struct Pinned {
-    // Declared before `handle`, so that it is released while the database is open.
-    snapshot: rdb::SnapshotWithThreadMode<'static, rdb::DB>,
-    handle: Arc<Handle>,
-    /// See [`Recent::version`].
-    version: u64,
-    usage: Usage,
-    reads: AtomicU32,
-}
-
-impl Pinned {
-    pub fn new(handle: Arc<Handle>, usage: Usage) -> Self {
-        let version = handle.recent.version();
-        let snapshot = handle.db.snapshot();
-        // SAFETY: the snapshot borrows from the database in `handle`. The `Arc` in this struct
-        // keeps it alive and in place, and is dropped later. No method returns the snapshot.
-        let snapshot = unsafe {
-            mem::transmute::<
-                rdb::SnapshotWithThreadMode<'_, rdb::DB>,
-                rdb::SnapshotWithThreadMode<'static, rdb::DB>,
-            >(snapshot)
-        };
-        Self {
-            snapshot,
-            handle,
-            version,
-            usage,
-            reads: AtomicU32::new(0),
+/// Returns a batch of writes that take at most `bytes`.
+fn batch_of(
+    writes: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>)>,
+    bytes: usize,
+) -> rdb::WriteBatch {
+    // A batch that grows would be copied into fresh pages several times.
+    let mut batch = rdb::WriteBatch::with_capacity_bytes(bytes);
+    for (key, value) in writes {
+        match value {
+            Some(value) => batch.put(key, value),
+            None => batch.delete(key),
         }
     }
-
-    fn options(&self) -> rdb::ReadOptions {
-        let mut options = rdb::ReadOptions::default();
-        options.set_snapshot(&self.snapshot);
-        options
-    }
-}
-
-impl Reader for Pinned {
-    fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        let read = || {
-            let is_quick = self.usage == Usage::Quick;
-            match is_quick && self.reads.fetch_add(1, Ordering::Relaxed) >= QUICK_READS {
-                true => Err(EngineError::Interrupted),
-                false => self.handle.get(key, &self.options()),
-            }
-        };
-        match self.usage {
-            Usage::Bulk => read(),
-            Usage::Ordinary | Usage::Quick => self.handle.recent.get(key, self.version, read),
-        }
-    }
-
-    fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        if is_empty_range(start, end) {
-            return Box::new(std::iter::empty());
-        }
-        if self.usage == Usage::Quick {
-            return Box::new(std::iter::once(Err(EngineError::Interrupted)));
-        }
-        let mut options = self.options();
-        // A snapshot stream reads everything once. It must not evict the blocks of requests, whose scans are narrow.
-        options.fill_cache(self.usage != Usage::Bulk && is_narrow(start, end));
-        Box::new(Rows::new(&self.handle, options, start, end, reverse))
-    }
-
-    fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
-        self.usage != Usage::Quick && self.handle.is_vacant(first, last, self.options())
-    }
-}
-
-/// Returns whether all keys between the bounds start with the same byte.
-fn is_narrow(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
-    let first = |bound: Bound<&[u8]>| match bound {
-        Bound::Included(key) | Bound::Excluded(key) => key.first().copied(),
-        Bound::Unbounded => None,
-    };
-    first(start).is_some_and(|byte| first(end) == Some(byte))
-}
-
-pub struct Rows<'a> {
-    // Declared before `_owner`, so that it is released while the database is open.
-    rows: rdb::DBRawIteratorWithThreadMode<'a, rdb::DB>,
-    reverse: bool,
-    place: Place,
-    damage: Damage,
-    _owner: Option<Arc<Handle>>,
-}
-
-/// The state of a scan.
-enum Place {
-    Before,
-    On,
-    End,
-}
-
-impl Rows<'static> {
-    /// Scans with its own reference to the database.
-    pub fn owned(
-        handle: Arc<Handle>,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        reverse: bool,
-    ) -> Self {
-        let Rows {
-            rows,
-            reverse,
-            place,
-            damage,
-            ..
-        } = Rows::new(&handle, rdb::ReadOptions::default(), start, end, reverse);
-        // SAFETY: the iterator borrows from the database in `handle`. `_owner` keeps it alive and
-        // in place, and is dropped later. Records are copied, so nothing else borrows from it.
-        let rows = unsafe {
-            mem::transmute::<
-                rdb::DBRawIteratorWithThreadMode<'_, rdb::DB>,
-                rdb::DBRawIteratorWithThreadMode<'static, rdb::DB>,
-            >(rows)
-        };
-        Rows {
-            rows,
-            reverse,
-            place,
-            damage,
-            _owner: Some(handle),
-        }
-    }
-}
-
-impl<'a> Rows<'a> {
-    fn new(
-        handle: &'a Handle,
-        mut options: rdb::ReadOptions,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        reverse: bool,
-    ) -> Self {
-        // RocksDB includes the lower bound and excludes the upper one. A key with a zero byte
-        // appended is the next possible key.
-        match start {
-            Bound::Unbounded => {}
-            Bound::Included(key) => options.set_iterate_lower_bound(key),
-            Bound::Excluded(key) => options.set_iterate_lower_bound([key, &[0]].concat()),
-        }
-        match end {
-            Bound::Unbounded => {}
-            Bound::Included(key) => options.set_iterate_upper_bound([key, &[0]].concat()),
-            Bound::Excluded(key) => options.set_iterate_upper_bound(key),
-        }
-        Rows {
-            rows: handle.db.raw_iterator_opt(options),
-            reverse,
-            place: Place::Before,
-            damage: handle.damage.clone(),
-            _owner: None,
-        }
-    }
-}
-
-impl Iterator for Rows<'_> {
-    type Item = Result<Record, EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        match (&self.place, self.reverse) {
-            (Place::Before, false) => self.rows.seek_to_first(),
-            (Place::Before, true) => self.rows.seek_to_last(),
-            (Place::On, false) => self.rows.next(),
-            (Place::On, true) => self.rows.prev(),
-            (Place::End, _) => return None,
-        }
-        if let Some((key, value)) = self.rows.item() {
-            self.place = Place::On;
-            return Some(Ok((key.into(), value.into())));
-        }
-        self.place = Place::End;
-        let status = self.rows.status().err();
-        status.map(|error| Err(self.damage.note("scan", error)))
-    }
+    batch
 }
 
 /// Returns whether a message of RocksDB says that a file is gone, or that the disk cannot read it.

@@ -12,9 +12,9 @@
 //!
 //! # Durability
 //!
-//! RocksDB's write-ahead log is off, because the Raft log has everything. A batch is part of one
-//! memtable, and memtables are flushed in order, so a crash leaves everything up to some batch and
-//! nothing after it. [`Engine::persist`] flushes the memtables and waits.
+//! RocksDB's write-ahead log is off, because the Raft log has everything. Whole batches move
+//! from the [`buffer`] into one memtable, and memtables are flushed in order. So a crash leaves everything
+//! up to some batch and nothing after it. [`Engine::persist`] drains the buffer, flushes the memtables and waits.
 //!
 //! # Errors
 //!
@@ -32,22 +32,25 @@
 //!
 //! # Memory
 //!
-//! The limits do not depend on the size of the data: `MEMTABLES` memtables of `MEMTABLE_BYTES`, a
-//! block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, and
+//! The limits do not depend on the size of the data: the buffer, `MEMTABLES` memtables of `MEMTABLE_BYTES`,
+//! a block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, and
 //! the open tables. Memtables and caches shrink if they would take more than a quarter of `--max-memory`.
 //!
 //! A shard of the cache keeps no block that is larger than itself, and each lookup would read that block from
 //! disk. A large value shares its block with the small records before it, so there are few shards. Indexes and
 //! filters grow with their table, so they are stored in partitions of `METADATA_BYTES`.
 
+mod buffer;
 mod check;
 mod directory;
+mod drainer;
 mod handle;
 mod recent;
 mod replacement;
 mod resume;
 mod rewrite;
 mod salvage;
+mod view;
 
 use std::ops::Bound;
 use std::path::Path;
@@ -58,22 +61,27 @@ use ::rocksdb as rdb;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError, Rewrite, Scan, Slice, View,
-    Writes, is_empty_range,
+    Aborted, Draft, Engine, EngineError, RawKey, Reader, Record, ReplaceError, Rewrite, Scan,
+    Slice, View, Writes, is_empty_range,
 };
 use crate::process::{disk::Capacity, open_files::Files};
 use directory::Directory;
-use handle::{Handle, Pinned, Rows, Usage};
+use drainer::Drainer;
+use handle::Handle;
 use replacement::Replacement;
 use rewrite::{Compactor, Goal};
+use view::{Pinned, Rows, Usage};
 
-/// The most memtables: one is written to, the others are being flushed.
-const MEMTABLES: i32 = 3;
+/// The most memtables: one is written to, the other is being flushed.
+const MEMTABLES: i32 = 2;
+/// The size of the buffer, and so the usual size of a memtable.
 const MEMTABLE_BYTES: usize = 32 << 20;
 const CACHE_BYTES: usize = 48 << 20;
 /// The cache has four shards.
 const CACHE_SHARD_BITS: i32 = 2;
 const RECENT_BYTES: usize = 64 << 20;
+/// The size of a block. Scans and compactions have a cost for each block, and a lookup reads a whole one.
+const BLOCK_BYTES: usize = 8 << 10;
 /// The size of a partition of an index or filter.
 const METADATA_BYTES: usize = 4 << 10;
 /// Bloom filter bits per key. With 10, about 1 % of the lookups of absent keys read a block.
@@ -84,19 +92,18 @@ const MEMTABLE_BLOOM: f64 = 0.05;
 /// The number of level 0 tables that starts a compaction. They are often small, because the state is
 /// flushed before a memtable is full.
 const LEVEL_0_TABLES: i32 = 8;
-/// The size of level 1. A merge from level 0 rewrites all of it.
-const LEVEL_1_BYTES: u64 = 64 << 20;
-/// The number of tables in level 1. A sync of the Raft log may wait while one is synced or deleted.
-const LEVEL_1_TABLES: u64 = 4;
+/// The size of level 1. A merge from level 0 rewrites all of it, and starts when level 0 is as large.
+const LEVEL_1_BYTES: u64 = 128 << 20;
+/// The size of a table. A sync of the Raft log may wait while one is synced or deleted.
+const TABLE_BYTES: u64 = 16 << 20;
 /// The size of a compaction below level 0, in tables.
 const COMPACTION_TABLES: u64 = 16;
-/// The maximum size of the header of a batch, and of the header of each record.
-const BATCH_OVERHEAD: usize = 12;
 
 pub struct RocksDb {
     directory: Directory,
     cache: rdb::Cache,
     sizes: Sizes,
+    drainer: Drainer,
     current: RwLock<Arc<Handle>>,
     /// Locked during every change, so that no write goes to a database while it is replaced.
     writer: Arc<Mutex<()>>,
@@ -105,12 +112,13 @@ pub struct RocksDb {
     stopped: AtomicBool,
 }
 
-/// The bytes of a memtable, of the caches and of level 1.
+/// The bytes of a memtable, of the caches, of a table and of level 1.
 #[derive(Clone, Copy)]
 struct Sizes {
     memtable: usize,
     cache: usize,
     recent: usize,
+    table: u64,
     level_1: u64,
 }
 
@@ -119,6 +127,7 @@ impl Sizes {
         memtable: MEMTABLE_BYTES,
         cache: CACHE_BYTES,
         recent: RECENT_BYTES,
+        table: TABLE_BYTES,
         level_1: LEVEL_1_BYTES,
     };
 
@@ -130,16 +139,15 @@ impl Sizes {
             memtable: shrink(MEMTABLE_BYTES).min(level_1 as usize / 2),
             cache: shrink(CACHE_BYTES),
             recent: shrink(RECENT_BYTES),
+            table: TABLE_BYTES.min(level_1 / 4),
             level_1,
         }
     }
 
-    fn table(self) -> u64 {
-        self.level_1 / LEVEL_1_TABLES
-    }
-
     fn total(self) -> u64 {
-        (MEMTABLES as usize * self.memtable + self.cache + self.recent) as u64
+        // The buffer, and its copy during a drain.
+        let buffer = 2 * self.memtable;
+        (MEMTABLES as usize * self.memtable + buffer + self.cache + self.recent) as u64
     }
 }
 
@@ -161,7 +169,13 @@ impl RocksDb {
             sizes.recent,
         )?;
         directory.sync()?;
+        let drainer = Drainer::start().map_err(|source| EngineError::Io {
+            action: "start a thread for",
+            path: path.to_owned(),
+            source,
+        })?;
         Ok(Self {
+            drainer,
             directory,
             cache,
             sizes,
@@ -192,10 +206,19 @@ impl RocksDb {
     }
 }
 
+impl Drop for RocksDb {
+    fn drop(&mut self) {
+        self.handle().close();
+    }
+}
+
 impl Reader for RocksDb {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         let handle = self.handle();
-        let read = || handle.get(key, &rdb::ReadOptions::default());
+        let read = || {
+            let written = handle.buffer.read().get(key);
+            written.map_or_else(|| handle.get(key, &rdb::ReadOptions::default()), Ok)
+        };
         handle.recent.get(key, handle.recent.version(), read)
     }
 
@@ -203,12 +226,18 @@ impl Reader for RocksDb {
         if is_empty_range(start, end) {
             return Box::new(std::iter::empty());
         }
-        Box::new(Rows::owned(self.handle(), start, end, reverse))
+        let handle = self.handle();
+        let buffer = handle.buffer.read();
+        let stored = Box::new(Rows::owned(Arc::clone(&handle), start, end, reverse));
+        buffer.scan_over(stored, start, end, reverse)
     }
 
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
-        self.handle()
-            .is_vacant(first, last, rdb::ReadOptions::default())
+        Pinned::new(self.handle(), Usage::Ordinary).is_vacant(first, last)
+    }
+
+    fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
+        self.handle().recent.prefetch(keys);
     }
 }
 
@@ -220,21 +249,12 @@ impl Engine for RocksDb {
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
         let _writer = self.writer.lock();
         self.check()?;
-        // A batch that grows would be copied into fresh pages several times.
-        let size = |(key, value): (&[u8], Option<&Slice>)| {
-            BATCH_OVERHEAD + key.len() + value.map_or(0, |value| value.len())
-        };
-        let bytes = BATCH_OVERHEAD + writes.iter().map(size).sum::<usize>();
-        let mut batch = rdb::WriteBatch::with_capacity_bytes(bytes);
-        for (key, value) in writes.iter() {
-            match value {
-                Some(value) => batch.put(key, value),
-                None => batch.delete(key),
-            }
+        let (handle, limit) = (self.handle(), self.sizes.memtable);
+        self.stop_on_error(handle.store(&writes, limit))?;
+        if handle.buffer.read().is_nearly_full(limit) {
+            self.drainer.request(handle);
         }
-        let handle = self.handle();
-        let write = || handle.write(batch);
-        self.stop_on_error(handle.recent.write(writes.iter(), write))
+        Ok(())
     }
 
     fn snapshot(&self) -> View {
@@ -295,15 +315,16 @@ impl Engine for RocksDb {
     }
 
     fn persist_bytes(&self) -> u64 {
-        self.handle()
-            .number(rdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+        let handle = self.handle();
+        let buffered = handle.buffer.read().bytes() as u64;
+        buffered + handle.number(rdb::properties::CUR_SIZE_ALL_MEM_TABLES)
     }
 
     fn compaction_bytes(&self) -> u64 {
         let handle = self.handle();
         let largest = handle
             .level_0_merge_bytes()
-            .max(COMPACTION_TABLES * self.sizes.table());
+            .max(COMPACTION_TABLES * self.sizes.table);
         let tables = handle.number(rdb::properties::TOTAL_SST_FILES_SIZE);
         // A compaction in progress has taken a part of its room already.
         let taken = directory::table_bytes(handle.path()).saturating_sub(tables);
@@ -349,7 +370,9 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
         .get_options_from_string("max_bgerror_resume_count=0;sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}")
         .map_err(|error| handle::fault("set its options", error))?;
     options.create_if_missing(true);
-    options.set_write_buffer_size(sizes.memtable);
+    // A memtable takes a whole drain, and then counts as full.
+    options.set_write_buffer_size(sizes.memtable / 2);
+    options.set_allow_concurrent_memtable_write(false);
     options.set_max_write_buffer_number(MEMTABLES);
     let open_files = i32::try_from(Files::of_process().tables).unwrap_or(i32::MAX);
     options.set_max_open_files(open_files);
@@ -359,10 +382,10 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     options.set_memtable_whole_key_filtering(true);
     options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
     options.set_max_bytes_for_level_base(sizes.level_1);
-    options.set_target_file_size_base(sizes.table());
-    options.set_max_compaction_bytes(COMPACTION_TABLES * sizes.table());
-    options.set_max_manifest_file_size(sizes.table() as usize);
-    options.set_manifest_preallocation_size(sizes.table() as usize / 4);
+    options.set_target_file_size_base(sizes.table);
+    options.set_max_compaction_bytes(COMPACTION_TABLES * sizes.table);
+    options.set_max_manifest_file_size(sizes.table as usize);
+    options.set_manifest_preallocation_size(sizes.table as usize / 4);
     // Otherwise the scan that last used a table deletes it, which may be in `apply`.
     options.set_avoid_unnecessary_blocking_io(true);
     options.set_max_background_jobs(2);
@@ -371,15 +394,17 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     // Zstandard for the last level would take a quarter of the CPU time of a busy member.
     options.set_compression_type(rdb::DBCompressionType::Lz4);
     // A queue deletes at one end. Scans from that end would read all tombstones, so files with many
-    // of them are compacted at once.
-    options.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+    // of them are compacted at once. Only a dense run counts: a full history deletes its oldest chunks all the time,
+    // and with a wider window, each flush would start a compaction.
+    options.add_compact_on_deletion_collector_factory(4608, 4096, 0.5);
     options.set_log_level(rdb::LogLevel::Warn);
-    options.set_max_log_file_size(sizes.table() as usize / 4);
+    options.set_max_log_file_size(sizes.table as usize / 4);
     options.set_keep_log_file_num(3);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     let mut tables = rdb::BlockBasedOptions::default();
     tables.set_block_cache(cache);
+    tables.set_block_size(BLOCK_BYTES);
     tables.set_bloom_filter(BLOOM_BITS, false);
     tables.set_optimize_filters_for_memory(true);
     tables.set_index_type(rdb::BlockBasedIndexType::TwoLevelIndexSearch);

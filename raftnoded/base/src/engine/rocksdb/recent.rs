@@ -14,11 +14,12 @@ use std::{
     sync::atomic::{AtomicU64, Ordering::SeqCst},
 };
 
+use arrayvec::ArrayVec;
 use foldhash::fast::RandomState;
 use lru::LruCache;
 use parking_lot::Mutex;
 
-use crate::engine::{EngineError, RawKey, Slice};
+use crate::engine::{EngineError, RawKey, Slice, prefetch};
 
 /// The number of parts with separate locks.
 const SHARDS: usize = 16;
@@ -28,6 +29,9 @@ const RECORD_BYTES: usize = 128;
 
 /// A larger record would evict many others, and saves little for its size.
 const MAX_RECORD_BYTES: usize = 16 << 10;
+
+/// The number of lookups that [`Recent::prefetch`] runs together.
+const PREFETCHED: usize = 32;
 
 pub(super) struct Recent {
     shards: [Mutex<Shard>; SHARDS],
@@ -109,7 +113,27 @@ impl Recent {
     }
 
     fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
-        &self.shards[self.hasher.hash_one(key) as usize % SHARDS]
+        &self.shards[self.index_of(key)]
+    }
+
+    fn index_of(&self, key: &[u8]) -> usize {
+        self.hasher.hash_one(key) as usize % SHARDS
+    }
+
+    /// Loads records into the cache of the processor.
+    ///
+    /// A lookup waits for memory several times. The waits of these overlap, because no lock is taken between them.
+    pub(super) fn prefetch(&self, mut keys: impl Iterator<Item = RawKey>) {
+        loop {
+            let group: ArrayVec<_, PREFETCHED> = keys.by_ref().take(PREFETCHED).collect();
+            if group.is_empty() {
+                return;
+            }
+            let shards = self.shards.each_ref().map(Mutex::lock);
+            let find = |key: &RawKey| shards[self.index_of(key)].records.peek(key)?.value.as_ref();
+            let values: ArrayVec<_, PREFETCHED> = group.iter().filter_map(find).collect();
+            prefetch::values(&values);
+        }
     }
 
     /// Returns the version for a lookup or a view that begins after this call.

@@ -53,11 +53,12 @@ impl Handle {
         let sequence = self.db.latest_sequence_number();
         let oldest_view = self.oldest_view().unwrap_or_default();
         let has_view_ended = attempts.oldest_view.is_some() && attempts.oldest_view != oldest_view;
-        if has_failed && (sequence > attempts.sequence || has_view_ended) {
+        let has_writes = sequence > attempts.sequence || self.buffer.read().bytes() > 0;
+        if has_failed && (has_writes || has_view_ended) {
             tracing::info!("repeating a compaction that has found no space");
             match self.compact_nothing() {
-                Ok(()) => {
-                    attempts.sequence = sequence + 1;
+                Ok(sequence) => {
+                    attempts.sequence = sequence;
                     attempts.oldest_view = oldest_view;
                 }
                 Err(error) => tracing::debug!(%error, "compactions not resumed"),
@@ -81,17 +82,18 @@ impl Handle {
         }
     }
 
-    /// Compacts a table that has only one tombstone.
-    fn compact_nothing(&self) -> Result<(), EngineError> {
+    /// Compacts a table that has only one tombstone. Returns its sequence number.
+    fn compact_nothing(&self) -> Result<u64, EngineError> {
         self.flush()?;
         let mut batch = rdb::WriteBatch::default();
         batch.delete(UNUSED_KEY);
         self.write(batch)?;
+        let sequence = self.db.latest_sequence_number();
         self.flush()?;
         let mut options = rdb::CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         self.db
             .compact_range_opt(Some(UNUSED_KEY), Some(UNUSED_KEY), &options);
-        Ok(())
+        Ok(sequence)
     }
 }

@@ -26,8 +26,9 @@ pub struct Compactor {
     goal: Goal,
     handle: Arc<Handle>,
     directory: Directory,
-    /// Views before this sequence number may show an old value.
-    sequence: u64,
+    /// Views before this sequence number may show an old value. Writes get their numbers when they leave the buffer,
+    /// so only the first step knows it.
+    sequence: Option<u64>,
     plan: Option<Plan>,
 }
 
@@ -43,16 +44,20 @@ impl Compactor {
     pub fn new(handle: Arc<Handle>, directory: Directory, goal: Goal) -> Self {
         Self {
             goal,
-            sequence: handle.db.latest_sequence_number(),
+            sequence: None,
             handle,
             directory,
             plan: None,
         }
     }
 
-    fn has_older_views(&self) -> Result<bool, EngineError> {
+    fn has_older_views(&mut self) -> Result<bool, EngineError> {
+        if self.sequence.is_none() {
+            self.handle.drain()?;
+            self.sequence = Some(self.handle.db.latest_sequence_number());
+        }
         let oldest = self.handle.oldest_view()?;
-        Ok(oldest.is_some_and(|sequence| sequence < self.sequence))
+        Ok(oldest.is_some() && oldest < self.sequence)
     }
 
     fn plan(&self) -> Result<Plan, EngineError> {

@@ -12,10 +12,7 @@ use ::rocksdb as rdb;
 use tempfile::TempDir;
 
 use super::{
-    RocksDb, Sizes, block_cache,
-    directory::Directory,
-    handle::{Handle, Rows},
-    options,
+    RocksDb, Sizes, block_cache, directory::Directory, handle::Handle, options, view::Rows,
 };
 use crate::engine::{EngineError, Reader, Scan, Slice, View, is_empty_range, remains::Remains};
 

@@ -3,7 +3,7 @@
 use std::ops::{Bound, Range};
 
 use super::Tree;
-use crate::engine::{RawKey, Record};
+use crate::engine::{RawKey, Record, prefetch};
 
 /// The records between two bounds. It owns its nodes, so later writes do not affect it.
 pub(in crate::engine) struct Cursor {
@@ -48,6 +48,10 @@ impl Cursor {
             Bound::Included(key) => count_up_to(key),
             Bound::Excluded(key) => count_before(key),
         };
+        // Other scans may need only their first record.
+        if let (Bound::Unbounded, Tree::Leaf(node)) = (&self.end, &tree) {
+            prefetch::counts(&node.items);
+        }
         self.path.push((tree, first..end));
     }
 }

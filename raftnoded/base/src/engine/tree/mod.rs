@@ -18,7 +18,7 @@ use std::{hint::black_box, mem, sync::Arc};
 
 use arrayvec::ArrayVec;
 
-use super::{RawKey, Slice};
+use super::{RawKey, Slice, prefetch};
 use keys::Keys;
 
 /// The maximum number of keys in a node.
@@ -27,11 +27,13 @@ const FANOUT: usize = 32;
 /// A node with fewer keys after a removal takes some from its neighbour.
 const MIN_KEYS: usize = FANOUT / 4;
 
-/// The number of lookups that [`prefetch`] runs together.
+/// The number of lookups that [`prefetch()`] runs together.
 const LOOKUPS: usize = 32;
 
-// With its reference counts, a node fills a size class of the allocator.
-const _: () = assert!(size_of::<Node<Slice>>() + 16 <= 1024);
+/// The memory of a node with its reference counts. It is a size class of the allocator.
+pub(super) const NODE_BYTES: usize = 1024;
+
+const _: () = assert!(size_of::<Node<Slice>>() + 16 <= NODE_BYTES);
 
 /// A sorted map.
 #[derive(Clone)]
@@ -157,10 +159,8 @@ pub(super) fn prefetch<'a>(mut lookups: impl Iterator<Item = (&'a Tree, RawKey)>
                 }
             });
         }
-        black_box(values.iter().map(|it| Arc::strong_count(it)).sum::<usize>());
-        // A reply or the history copies the value next. The processor itself prefetches the rest of a long one.
-        let lines = values.iter().flat_map(|it| it.iter().step_by(64).take(8));
-        black_box(lines.fold(0, |sum, it| sum ^ it));
+        // A reply or the history copies the value next.
+        prefetch::values(&values);
     }
 }
 

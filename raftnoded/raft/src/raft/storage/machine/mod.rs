@@ -67,6 +67,9 @@ const MAX_RUN: usize = 4096;
 /// A run is complete when it has this many bytes.
 const MAX_RUN_BYTES: usize = 1 << 20;
 
+/// The keys of this many entries are prefetched together. More would leave the cache before their turn.
+const PREFETCHED: usize = 32;
+
 /// A larger entry is decoded and applied on a thread that may block.
 const LARGE_ENTRY: usize = 64 << 10;
 
@@ -368,6 +371,13 @@ enum Change {
 }
 
 impl DecodedEntry {
+    fn proposal(&self) -> Option<&Proposal> {
+        match &self.change {
+            Change::Command(proposal) => Some(proposal),
+            Change::Nothing | Change::Membership(_) => None,
+        }
+    }
+
     /// Returns whether it is a piece of a large delete or undo.
     fn is_piece(&self) -> bool {
         matches!(&self.change, Change::Command(it) if matches!(it.action, Action::Upkeep(Upkeep::Advance { .. })))
@@ -459,17 +469,16 @@ fn apply_batch(
         applier.make_notifications();
     }
     applier.interrupt_at(max_work);
-    let proposals = steps.iter().filter_map(|it| match &it.change {
-        Change::Command(proposal) => Some(proposal),
-        _ => None,
-    });
-    applier.prefetch(steps.len(), proposals);
     let mut replies = Vec::with_capacity(steps.len());
     let mut last = None;
     let mut members = None;
     for DecodedEntry { id, change } in &*steps {
         if applier.work() >= BATCH_WORK {
             break;
+        }
+        if replies.len().is_multiple_of(PREFETCHED) {
+            let next = steps.range(replies.len()..).take(PREFETCHED);
+            applier.prefetch(next.len(), next.filter_map(DecodedEntry::proposal));
         }
         last = Some(*id);
         replies.push(match change {
@@ -513,6 +522,8 @@ fn apply_batch(
     if let Some(access) = access {
         access_revision.store(access, Ordering::Release);
     }
+    // The write would keep old values for it.
+    drop(bulk);
     engine.write(writes).map_err(io::Error::other)?;
     steps.drain(..replies.len());
     Ok(Done {
@@ -608,7 +619,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         Builder {
             _turn: Arc::clone(&self.snapshotting).lock_owned().await,
-            view: self.engine.snapshot(),
+            view: Some(self.engine.snapshot()),
             machine: self.clone(),
         }
     }
@@ -683,7 +694,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
 /// Makes a view of the state survive a restart without the log before it.
 pub struct Builder {
-    view: View,
+    view: Option<View>,
     machine: Machine,
     _turn: OwnedMutexGuard<()>,
 }
@@ -693,7 +704,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let started = Instant::now();
-        let (view, machine) = (Arc::clone(&self.view), self.machine.clone());
+        let machine = self.machine.clone();
+        let view = self
+            .view
+            .take()
+            .unwrap_or_else(|| machine.engine.snapshot());
+        let meta = snapshot_of(Arc::clone(&view))?.meta;
         let covered = durable_in(&*view).map_err(io::Error::other)?;
         invariants::check_snapshot(covered, *machine.progress.applied.borrow());
         failpoint!(async SnapshotSaveBefore);
@@ -713,12 +729,18 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                     .files
                     .save_beside(view, machine.cluster_id, covered, log_bytes)
             } else {
+                // A flush may start a compaction. It would keep the values of the view, and so run again later.
+                drop(view);
                 machine.engine.persist().map_err(io::Error::other)?;
                 Ok(machine.engine.disk_bytes())
             }
         })
         .await?;
-        let snapshot = snapshot_of(Arc::clone(&self.view))?;
+        // openraft uses only `meta`. It gets the data for other members from `get_current_snapshot`.
+        let snapshot = Snapshot {
+            meta,
+            snapshot: SnapshotData::View(self.machine.engine.snapshot()),
+        };
         let bytes = match bytes {
             Ok(bytes) => bytes,
             // An error would stop the member. `durable` stays, so the log is kept and another

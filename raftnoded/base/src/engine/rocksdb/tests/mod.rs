@@ -1,3 +1,5 @@
+mod buffer;
+
 use std::fs;
 
 use super::*;
@@ -8,6 +10,12 @@ fn put(engine: &RocksDb, key: &str, value: &str) -> Result<(), EngineError> {
     batch.put(key.as_bytes(), value.as_bytes());
     let writes = batch.into_writes();
     engine.write(writes)
+}
+
+/// The same, for a test that uses RocksDB directly.
+fn put_unbuffered(engine: &RocksDb, key: &str, value: &str) {
+    put(engine, key, value).unwrap();
+    engine.handle().drain().unwrap();
 }
 
 fn get(engine: &RocksDb, key: &str) -> Option<String> {
@@ -180,7 +188,7 @@ fn the_engine_tells_of_damage_whoever_has_met_it() {
                 .for_each(drop);
         },
         |engine| {
-            put(engine, "k1000", "overlaps the table").unwrap();
+            put_unbuffered(engine, "k1000", "overlaps the table");
             engine
                 .handle()
                 .db
@@ -371,6 +379,24 @@ fn a_narrow_scan_caches_the_block_of_a_large_value() {
 }
 
 #[test]
+fn a_scan_that_starts_to_read_ahead_keeps_its_view_and_its_end() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(dir.path()).unwrap();
+    let keys = ["a", "b", "c", "d", "e"];
+    for key in keys {
+        put(&engine, key, &"x".repeat(40 << 10)).unwrap();
+    }
+    engine.persist().unwrap();
+    let view = engine.snapshot();
+    put_unbuffered(&engine, "cc", "later");
+    for (last, key) in keys.iter().enumerate() {
+        let scan = view.scan(Bound::Unbounded, Bound::Included(key.as_bytes()), false);
+        let found = Vec::from_iter(scan.flat_map(|it| it.unwrap().0.to_vec()));
+        assert_eq!(found, keys[..=last].concat().as_bytes());
+    }
+}
+
+#[test]
 fn a_rewrite_waits_for_older_views_and_covers_all_tables() {
     use crate::engine::Rewritten;
 
@@ -387,15 +413,16 @@ fn a_rewrite_waits_for_older_views_and_covers_all_tables() {
             .count()
     };
     for key in ["a", "m", "z"] {
-        put(&engine, key, SECRET).unwrap();
+        put_unbuffered(&engine, key, SECRET);
         handle.db.compact_range(Some(key), Some(key));
     }
     let older = engine.snapshot();
     for key in ["a", "m", "z"] {
         put(&engine, key, "new").unwrap();
     }
-    let (mut rewrite, _newer) = (engine.rewrite().unwrap(), engine.snapshot());
+    let mut rewrite = engine.rewrite().unwrap();
     assert_eq!((rewrite.step().unwrap(), copies()), (Rewritten::Blocked, 3));
+    let _newer = engine.snapshot();
     drop(older);
     while rewrite.step().unwrap() != Rewritten::All {}
     assert_eq!((copies(), get(&engine, "m").as_deref()), (0, Some("new")));
@@ -424,7 +451,7 @@ fn without_space<T>(handle: &Handle, action: impl FnOnce() -> T) -> T {
 fn with_unmerged_table(path: &Path) -> RocksDb {
     let engine = RocksDb::open(path).unwrap();
     for key in ["a", "m", "z"] {
-        put(&engine, key, "old").unwrap();
+        put_unbuffered(&engine, key, "old");
         engine.handle().db.compact_range(Some(key), Some(key));
     }
     for key in ["a", "m", "z"] {
@@ -485,8 +512,9 @@ fn a_write_that_waits_does_not_hold_up_its_remedy() {
     put(&engine, "a", "old").unwrap();
     engine.persist().unwrap();
     stop_writes_at("1");
+    let unbuffered = "x".repeat(MEMTABLE_BYTES);
     std::thread::scope(|scope| {
-        let writer = scope.spawn(|| put(&engine, "a", "new").unwrap());
+        let writer = scope.spawn(|| put(&engine, "a", &unbuffered).unwrap());
         while !engine.writer.is_locked() && !writer.is_finished() {
             std::thread::yield_now();
         }
@@ -494,7 +522,7 @@ fn a_write_that_waits_does_not_hold_up_its_remedy() {
         assert_eq!(get(&engine, "a").as_deref(), Some("old"));
         stop_writes_at("36");
     });
-    assert_eq!(get(&engine, "a").as_deref(), Some("new"));
+    assert!(get(&engine, "a") == Some(unbuffered));
 }
 
 #[test]
@@ -506,5 +534,6 @@ fn a_probe_gives_up_at_many_tombstones() {
         writes.set([key], None);
     }
     engine.write(writes).unwrap();
+    engine.handle().drain().unwrap();
     assert!(engine.is_vacant(&[0], &[10]) && !engine.is_vacant(&[0], &[200]));
 }

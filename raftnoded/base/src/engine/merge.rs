@@ -1,0 +1,34 @@
+//! A scan that also shows writes which are not stored yet.
+
+use std::{cmp::Ordering, iter};
+
+use super::{RawKey, Scan, Slice};
+
+/// Merges the records of `base` with writes in the same order. A write hides the record of its key.
+pub(super) fn merge<'a>(
+    base: Scan<'a>,
+    written: impl Iterator<Item = (RawKey, Option<Slice>)> + 'a,
+    reverse: bool,
+) -> Scan<'a> {
+    let (mut base, mut written) = (base.fuse().peekable(), written.peekable());
+    let mut has_failed = false;
+    Box::new(iter::from_fn(move || {
+        while !has_failed {
+            let order = match (base.peek(), written.peek()) {
+                (Some(Ok((stored, _))), Some((key, _))) if reverse => key.cmp(stored),
+                (Some(Ok((stored, _))), Some((key, _))) => stored.cmp(key),
+                (Some(_), _) => Ordering::Less,
+                (None, _) => Ordering::Greater,
+            };
+            match order {
+                Ordering::Less => return base.next().inspect(|it| has_failed = it.is_err()),
+                Ordering::Equal => drop(base.next()),
+                Ordering::Greater => {}
+            }
+            if let (key, Some(value)) = written.next()? {
+                return Some(Ok((key, value)));
+            }
+        }
+        None
+    }))
+}
