@@ -6,6 +6,7 @@ use tempfile::TempDir;
 
 use crate::harness::{
     cluster::{Cluster, FAST_ELECTIONS, Raftctl},
+    etcd::{Etcd, Network},
     faults::links::{Delay, Links},
     grpc,
 };
@@ -67,6 +68,21 @@ impl Options {
     }
 }
 
+/// Returns whether a word in `BENCH_SUBJECTS` names a real etcd.
+pub(super) fn is_etcd(setup: &str) -> bool {
+    setup.split(',').next() == Some("etcd")
+}
+
+/// Starts a real etcd. Of the [options](Raftnode::start), it has `closed`, `members` and `round-trip`.
+pub(super) async fn start_etcd(setup: &str) -> Etcd {
+    let options = Options::parse(setup.split(',').skip(1));
+    let network = Network {
+        round_trip: options.round_trip,
+        has_tls: options.is_closed,
+    };
+    Etcd::start_in(network, options.members.unwrap_or(3)).await
+}
+
 impl Raftnode {
     /// Starts a cluster with the store `memory` or `rocksdb`.
     ///
@@ -74,7 +90,7 @@ impl Raftnode {
     ///
     /// ```text
     /// resp, http, etcd  the protocol of the clients
-    /// closed            TLS and tokens, for the native protocol
+    /// closed            TLS and tokens, for the native protocol and that of etcd
     /// no-history        the namespace keeps no history
     /// keep-log          a schedule of backups keeps the log in a temporary folder
     /// keep-log=DIR      the same inside DIR, such as a folder on another disk

@@ -1,18 +1,39 @@
 //! A real etcd cluster, as a peer in benchmarks and as a source of data. `PATH` chooses its version.
 
 use std::{
+    fs,
+    path::Path,
     process::{Child, Command, Stdio},
     sync::Arc,
     time::Duration,
 };
 
+use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio_rustls::TlsConnector;
 
 use super::{
     cluster::{Run, finish, free_port, wait_for},
     faults::links::{Delay, Links},
+    grpc::Grpc,
 };
+
+/// The files of the certificate that all members of a cluster with TLS share.
+const CERTIFICATE: &str = "certificate.pem";
+const KEY: &str = "key.pem";
+
+/// The largest quota that etcd recommends. It keeps all revisions, so large values exceed the default within a minute.
+const QUOTA_BYTES: u64 = 8 << 30;
+
+/// The connections of a cluster.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Network {
+    /// A delay between the members. They cannot be restarted then.
+    pub(crate) round_trip: Option<Duration>,
+    /// TLS for clients and members, without users. It needs etcd 3.5.8.
+    pub(crate) has_tls: bool,
+}
 
 /// An etcd cluster on loopback. It ends when this is dropped.
 pub(crate) struct Etcd {
@@ -20,7 +41,8 @@ pub(crate) struct Etcd {
     /// The addresses for clients.
     pub(crate) addresses: Vec<String>,
     links: Option<Links>,
-    _directory: TempDir,
+    tls: Option<TlsConnector>,
+    directory: TempDir,
 }
 
 impl Etcd {
@@ -34,12 +56,17 @@ impl Etcd {
 
     /// Starts a cluster, and waits for its leader.
     pub(crate) async fn start(count: usize) -> Self {
-        Self::start_apart(count, None).await
+        Self::start_in(Network::default(), count).await
     }
 
-    /// The same, with a delay between the members. These members cannot be restarted.
-    pub(crate) async fn start_apart(count: usize, round_trip: Option<Duration>) -> Self {
+    /// The same, with a delay or TLS.
+    pub(crate) async fn start_in(network: Network, count: usize) -> Self {
+        let Network {
+            round_trip,
+            has_tls,
+        } = network;
         let directory = tempfile::tempdir().expect("temporary directory");
+        let tls = has_tls.then(|| create_certificate(directory.path()));
         let address = || format!("127.0.0.1:{}", free_port());
         let addresses: Vec<_> = (0..count).map(|_| address()).collect();
         let peers: Vec<_> = (0..count).map(|_| address()).collect();
@@ -47,15 +74,17 @@ impl Etcd {
             .iter()
             .map(|it| round_trip.map_or_else(|| it.clone(), |_| address()))
             .collect();
-        let url = |address| format!("http://{address}");
+        let scheme = if has_tls { "https" } else { "http" };
+        let url = |address: &str| format!("{scheme}://{address}");
         let founders = (0..count).map(|index| format!("n{index}={}", url(&peers[index])));
         let founders = Vec::from_iter(founders).join(",");
         let member = |index: usize| {
-            let (name, client) = (format!("n{index}"), format!("http://{}", addresses[index]));
+            let (name, client) = (format!("n{index}"), url(&addresses[index]));
             let mut command = Command::new("etcd");
             command
-                .args(["--name", &name, "--data-dir"])
-                .arg(directory.path().join(&name))
+                .current_dir(directory.path())
+                .args(["--name", &name, "--data-dir", &name])
+                .args(["--quota-backend-bytes", &QUOTA_BYTES.to_string()])
                 .args(["--listen-client-urls", &client])
                 .args(["--advertise-client-urls", &client])
                 .args(["--listen-peer-urls", &url(&own[index])])
@@ -64,13 +93,22 @@ impl Etcd {
                 .stdin(Stdio::null())
                 .stdout(Stdio::null())
                 .stderr(Stdio::null());
+            if has_tls {
+                command
+                    .args(["--cert-file", CERTIFICATE, "--key-file", KEY])
+                    .args(["--peer-cert-file", CERTIFICATE, "--peer-key-file", KEY])
+                    .args(["--peer-trusted-ca-file", CERTIFICATE])
+                    // On a port that it shares with HTTP, gRPC goes through a slower server.
+                    .args(["--listen-client-http-urls", &url(&address())]);
+            }
             (command, None)
         };
         let mut etcd = Self {
             members: (0..count).map(member).collect(),
             addresses,
             links: None,
-            _directory: directory,
+            tls,
+            directory,
         };
         etcd.start_missing();
         etcd.links = round_trip.map(|time| {
@@ -106,10 +144,19 @@ impl Etcd {
         }
     }
 
+    pub(crate) fn grpc(&self, index: usize) -> Grpc {
+        Grpc::new(&self.addresses[index]).with_tls(self.tls.clone())
+    }
+
     /// Runs `etcdctl` against a member.
     pub(crate) fn etcdctl(&self, index: usize, input: &[u8], arguments: &[&str]) -> Run {
         let mut command = Command::new("etcdctl");
         command.args(["--endpoints", &self.addresses[index]]);
+        if self.tls.is_some() {
+            command
+                .arg("--cacert")
+                .arg(self.directory.path().join(CERTIFICATE));
+        }
         finish(command.args(arguments).stdin(Stdio::piped()), Some(input))
     }
 
@@ -125,6 +172,23 @@ impl Etcd {
         let find = async || (0..self.members.len()).find(leads);
         wait_for("etcd has a leader", find).await
     }
+}
+
+/// Writes a certificate for loopback and its key into a directory. Returns a connector that trusts it.
+fn create_certificate(directory: &Path) -> TlsConnector {
+    let created =
+        rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("certificate");
+    fs::write(directory.join(CERTIFICATE), created.cert.pem()).expect("file");
+    fs::write(directory.join(KEY), created.signing_key.serialize_pem()).expect("file");
+    let mut roots = RootCertStore::empty();
+    roots.add(created.cert.der().clone()).expect("certificate");
+    let mut config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .expect("versions of TLS")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Arc::new(config).into()
 }
 
 impl Drop for Etcd {

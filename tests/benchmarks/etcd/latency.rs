@@ -14,10 +14,9 @@ use crate::{
         await_idle,
         large::{Values, ascending_key, import},
         list, quartiles,
-        setup::Raftnode,
+        setup::{Raftnode, is_etcd},
     },
     harness::{
-        etcd::Etcd,
         grpc::{
             Grpc,
             messages::{Put, Range},
@@ -73,10 +72,7 @@ async fn members_that_are_apart() {
     for millis in [2, 10] {
         let (trip, mut subjects) = (Duration::from_millis(millis), Vec::new());
         for name in &names {
-            let subject = match name.as_str() {
-                "etcd" => Subject::Etcd(Etcd::start_apart(3, Some(trip)).await),
-                setup => Subject::start(&format!("{setup},round-trip={millis}ms")).await,
-            };
+            let subject = Subject::start(&format!("{name},round-trip={millis}ms")).await;
             subjects.push((subject.client(subject.leader().await), subject));
         }
         for (request, clients) in [("put", 1), ("put", 8), ("put", 32), ("get", 8)] {
@@ -107,7 +103,7 @@ async fn slowest_put_during_snapshots() {
     println!("|{}", " --- |".repeat(4));
     for name in list("BENCH_SUBJECTS", SUBJECTS)
         .iter()
-        .filter(|it| *it != "etcd")
+        .filter(|it| !is_etcd(it))
     {
         let subject = Raftnode::start(&format!("{name},etcd")).await;
         let keys = variable("BENCH_KEYS", 1_000_000);

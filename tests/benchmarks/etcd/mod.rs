@@ -1,14 +1,16 @@
 //! The same etcd clients against three members of raftnode and of etcd.
 //!
-//! `BENCH_SUBJECTS` has `etcd`, or stores with [options](Raftnode::start).
+//! `BENCH_SUBJECTS` has `etcd` or stores, with [options](Raftnode::start).
 
 mod failover;
 mod latency;
 mod lists;
+mod puts_and_gets;
+mod shell;
 mod slow_failover;
 mod watches;
 
-use super::{setup::Raftnode, throughput};
+use super::setup::{Raftnode, is_etcd, start_etcd};
 use crate::harness::{etcd::Etcd, grpc::Grpc};
 
 const SUBJECTS: &str = "etcd memory rocksdb";
@@ -20,15 +22,15 @@ enum Subject {
 
 impl Subject {
     async fn start(name: &str) -> Self {
-        match name {
-            "etcd" => Self::Etcd(Etcd::start(3).await),
-            setup => Self::Raftnode(Box::new(Raftnode::start(&format!("{setup},etcd")).await)),
+        match is_etcd(name) {
+            true => Self::Etcd(start_etcd(name).await),
+            false => Self::Raftnode(Box::new(Raftnode::start(&format!("{name},etcd")).await)),
         }
     }
 
     fn client(&self, index: usize) -> Grpc {
         match self {
-            Self::Etcd(etcd) => Grpc::new(&etcd.addresses[index]),
+            Self::Etcd(etcd) => etcd.grpc(index),
             Self::Raftnode(it) => it.cluster.grpc(index),
         }
     }
@@ -69,12 +71,4 @@ impl Subject {
             }
         }
     }
-}
-
-#[tokio::test]
-#[ignore = "a benchmark: run `make bench-etcd`"]
-async fn puts_and_gets() {
-    let names = super::list("BENCH_SUBJECTS", SUBJECTS).into_iter();
-    let names = names.map(|name| if name == "etcd" { name } else { name + ",etcd" });
-    throughput::take_turns(names, "put/64/64 put/256/16 get/64/64 get/256/16").await;
 }

@@ -19,7 +19,7 @@ use tokio::{
 use super::Subject;
 use crate::{
     benchmarks::{leader::print, list},
-    harness::{etcd::Etcd, grpc::messages::Put},
+    harness::grpc::messages::Put,
 };
 
 /// The time of a sync and of a round trip, in milliseconds.
@@ -66,10 +66,7 @@ async fn first_write(subject: &Subject, members: &[usize]) -> Duration {
 }
 
 async fn kill_leader(name: &str, sync: u64, trip: u64) -> Duration {
-    let mut subject = match name {
-        "etcd" => Subject::Etcd(Etcd::start_apart(3, Some(Duration::from_millis(trip))).await),
-        _ => Subject::start(&format!("{name},round-trip={trip}ms")).await,
-    };
+    let mut subject = Subject::start(&format!("{name},round-trip={trip}ms")).await;
     let slowed = subject.processes().into_iter().filter(|_| sync > 0);
     let mut tracers = Vec::from_iter(slowed.map(|process| delay_syncs(process, sync)));
     for member in [0, 1, 2, 0, 1, 2] {

@@ -25,9 +25,9 @@ async fn send(client: &Grpc, load: Load, number: u64, value: &Bytes) {
 }
 
 /// Sends requests until `next` returns no key.
-async fn send_all(address: &str, load: Load, next: impl Fn() -> Option<u64>) {
+async fn send_all(server: &Grpc, load: Load, next: impl Fn() -> Option<u64>) {
     let connect = async |_| {
-        let client = Grpc::new(address);
+        let client = server.unshared();
         client.call(Range::key("connected")).await.expect("get");
         client
     };
@@ -43,19 +43,20 @@ async fn send_all(address: &str, load: Load, next: impl Fn() -> Option<u64>) {
     join_all(connections.iter().cycle().take(load.clients).map(client)).await;
 }
 
-pub(super) async fn fill(address: &str, load: Load) {
+pub(super) async fn fill(server: &Grpc, load: Load) {
     let load = Load {
         is_put: true,
-        clients: 512,
+        // A member refuses more waiting writes than it has memory for.
+        clients: ((2 << 20) / load.value_bytes.max(1)).clamp(1, 512),
         connections: 4,
         ..load
     };
     let count = Cell::new(0);
     let next = || Some(count.replace(count.get() + 1)).filter(|number| *number < load.keys);
-    send_all(address, load, next).await;
+    send_all(server, load, next).await;
 }
 
-pub(super) async fn run(address: &str, load: Load) -> Sent {
+pub(super) async fn run(server: &Grpc, load: Load) -> Sent {
     let (began, count) = (Cell::new(None), Cell::new(0.0));
     let next = || {
         let now = Instant::now();
@@ -66,7 +67,7 @@ pub(super) async fn run(address: &str, load: Load) -> Sent {
             rand::random_range(0..load.keys)
         })
     };
-    send_all(address, load, next).await;
+    send_all(server, load, next).await;
     Sent {
         requests: count.get(),
         per_second: count.get() / began.get().expect("a request").elapsed().as_secs_f64(),

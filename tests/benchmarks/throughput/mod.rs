@@ -57,6 +57,14 @@ impl Load {
         }
     }
 
+    /// Returns the loads in `BENCH_LOADS`, or else these.
+    pub(super) fn all(default: &str) -> Vec<Self> {
+        list("BENCH_LOADS", default)
+            .iter()
+            .map(|it| Self::parse(it))
+            .collect()
+    }
+
     fn operation(self) -> &'static str {
         if self.is_put { "put" } else { "get" }
     }
@@ -141,13 +149,11 @@ async fn compare(subjects: &[Subject], load: Load) -> Vec<Row> {
     subjects.iter().zip(&turns).map(row).collect()
 }
 
-/// Compares subjects under `BENCH_LOADS`, or else under these loads. Prints and returns the results.
+/// Compares subjects under some loads. Prints and returns the results.
 pub(super) async fn take_turns(
     names: impl Iterator<Item = String>,
-    loads: &str,
+    loads: Vec<Load>,
 ) -> Vec<(Load, Vec<Row>)> {
-    let loads = list("BENCH_LOADS", loads);
-    let loads: Vec<_> = loads.iter().map(|it| Load::parse(it)).collect();
     let mut subjects = Vec::new();
     for name in names {
         subjects.push(Subject::start(&name, loads[0]).await);
@@ -171,7 +177,11 @@ pub(super) async fn take_turns(
 #[tokio::test]
 #[ignore = "a benchmark: run `make bench`"]
 async fn subjects_take_turns() {
-    let groups = take_turns(list("BENCH_SUBJECTS", SUBJECTS).into_iter(), LOADS).await;
+    let groups = take_turns(
+        list("BENCH_SUBJECTS", SUBJECTS).into_iter(),
+        Load::all(LOADS),
+    )
+    .await;
     if let Some(path) = env::var_os("BENCH_CHART").filter(|path| !path.is_empty()) {
         fs::write(path, chart::draw(&groups)).expect("chart");
     }

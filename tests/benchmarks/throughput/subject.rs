@@ -6,9 +6,9 @@ use super::{Load, Turn, floor::Floor, generators, grpc};
 use crate::{
     benchmarks::{
         await_idle, own_processor_time, processor_time, resident_mib,
-        setup::{Protocol, Raftnode},
+        setup::{Protocol, Raftnode, is_etcd, start_etcd},
     },
-    harness::{etcd::Etcd, redis_server::Redis},
+    harness::{etcd::Etcd, grpc::Grpc, redis_server::Redis},
 };
 
 /// A cluster or a single server, with all keys.
@@ -29,9 +29,10 @@ impl Subject {
     pub(super) async fn start(name: &str, load: Load) -> Self {
         let mut name = name.to_owned();
         let server = match name.as_str() {
-            "etcd" => {
+            setup if is_etcd(setup) => {
+                let etcd = start_etcd(setup).await;
                 name += &format!(" {}", Etcd::version().expect("etcd is installed"));
-                Server::Etcd(Etcd::start(3).await)
+                Server::Etcd(etcd)
             }
             "floor" => Server::Floor(Floor::start().await),
             "redis" => {
@@ -53,13 +54,13 @@ impl Subject {
 
     /// Writes all keys.
     async fn fill(&self, load: Load) {
-        let address = self.addresses().await.1;
+        let (leader, address) = self.addresses().await;
         match &self.server {
-            Server::Etcd(_) => grpc::fill(&address, load).await,
+            Server::Etcd(etcd) => grpc::fill(&etcd.grpc(leader), load).await,
             Server::Floor(_) | Server::Redis { .. } => generators::fill_redis(&address, load),
             Server::Raftnode(it) => match it.options.protocol {
                 Protocol::Redis => generators::fill_redis(&address, load),
-                Protocol::Etcd => grpc::fill(&address, load).await,
+                Protocol::Etcd => grpc::fill(&Grpc::new(&address), load).await,
                 Protocol::Native | Protocol::Http => generators::fill(&it.raftctl(&address), load),
             },
         }
@@ -107,13 +108,13 @@ impl Subject {
         let times = || Vec::from_iter(self.processes().into_iter().map(processor_time));
         let (before, own) = (times(), own_processor_time());
         let sent = match &self.server {
-            Server::Etcd(_) => grpc::run(&address, load).await,
+            Server::Etcd(etcd) => grpc::run(&etcd.grpc(leader), load).await,
             Server::Floor(_) | Server::Redis { .. } => generators::redis_benchmark(&address, load),
             Server::Raftnode(it) => match it.options.protocol {
                 Protocol::Native => generators::raftctl(&it.raftctl(&address), load),
                 Protocol::Redis => generators::redis_benchmark(&address, load),
                 Protocol::Http => generators::wrk(&address, load),
-                Protocol::Etcd => grpc::run(&address, load).await,
+                Protocol::Etcd => grpc::run(&Grpc::new(&address), load).await,
             },
         };
         await_idle(&self.processes()).await;

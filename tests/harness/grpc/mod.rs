@@ -5,13 +5,13 @@
 pub(crate) mod messages;
 
 use std::{
-    collections::BTreeSet, convert::Infallible, marker::PhantomData, sync::Arc, time::Duration,
+    collections::BTreeSet, convert::Infallible, io, marker::PhantomData, sync::Arc, time::Duration,
 };
 
 use bytes::{Buf, Bytes, BytesMut};
 use common::{
     token::Token,
-    transport::{self, Credentials},
+    transport::{self, Credentials, Socket},
     types::CreateNamespace,
 };
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
@@ -23,7 +23,8 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
-use tokio::{sync::Mutex, time::timeout};
+use tokio::{net::TcpStream, sync::Mutex, time::timeout};
+use tokio_rustls::TlsConnector;
 
 use super::cluster::{Cluster, DEFAULT_TIMEOUT, credentials};
 use messages::{Notice, Page, Range, Watch, WatchRequest};
@@ -103,6 +104,7 @@ impl Cluster {
 pub(crate) struct Grpc {
     address: Arc<str>,
     token: Option<String>,
+    tls: Option<TlsConnector>,
     timeout: Duration,
     connection: Arc<Mutex<Option<http2::SendRequest<Body>>>>,
 }
@@ -117,6 +119,7 @@ impl Grpc {
                 .as_ref()
                 .and_then(Credentials::token)
                 .map(Token::reveal),
+            tls: None,
             timeout: DEFAULT_TIMEOUT,
             connection: Arc::default(),
         }
@@ -125,6 +128,20 @@ impl Grpc {
     pub(crate) fn with_token(mut self, token: Option<&Token>) -> Self {
         self.token = token.map(Token::reveal);
         self
+    }
+
+    /// Sets the TLS of a server that is no member of ours.
+    pub(crate) fn with_tls(mut self, tls: Option<TlsConnector>) -> Self {
+        self.tls = tls;
+        self
+    }
+
+    /// Returns a clone with a separate connection.
+    pub(crate) fn unshared(&self) -> Self {
+        Self {
+            connection: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// Sets the deadline of calls, and the longest wait for a message of a stream.
@@ -245,13 +262,24 @@ impl Grpc {
         if let Some(open) = connection.as_ref().filter(|it| !it.is_closed()) {
             return Ok(open.clone());
         }
-        let credentials = credentials(&self.address);
-        let socket = transport::connect(&self.address, credentials.as_ref()).await;
+        let socket = self.open_socket().await;
         let socket = TokioIo::new(socket.map_err(|error| error.to_string())?);
         let handshake = http2::handshake(TokioExecutor::new(), socket).await;
         let (open, driver) = handshake.map_err(|error| error.to_string())?;
         tokio::spawn(driver);
         Ok(connection.insert(open).clone())
+    }
+
+    async fn open_socket(&self) -> io::Result<Socket> {
+        let Some(tls) = &self.tls else {
+            return transport::connect(&self.address, credentials(&self.address).as_ref()).await;
+        };
+        let socket = TcpStream::connect(&*self.address).await?;
+        socket.set_nodelay(true)?;
+        let stream = tls
+            .connect(socket.peer_addr()?.ip().into(), socket.into())
+            .await?;
+        Ok(Socket::Tls(Box::new(stream.into())))
     }
 }
 
