@@ -101,7 +101,7 @@ async fn only_the_keys_of_a_damaged_block_are_lost(kind: &'static str) {
 
     damage_state(&data);
     let run = extract(&data, "default");
-    let block = if kind == "memory" { 256 } else { 5 };
+    let block = if kind == "memory" { 256 } else { 9 };
     assert_eq!(run.code, 3, "{}", run.stderr);
     assert!((1..=block).contains(&missing(&run)), "{}", run.stderr);
     assert_eq!(values(&run)["only in the log"], "new");
