@@ -19,6 +19,11 @@ help: ## Show this list
 # Tests and benchmarks link a prebuilt RocksDB.
 CARGO_ROCKSDB := scripts/with-rocksdb cargo
 
+# PGO=yes adds profile-guided optimization to each release build. It is the default only for the package.
+PGO ?= $(if $(filter deb,$(MAKECMDGOALS)),yes,no)
+$(if $(filter yes no,$(PGO)),,$(error PGO must be yes or no))
+BUILD_RELEASE := $(if $(filter yes,$(PGO)),scripts/build-profiled,cargo build --locked --release) $(PROGRAMS)
+
 # Setup
 
 setup:
@@ -38,16 +43,16 @@ ROCKSDB ?= yes
 $(if $(filter yes no,$(ROCKSDB)),,$(error ROCKSDB must be yes or no))
 NO_ROCKSDB := --no-default-features --features raftnoded/cloud
 
-install: $(if $(filter yes,$(ROCKSDB)),setup-rocksdb,setup) ## Install both programs (PREFIX=~/.cargo; ROCKSDB=no is much faster)
-	@cargo build --locked --release $(PROGRAMS) $(if $(filter no,$(ROCKSDB)),$(NO_ROCKSDB))
+install: $(if $(filter yes,$(ROCKSDB)),setup-rocksdb,setup) ## Install both programs (PREFIX=~/.cargo; ROCKSDB=no builds much faster, PGO=yes runs faster)
+	@$(BUILD_RELEASE) $(if $(filter no,$(ROCKSDB)),$(NO_ROCKSDB))
 	bin="$(DESTDIR)$(PREFIX:~/%=$(HOME)/%)/bin"
 	mkdir -p "$$bin"
 	install $(RELEASE)/raftnoded $(RELEASE)/raftctl "$$bin"
 	echo "Installed raftnoded and raftctl in $$bin."
 	[[ :$$PATH: == *:"$$bin":* ]] || echo "Add that directory to your PATH."
 
-deb: setup-rocksdb ## Build a Debian package
-	@env -u ROCKSDB_LIB_DIR cargo build --locked --release $(PROGRAMS)
+deb: setup-rocksdb ## Build a Debian package (PGO=no builds faster)
+	@env -u ROCKSDB_LIB_DIR $(BUILD_RELEASE)
 	raftnoded/packaging/deb.sh $(RELEASE) $(CARGO_TARGET_DIR)/debian
 
 # Demo
@@ -180,7 +185,7 @@ fix: setup ## Format, and apply the fixes of clippy
 BENCHMARK := cargo test --locked --release -p tests -- --ignored --nocapture --test-threads 1
 
 optimized: setup
-	@cargo build --locked --release --no-default-features $(PROGRAMS)
+	@$(BUILD_RELEASE) --no-default-features
 
 # Puts a recent etcd first in PATH, if Debian has one.
 define recent-etcd
@@ -191,18 +196,18 @@ endef
 bench: setup-all ## Compare the throughput with the floor, Redis and etcd (BENCH_SUBJECTS, BENCH_LOADS; see docs/reference/benchmarks.md)
 	@scripts/setup wrk
 	$(recent-etcd)
-	$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	scripts/with-rocksdb $(BUILD_RELEASE)
 	cargo build --locked --release -p floor
 	BENCH_CHART=$(abspath $(BENCH_CHART)) $(BENCHMARK) benchmarks::throughput:: $(if $(BENCH_SUBJECTS)$(BENCH_LOADS),,benchmarks::etcd:: --skip slow_failover)
 
-bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, latency, lists, watches or failover; BENCH_SUBJECTS)
+bench-etcd: setup-all ## Compare with etcd under etcd clients (BENCH_ONLY=puts, shell, latency, lists, watches or failover; BENCH_SUBJECTS)
 	@$(recent-etcd)
-	$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::etcd::$(BENCH_ONLY) $(if $(BENCH_ONLY),,--skip slow_failover)
 
 bench-instructions: setup-all ## Count the instructions and allocations of a request (BENCH_SUBJECTS, BENCH_LOADS, BENCH_PROFILES=FOLDER)
 	@scripts/setup valgrind
-	$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	scripts/with-rocksdb $(BUILD_RELEASE)
 	BENCH_PROFILES=$(abspath $(BENCH_PROFILES)) $(BENCHMARK) benchmarks::instructions::
 
 bench-failover: optimized ## Measure how long writes pause when the leader changes, compared with etcd
@@ -216,28 +221,28 @@ bench-sick-member: optimized ## Count the locks that a sick member costs, compar
 	tests/benchmarks/sick-member.sh $(RELEASE)
 
 bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it copes with a million keys (BENCH_KEYS, BENCH_SUBJECTS)
-	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	@scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::dashboard::
 	cargo test --locked --release --no-default-features -p raftctl -- --ignored --nocapture --test-threads 1 tui::tests::figures
 
 bench-large: setup-rocksdb ## Measure import, cp, memory, restart and the comparison of members with up to 10,000,000 keys (BENCH_ONLY=speed, copy, redis or comparison, BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")
-	@cargo build --locked --release $(PROGRAMS)
+	@$(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::large::$(BENCH_ONLY)
 
 bench-history: setup-rocksdb ## Measure what a history costs, and the undo of a million deletes (BENCH_ONLY=memory or undo, BENCH_KEYS, BENCH_SUBJECTS)
-	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	@scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::history::$(BENCH_ONLY)
 
 bench-repair: setup-rocksdb ## Measure the repair of a damaged member, and the replacement of a lost one (BENCH_ONLY=repair or replacement, BENCH_KEYS, BENCH_SUBJECTS)
-	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	@scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::repair::$(BENCH_ONLY)
 
 bench-replay: setup-rocksdb ## Compare the replay of a kept log with the cluster that wrote it (BENCH_SECONDS, BENCH_SUBJECTS)
-	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	@scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::replay::
 
 bench-collections: setup-rocksdb ## Compare collections and scripts with Redis, age a queue, and fill caches and bitmaps (BENCH_ONLY=caches or queues)
-	@$(CARGO_ROCKSDB) build --locked --release $(PROGRAMS)
+	@scripts/with-rocksdb $(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::collections::$(BENCH_ONLY)
 
 reference: setup ## Update the pages on commands, settings and problems from the programs

@@ -76,3 +76,4 @@ mod operations;
 mod protocols;
 mod scenarios;
 mod security;
+mod training;
