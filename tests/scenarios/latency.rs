@@ -90,25 +90,3 @@ async fn a_closed_cluster_spans_continents() {
     let entry = keys.get("k").await.expect("get");
     assert_eq!(entry.expect("the key").value, "v");
 }
-
-#[tokio::test]
-async fn distant_survivors_do_not_split_the_votes() {
-    // A busy machine can spoil an election.
-    for _ in 0..3 {
-        let (cluster, links) = Cluster::prepare_behind_links(3, &SETTINGS, 0);
-        let mut cluster = cluster.started().await;
-        cluster.followers_connected().await;
-        links.delay(Delay::new(Duration::from_millis(60), Duration::ZERO));
-        let keys = cluster.client().await.namespace("default");
-        keys.put("k", "v").await.expect("put");
-        cluster.settled().await;
-        let old = cluster.leader().await;
-        let before = cluster.status(old).await.expect("status").term;
-        cluster.members_mut()[old].kill();
-        let new = cluster.leader().await;
-        if cluster.status(new).await.expect("status").term == before + 1 {
-            return;
-        }
-    }
-    panic!("each failover took several elections");
-}

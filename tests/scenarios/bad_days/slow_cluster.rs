@@ -127,6 +127,27 @@ fn five_secured_members_far_apart_on_slow_disks() {
 }
 
 #[test]
+fn distant_survivors_do_not_split_the_votes() {
+    simulation::run(async || {
+        let cluster = Access::Open.prepare(3, &FAST_ELECTIONS);
+        // The survivors take turns by the round trip that they have measured.
+        Slow(0, 120).apply(&cluster);
+        let mut cluster = cluster.started().await;
+        for _ in 0..3 {
+            cluster.followers_connected().await;
+            cluster.settled().await;
+            let old = cluster.leader().await;
+            let term = cluster.status(old).await.unwrap().term;
+            cluster.member(old).kill();
+            let new = cluster.leader().await;
+            assert_eq!(cluster.status(new).await.unwrap().term, term + 1);
+            cluster.member(old).start();
+            await_voters(&cluster, 3).await;
+        }
+    });
+}
+
+#[test]
 fn an_election_succeeds_under_conditions_that_nobody_has_measured() {
     simulation::run(async || {
         let mut cluster = Cluster::start(&FAST_ELECTIONS).await.with_etcd().await;
