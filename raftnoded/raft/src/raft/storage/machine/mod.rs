@@ -32,7 +32,7 @@ use common::protocol::{Bookmark, Message};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder,
-    storage::{EntryResponder, RaftStateMachine, Snapshot},
+    storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot},
 };
 use parking_lot::Mutex;
 use tempfile::TempPath;
@@ -246,8 +246,11 @@ impl Machine {
         }
     }
 
-    async fn apply_run(&self, run: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
-        let (entries, responders): (Vec<Entry>, Vec<_>) = run.into_iter().unzip();
+    async fn apply_run(
+        &self,
+        entries: Vec<Entry>,
+        responders: Vec<Option<ApplyResponder<TypeConfig>>>,
+    ) -> io::Result<()> {
         let mut responders = responders.into_iter();
         let is_large = entries.iter().any(|entry| size_of(entry) > LARGE_ENTRY);
         let decode = || {
@@ -590,26 +593,27 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let mut backlog = Backlog::new(self.log.as_ref());
         while let Some(first) = entries.next().await {
-            let mut first = first?;
-            backlog.complete(&mut first.0).await?;
-            let mut bytes = size_of(&first.0);
-            let (mut last, limit) = (first.0.log_id.index(), self.progress.pins.limit());
-            let mut run = vec![first];
+            let (mut first, responder) = first?;
+            backlog.complete(&mut first).await?;
+            let mut bytes = size_of(&first);
+            let (mut last, limit) = (first.log_id.index(), self.progress.pins.limit());
+            let (mut run, mut responders) = (vec![first], vec![responder]);
             while run.len() < MAX_RUN
                 && last < limit
                 && bytes < MAX_RUN_BYTES
                 && let Some(Some(entry)) = entries.next().now_or_never()
             {
-                let mut entry = entry?;
-                backlog.complete(&mut entry.0).await?;
-                bytes += size_of(&entry.0);
-                last = entry.0.log_id.index();
+                let (mut entry, responder) = entry?;
+                backlog.complete(&mut entry).await?;
+                bytes += size_of(&entry);
+                last = entry.log_id.index();
                 run.push(entry);
+                responders.push(responder);
             }
             if let Some(log) = &self.log {
                 invariants::check_apply(last, log.committed().map(|entry| entry.index));
             }
-            let applied = self.apply_run(run).await;
+            let applied = self.apply_run(run, responders).await;
             applied.map_err(|error| self.progress.note_fatal(error))?;
             self.progress.pins.serve(&*self.engine, last);
         }
