@@ -76,12 +76,13 @@ impl LogStore {
         let take = usize::try_from(end - start).unwrap_or(usize::MAX);
         let mut bytes = 0;
         let cached = state.cache.iter().skip(skip).take(take);
-        let fitting = cached.take_while(|entry| {
+        let fitting = cached.clone().take_while(|entry| {
             let is_first = bytes == 0;
             bytes += size_of(entry);
             is_first || bytes <= max_bytes
         });
-        Some(fitting.cloned().collect())
+        // With a known length, the vector does not grow.
+        Some(cached.take(fitting.count()).cloned().collect())
     }
 
     /// Makes the stream for the state machine leave out commands that are more than about `bytes` after the `applied`
