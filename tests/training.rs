@@ -23,12 +23,13 @@ use crate::harness::{
 const CLIENTS: [usize; 2] = [1, 40];
 
 /// The arguments of `raftctl bench`.
-const NATIVE: [&str; 5] = [
+const NATIVE: [&str; 6] = [
     "mixed --ratio 30 --exactly-once --clients 90 --connections 9 --keys 60000 --value-size 90",
     "mixed --ratio 90 --exactly-once --clients 40 --connections 5 --keys 60000 --value-size 700",
     "mixed --ratio 50 --clients 2 --keys 200 --value-size 20000",
     "txn --ops 5 --exactly-once --clients 12 --keys 5000 --value-size 40",
     "put --exactly-once --watchers 10 --clients 6 --keys 300 --value-size 1500",
+    "put --namespace sessions --clients 120 --connections 30 --keys 2000 --value-size 400",
 ];
 
 /// Pipelines of Redis commands. `#` stands for a random number, and `$` for a value.
@@ -143,6 +144,8 @@ async fn stop(cluster: &mut Cluster) {
 
 async fn train(store: &str, access: Access) {
     let mut cluster = access.start(3, &["--store", store]).await.with_etcd().await;
+    // A history is full in most clusters that have run for a while.
+    raftctl(&cluster, "ns create sessions --history-bytes 256KiB");
     for arguments in NATIVE {
         let millis = 2 * duration().as_millis();
         raftctl(
