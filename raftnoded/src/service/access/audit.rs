@@ -338,10 +338,10 @@ impl AuditLog {
         };
         let this = Arc::clone(self);
         runtime.spawn(async move {
-            let result = match answer.await {
-                Ok(Ok(reply)) => reply.map_err(Error::from),
-                Ok(Err(ProposeError::Unknown { reason })) => Err(Error::OutcomeUnknown { reason }),
-                Ok(Err(_)) | Err(_) => return,
+            let result = match answer.await.unwrap_or(Err(ProposeError::abandoned())) {
+                Ok(reply) => reply.map_err(Error::from),
+                Err(ProposeError::Unknown { reason }) => Err(Error::OutcomeUnknown { reason }),
+                Err(_) => return,
             };
             this.record_write(sender, line, &result);
         });

@@ -19,11 +19,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream::FuturesOrdered};
-use openraft::{
-    errors::ClientWriteError,
-    raft::{WriteOption, WriteResult},
-};
+use futures::{FutureExt, StreamExt, stream::FuturesOrdered};
+use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -36,9 +33,13 @@ use crate::{
         peer::{date::Date, leadership::Leadership, pipeline::OVERLAP_BYTES},
         space::free::FreeSpace,
         storage::{clock::Clock, machine::RaftHandle},
-        types::{Proposal, TypeConfig, errors::ProposeError},
+        types::{
+            Proposal,
+            caller::{Answer, Caller, Responder, Room},
+            errors::ProposeError,
+        },
     },
-    state_machine::{self, Class, Interpreter, Refusal, Reply},
+    state_machine::{self, Class, Interpreter, Refusal},
 };
 
 /// The most writes in one batch.
@@ -56,8 +57,6 @@ const SHARED_BYTES: usize = 4 << 10;
 /// A batch is overdue if it takes this much longer than a round trip.
 const OVERDUE: Duration = Duration::from_millis(20);
 
-pub(crate) type Answer = Result<Reply, ProposeError>;
-
 struct Waiting {
     command: Vec<u8>,
     /// Present if the command needs a rehearsal.
@@ -73,16 +72,10 @@ impl Waiting {
             interpreter: None,
             caller: Caller {
                 answer: oneshot::channel().0,
-                room: 0,
+                room: None,
             },
         }
     }
-}
-
-struct Caller {
-    answer: oneshot::Sender<Answer>,
-    /// Its part of [`Queue::bytes`].
-    room: usize,
 }
 
 /// The writes that are not part of a batch yet.
@@ -99,7 +92,7 @@ struct Writes {
 #[derive(Default)]
 struct Queue {
     writes: Mutex<Writes>,
-    bytes: AtomicUsize,
+    bytes: Arc<AtomicUsize>,
 }
 
 impl Queue {
@@ -115,10 +108,10 @@ impl Queue {
     fn withdraw(&self, number: u64) -> bool {
         let Writes { places, gaps, .. } = &mut *self.writes.lock();
         let index = places.binary_search_by_key(&number, |(number, _)| *number);
-        let Some(write) = index.ok().and_then(|index| places[index].1.take()) else {
+        let write = index.ok().and_then(|index| places[index].1.take());
+        if write.is_none() {
             return false;
-        };
-        self.bytes.fetch_sub(write.caller.room, Relaxed);
+        }
         *gaps += 1;
         if *gaps > places.len() / 2 {
             places.retain(|(_, write)| write.is_some());
@@ -154,14 +147,9 @@ impl Queue {
         places.shrink_to(MAX_BATCH.max(2 * places.len()));
         batch
     }
-
-    fn answer(&self, caller: Caller, answer: Answer) {
-        self.bytes.fetch_sub(caller.room, Relaxed);
-        let _ = caller.answer.send(answer);
-    }
 }
 
-/// The answer to a write whose caller no longer waits.
+/// The answer to a write whose caller no longer waits. A closed channel means [`ProposeError::abandoned`].
 pub type LateAnswer = oneshot::Receiver<Answer>;
 
 /// A write whose caller waits. Dropping it withdraws the write, or else passes its answer on.
@@ -257,10 +245,11 @@ impl Batcher {
             return Err(ProposeError::Stopped);
         }
         // A large value must not be rejected forever, although a busy queue is never empty.
-        let room = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
-        let add = |bytes| Some(bytes + room).filter(|sum| *sum <= self.max_bytes);
-        let reserved = self.queue.bytes.fetch_update(Relaxed, Relaxed, add);
-        reserved.map_err(|_| ProposeError::Overloaded)?;
+        let bytes = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
+        let room = Room::take(&self.queue.bytes, bytes, self.max_bytes);
+        if room.is_none() {
+            return Err(ProposeError::Overloaded);
+        }
         let (answer, reply) = oneshot::channel();
         let (number, is_first) = self.queue.push(Waiting {
             command,
@@ -280,7 +269,7 @@ impl Batcher {
             biased;
             answer = reply => {
                 queued.awaited = None;
-                answer.unwrap_or_else(|_| Err(stopped()))
+                answer.unwrap_or_else(|_| Err(ProposeError::abandoned()))
             }
             () = deadline::passed(until) => Err(match queued.give_up() {
                 true => ProposeError::NoQuorum,
@@ -289,12 +278,6 @@ impl Batcher {
                 },
             }),
         }
-    }
-}
-
-fn stopped() -> ProposeError {
-    ProposeError::Unknown {
-        reason: "the member stopped".to_owned(),
     }
 }
 
@@ -346,7 +329,7 @@ impl Proposer {
             if !batch.is_empty() {
                 let bytes = batch.iter().map(|it| it.command.len()).sum();
                 started.push_back((tokio::time::Instant::now(), bytes));
-                answers.push_back(propose_batch(&self.raft, &self.queue, batch).await);
+                answers.push_back(propose_batch(&self.raft, batch).await);
             }
         }
     }
@@ -363,20 +346,11 @@ impl Proposer {
 
     /// Stamps and rehearses a batch. The writes that are refused get their answers.
     async fn prepare(&self, mut batch: Vec<Waiting>, overlaps: bool) -> Vec<Waiting> {
-        // The disk may have filled up while the writes waited.
-        let now = match self.space.accepts(Class::Control) {
-            Ok(()) => self
-                .clock
-                .stamp(&self.raft, overlaps)
-                .await
-                .ok_or(ProposeError::NotLeader),
-            Err(rejection) => Err(ProposeError::Rejected(rejection)),
-        };
-        let now = match now {
+        let now = match self.now(overlaps).await {
             Ok(now) => now,
             Err(error) => {
                 for write in batch {
-                    self.queue.answer(write.caller, Err(error.clone()));
+                    write.caller.answer(Err(error.clone()));
                 }
                 return Vec::new();
             }
@@ -388,8 +362,22 @@ impl Proposer {
             batch.insert(0, Waiting::unanswered(jump.encode()));
         }
         stamp(&mut batch, now, today);
-        rehearse(&self.rehearsals, &self.queue, &mut batch).await;
+        rehearse(&self.rehearsals, &mut batch).await;
         batch
+    }
+
+    /// Returns the time for a batch, or the reason why it must not start.
+    async fn now(&self, overlaps: bool) -> Result<u64, ProposeError> {
+        // openraft would drop the writes, and their callers could not know that they had no effect.
+        if self.raft.metrics().borrow_watched().running_state.is_err() {
+            return Err(ProposeError::Stopped);
+        }
+        // The disk may have filled up while the writes waited.
+        self.space
+            .accepts(Class::Control)
+            .map_err(ProposeError::Rejected)?;
+        let now = self.clock.stamp(&self.raft, overlaps).await;
+        now.ok_or(ProposeError::NotLeader)
     }
 }
 
@@ -400,7 +388,7 @@ fn stamp(batch: &mut [Waiting], now: u64, date: u64) {
 }
 
 /// Replaces scripts by their effects. A write that is refused or left out gets its answer, and leaves the batch.
-async fn rehearse(rehearsals: &Rehearsals, queue: &Queue, batch: &mut Vec<Waiting>) {
+async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
     let Some(last) = batch.iter().rposition(|it| it.interpreter.is_some()) else {
         return;
     };
@@ -415,11 +403,11 @@ async fn rehearse(rehearsals: &Rehearsals, queue: &Queue, batch: &mut Vec<Waitin
             match next.map(|entries| entries.next().unwrap_or(Err(Refusal::Misplaced))) {
                 Ok(Ok(entry)) => write.command = entry,
                 Ok(Err(refusal)) => {
-                    queue.answer(write.caller, Ok(Err(refusal)));
+                    write.caller.answer(Ok(Err(refusal)));
                     continue;
                 }
                 Err(error) => {
-                    queue.answer(write.caller, Err(error));
+                    write.caller.answer(Err(error));
                     continue;
                 }
             }
@@ -428,89 +416,29 @@ async fn rehearse(rehearsals: &Rehearsals, queue: &Queue, batch: &mut Vec<Waitin
     }
 }
 
-/// Passes a batch to openraft, which keeps the order. Returns the work of answering its writes.
-async fn propose_batch(
-    raft: &RaftHandle,
-    queue: &Queue,
-    batch: Vec<Waiting>,
-) -> impl Future<Output = ()> {
+/// Passes a batch to openraft, which keeps the order. Returns a future that waits until the batch has ended.
+async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) -> impl Future<Output = ()> {
     let commands = batch.iter().map(|write| &write.command[..]);
     let small: Vec<_> = commands.filter(|it| it.len() < SHARED_BYTES).collect();
     let mut small = Bytes::from(small.concat());
-    let (commands, callers): (Vec<_>, Vec<_>) = batch
-        .into_iter()
-        .map(|write| {
-            let command = match write.command.len() {
-                length @ ..SHARED_BYTES => small.split_to(length),
-                _ => write.command.into(),
-            };
-            (Proposal(command), write.caller)
-        })
-        .unzip();
-    let proposed = raft
-        .client_write_many(commands, WriteOption::default())
-        .await;
-    async move {
-        match proposed {
-            Ok(results) => deliver(results, queue, callers).await,
-            Err(_) => {
-                for caller in callers {
-                    queue.answer(caller, Err(ProposeError::Stopped));
-                }
-            }
-        }
-    }
-}
-
-/// Sends each write its result. There are fewer results than writes if the member stops.
-async fn deliver<Fatal>(
-    results: impl Stream<Item = Result<WriteResult<TypeConfig>, Fatal>> + Unpin,
-    queue: &Queue,
-    callers: Vec<Caller>,
-) {
-    // openraft's stream panics when it is polled after its end.
-    let mut results = results.fuse();
-    for caller in callers {
-        let result = match results.next().await {
-            Some(Ok(Ok(written))) => written.response.ok_or_else(|| ProposeError::Unknown {
-                reason: "the entry was applied without a reply".to_owned(),
-            }),
-            // openraft returns this before it appends: nothing was written.
-            Some(Ok(Err(ClientWriteError::ForwardToLeader(_)))) => Err(ProposeError::NotLeader),
-            Some(Ok(Err(error))) => Err(ProposeError::Unknown {
-                reason: error.to_string(),
-            }),
-            Some(Err(_)) | None => Err(stopped()),
+    let (unfinished, end) = oneshot::channel();
+    let unfinished = Arc::new(unfinished);
+    let writes = batch.into_iter().map(|write| {
+        let command = match write.command.len() {
+            length @ ..SHARED_BYTES => small.split_to(length),
+            _ => write.command.into(),
         };
-        queue.answer(caller, result);
-    }
+        let responder = Responder::new(write.caller, &unfinished);
+        (Proposal(command), Some(responder))
+    });
+    // After an error, the responders are dropped, which tells their callers.
+    let _ = raft.write_many(writes).await;
+    end.map(drop)
 }
 
 #[cfg(test)]
 mod tests {
-    use futures::stream;
-
     use super::*;
-
-    #[tokio::test]
-    async fn writes_without_a_result_learn_that_the_member_stopped() {
-        let queue = Queue::default();
-        queue.bytes.store(3, Relaxed);
-        let (callers, replies): (Vec<_>, Vec<_>) = (0..3)
-            .map(|_| {
-                let (answer, reply) = oneshot::channel();
-                (Caller { answer, room: 1 }, reply)
-            })
-            .unzip();
-        // Like openraft's stream, this one panics when it is polled after its end.
-        let results = stream::unfold(false, async |over| (!over).then_some((Err(()), true)));
-        deliver(Box::pin(results), &queue, callers).await;
-        for reply in replies {
-            let answer = reply.await.unwrap();
-            assert!(matches!(answer, Err(ProposeError::Unknown { .. })));
-        }
-        assert_eq!(queue.bytes.load(Relaxed), 0);
-    }
 
     #[test]
     fn a_write_can_be_withdrawn_until_it_is_part_of_a_batch() {

@@ -25,6 +25,14 @@ pub enum ProposeError {
     Unknown { reason: String },
 }
 
+impl ProposeError {
+    /// Returns the error of a write that gets no answer.
+    pub fn abandoned() -> Self {
+        let reason = "the member stopped".to_owned();
+        Self::Unknown { reason }
+    }
+}
+
 /// Why a read would not be linearizable.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {

@@ -1,6 +1,7 @@
 //! The types openraft is configured with, and short names for them.
 
 pub(crate) mod blocking;
+pub(crate) mod caller;
 pub(crate) mod codec;
 pub(crate) mod errors;
 pub(crate) mod majority;
@@ -119,6 +120,7 @@ openraft::declare_raft_types!(
         Term = u64,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         MembershipEdit = step::Step,
+        Responder<T> = caller::Responder<T>,
         AsyncRuntime = Runtime,
 );
 

@@ -34,8 +34,8 @@ use tokio_util::sync::CancellationToken;
 use super::changes::Changes;
 use crate::{
     raft::{
-        core::{batching::Answer, consensus::Consensus},
-        types::{MemberInfo, errors::ProposeError},
+        core::consensus::Consensus,
+        types::{MemberInfo, caller::Answer, errors::ProposeError},
     },
     state_machine::{self, Action, Author, Policy, Proposal, SUPPORTED_LEVEL},
 };
