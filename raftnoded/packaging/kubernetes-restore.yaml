@@ -26,7 +26,7 @@ spec:
   terminationGracePeriodSeconds: 1
   containers:
     - name: restore
-      image: registry.example/raftnode:0.5.0
+      image: registry.example/raftnode:0.6.0
       command: ["sleep", "infinity"]
       # With the limit of a member, the restore refuses a backup that would not fit.
       resources:

@@ -1,5 +1,5 @@
-# A secured cluster of three members. docs/guides/kubernetes.md starts it, replaces a volume, grows it and restores it.
-# Tests run these arguments with real processes, but no real Kubernetes has run this file.
+# A secured cluster of three members. docs/guides/kubernetes.md starts, upgrades, repairs, grows and restores it.
+# Tests run these arguments with real processes, but no kubelet has run these pods.
 
 # For clients: members that can serve requests.
 apiVersion: v1
@@ -33,6 +33,7 @@ spec:
     - name: peer
       port: 7421
 ---
+# Holds back the drain of a node. A rolling update would ignore it.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -54,6 +55,12 @@ spec:
   replicas: 3
   # All members must be up to form the cluster.
   podManagementPolicy: Parallel
+  # A rolling update can stop a member while another one is down. So a change takes effect only when you restart the
+  # pods, as the guide shows.
+  updateStrategy:
+    type: OnDelete
+    # Clears the default of an existing StatefulSet, which would refuse OnDelete.
+    rollingUpdate: null
   selector:
     matchLabels:
       app.kubernetes.io/name: raftnode
@@ -79,7 +86,7 @@ spec:
       terminationGracePeriodSeconds: 40
       containers:
         - name: raftnoded
-          image: registry.example/raftnode:0.5.0
+          image: registry.example/raftnode:0.6.0
           env:
             - name: POD
               valueFrom:
