@@ -37,6 +37,11 @@ mod release_5c5e45cb {
     include!("../../../tests/compatibility/fixtures/5c5e45cb/api.rs");
 }
 
+#[allow(warnings, clippy::all, reason = "generated, and never run")]
+mod release_b1d84ca5 {
+    include!("../../../tests/compatibility/fixtures/b1d84ca5/api.rs");
+}
+
 /// The fixture with the crates whose types and traits are part of the API.
 const DEPENDENCIES: &str = "dependencies.txt";
 

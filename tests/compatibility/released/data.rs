@@ -17,7 +17,7 @@ use fuzzing::released::{self, RELEASES};
 use super::{
     collections,
     content::{self, PARTS},
-    history, level2, level3,
+    history, level2, level3, level4,
     setup::{Setup, client, connect, install_keys, token},
 };
 use crate::{
@@ -53,6 +53,9 @@ async fn check_content(cluster: &Cluster, release: &str, setup: Setup<'_>) {
     }
     if released::level(release) >= 3 {
         level3::check(&client(&cluster.members()[0])).await;
+    }
+    if released::level(release) >= 4 {
+        level4::check(&client(&cluster.members()[0])).await;
     }
     let retries = released::read(release, &setup.fixture("retries.json"));
     let retries: [[(Tag, IncrementReply); 2]; 2] = serde_json::from_str(&retries).expect("JSON");
@@ -135,6 +138,9 @@ async fn killed_directories_open(store: &str) {
             }
             if released::level(release) >= 3 {
                 level3::undo_bit(&client(&cluster.members()[0])).await;
+            }
+            if released::level(release) >= 4 {
+                level4::undo_deletes(&client(&cluster.members()[0])).await;
             }
             if closed {
                 check_tokens(cluster.address(0)).await;

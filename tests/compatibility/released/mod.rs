@@ -9,6 +9,7 @@ mod etcd;
 mod history;
 mod level2;
 mod level3;
+mod level4;
 mod log;
 mod messages;
 mod metrics;

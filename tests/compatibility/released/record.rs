@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     collections,
     content::{self, PARTS},
-    etcd, history, level2, level3, log, metrics, openapi, redis,
+    etcd, history, level2, level3, level4, log, metrics, openapi, redis,
     setup::{Setup, connect, install_keys, token},
 };
 use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, Member, finish, wait_for};
@@ -62,6 +62,7 @@ async fn record_cluster(setup: Setup<'_>) {
     let has_level_1 = released::level(&release()) >= 1;
     let has_level_2 = released::level(&release()) >= 2;
     let has_level_3 = released::level(&release()) >= 3;
+    let has_level_4 = released::level(&release()) >= 4;
     let (_lock, mut cluster) = setup.prepare().await;
     if setup.closed {
         // A new directory must be empty. So each member first runs alone, where no other one learns its random key.
@@ -104,6 +105,9 @@ async fn record_cluster(setup: Setup<'_>) {
         }
         if has_level_3 {
             level3::fill(&client, part).await;
+        }
+        if has_level_4 {
+            level4::fill(&client, part).await;
         }
         for member in cluster.members() {
             connect(member).await;

@@ -35,7 +35,7 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use variants::variants;
 
 /// The releases that have these fixtures, oldest first.
-pub const RELEASES: &[&str] = &["3b6a2a9", "cd06c7c", "36517fa9", "5c5e45cb"];
+pub const RELEASES: &[&str] = &["3b6a2a9", "cd06c7c", "36517fa9", "5c5e45cb", "b1d84ca5"];
 
 /// Returns the feature level of a release. Each one adds a level.
 ///
