@@ -131,10 +131,10 @@ test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten 
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
 	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored patroni::
 
-PREVIOUS := 5c5e45cb
+PREVIOUS := b1d84ca5
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
-previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=5c5e45cb)
+previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=b1d84ca5)
 	@scripts/with-rocksdb scripts/build-release $(PREVIOUS) $(PREVIOUS_BIN)
 
 # Runs the tests of upgrades whose names follow.
@@ -143,7 +143,7 @@ UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --tes
 # Runs the scripts of the previous release against the new programs.
 PREVIOUS_SCRIPTS := scripts/with-scripts-of $(PREVIOUS) $(TEST_FULL) --test tests -- --ignored scripts::on_request::
 
-test-upgrade: previous-release ## Run the scripts of the previous release, upgrade its clusters under load, and go back (PREVIOUS=5c5e45cb)
+test-upgrade: previous-release ## Run the scripts of the previous release, upgrade its clusters under load, and go back (PREVIOUS=b1d84ca5)
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
 	$(PREVIOUS_SCRIPTS)
 	$(UPGRADE) --nocapture compatibility::rolling::

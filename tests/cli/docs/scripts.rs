@@ -125,18 +125,11 @@ async fn run(folder: &Path, name: &str, outdated: &[&str], added: &[&str]) {
 mod on_request {
     use std::{env, path::PathBuf};
 
-    /// The results of 0.4 which say that the delete of a collection cannot be undone. That would be false from feature level
-    /// 4 on. Their formats remain, for a delete that the history cannot keep. The last one is a hint whose command
-    /// fails as printed.
-    const OUTDATED: [&str; 4] = [
-        r#""a/jobs", so there is no undo for those"#,
-        r#"{"warning":"...\"a/jobs\"..."}"#,
-        r#""undoable":false "key":"seen""#,
-        "`raftctl ns set orders` changes them",
-    ];
+    /// Texts in the results of the previous release that are no longer true. Give the reason for each.
+    const OUTDATED: [&str; 0] = [];
 
-    /// The remarks on stderr that 0.4 lacks. It changed types in silence.
-    const ADDED: [&str; 2] = ["! warning: the type of key ", "! note: the type of key "];
+    /// The starts of the remarks on stderr that the previous release lacks. Give the reason for each.
+    const ADDED: [&str; 0] = [];
 
     /// Each script gets the cluster of today's script with the same name.
     #[tokio::test]
