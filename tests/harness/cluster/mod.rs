@@ -586,7 +586,8 @@ pub(crate) async fn contents(
     found.expect("listing")
 }
 
-async fn try_contents(
+/// The same for a member that may fail to respond.
+pub(crate) async fn try_contents(
     direct: &Direct,
     namespace: &str,
     consistency: Consistency,

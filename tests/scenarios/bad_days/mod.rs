@@ -1,9 +1,9 @@
 //! The promises of `docs/reference/guarantees.md` hold on a bad day. A seed stands for one simulated run.
 //!
-//! Most seeds are a [`storm`] of faults. The others are a week that crosses operations with conditions: each day
-//! stores data in a closed cluster of three, begins one of the [`conditions`], and draws [`operations`] for a random
-//! member. It checks the [`promises`] after each. A few let members of different sizes run short of [`space`],
-//! replace a member on [`filled_disks`], or replay [`backups`].
+//! Most seeds are a [`storm`] of faults, or one of the [`histories`] of the membership. The others are a week that
+//! crosses operations with conditions: each day stores data in a closed cluster of three, begins one of the
+//! [`conditions`], and draws [`operations`] for a random member. It checks the [`promises`] after each. A few let
+//! members of different sizes run short of [`space`], replace a member on [`filled_disks`], or replay [`backups`].
 
 mod backups;
 mod bugs;
@@ -16,6 +16,7 @@ mod erasure;
 mod etcd;
 mod filled_disks;
 mod green;
+mod histories;
 mod names;
 mod operations;
 mod overdraft;
@@ -109,6 +110,11 @@ async fn refusals(world: &mut World, condition: Condition, operations: usize) {
     etcd::a_refused_call_changes_nothing(world, condition).await;
 }
 
+/// Returns whether a seed stands for a history of the membership.
+fn is_history(seed: u64) -> bool {
+    matches!(seed % 10, 5..=7)
+}
+
 /// Runs what a seed stands for.
 async fn simulate(seed: u64) {
     match seed % 300 {
@@ -118,6 +124,7 @@ async fn simulate(seed: u64) {
         8 | 38 | 68 => space::nothing_is_dropped_in_silence(seed).await,
         other if other % 30 == 9 => filled_disks::a_member_can_be_replaced(seed).await,
         other if other % 30 == 29 => backups::a_backup_with_its_log_has_the_live_state(seed).await,
+        _ if is_history(seed) => histories::run(seed).await,
         _ => storm::run(seed).await,
     }
 }
@@ -136,6 +143,12 @@ fn assert_seeds_pass(run: impl AsyncFnOnce(u64) + Send, seeds: impl Iterator<Ite
 #[test]
 fn the_promises_hold_for_fixed_seeds() {
     assert_seeds_pass(simulate, 0..20);
+}
+
+#[test]
+fn the_promises_hold_for_fixed_histories() {
+    let seeds = [1016, 1035, 1046, 1105, 1147, 1166];
+    assert_seeds_pass(simulate, seeds.into_iter());
 }
 
 #[test]
@@ -207,14 +220,23 @@ mod on_request {
         );
     }
 
+    /// Returns new seeds until the time is up.
+    fn seeds_for_a_while() -> impl Iterator<Item = u64> + Send {
+        let (began, minutes) = (Instant::now(), variable("SIMULATE_MINUTES", 10.0));
+        (first_seed()..).take_while(move |_| began.elapsed().as_secs_f64() < 60.0 * minutes)
+    }
+
     #[test]
     #[ignore = "runs for minutes: make simulate"]
     fn new_seeds() {
-        let (began, minutes) = (Instant::now(), variable("SIMULATE_MINUTES", 10.0));
-        assert_seeds_pass(
-            simulate,
-            (first_seed()..).take_while(|_| began.elapsed().as_secs_f64() < 60.0 * minutes),
-        );
+        assert_seeds_pass(simulate, seeds_for_a_while());
+    }
+
+    #[test]
+    #[ignore = "runs for minutes"]
+    fn new_histories() {
+        let seeds = seeds_for_a_while().filter(|seed| is_history(*seed));
+        assert_seeds_pass(simulate, seeds);
     }
 
     #[test]

@@ -17,6 +17,14 @@ const HEADER: usize = 28;
 /// Size of a record without its payload.
 const HEAD: usize = 40;
 
+/// The kind of a vote. Entries have lower ones.
+#[cfg(feature = "simulation")]
+const VOTE: u8 = 16;
+
+/// The kind of a truncation.
+#[cfg(feature = "simulation")]
+const TRUNCATE: u8 = 18;
+
 /// A segment of the log.
 pub(crate) struct Segment {
     path: PathBuf,
@@ -115,8 +123,6 @@ impl Segment {
     /// Returns the index and the bytes of each entry that a later seal proves to be synced.
     #[cfg(feature = "simulation")]
     pub(crate) fn sealed_entries(&self) -> Vec<(u32, std::ops::Range<usize>)> {
-        /// The kind of a vote. Entries have lower ones.
-        const VOTE: u8 = 16;
         let head = |at: usize| &self.bytes[at..at + HEAD];
         let numbered = self
             .records
@@ -134,6 +140,16 @@ impl Segment {
                 )
             })
             .collect()
+    }
+
+    /// Returns the offsets of the votes and truncations. Seals repeat the vote, and are left out.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn votes_and_truncations(&self) -> impl Iterator<Item = usize> {
+        self.records.iter().copied().filter(|offset| {
+            let head = &self.bytes[*offset..*offset + HEAD];
+            let (role, kind, index) = (head[6], head[7], word(head, 24));
+            role == 0 && (kind == TRUNCATE || (kind == VOTE && index == 0))
+        })
     }
 
     /// Appends an incomplete record, as a power cut may leave it. It was never acknowledged.

@@ -9,6 +9,7 @@
 //! place        the directory for file systems, and cleanup after killed runs
 //! injected     disk faults of a run
 //! log          damage to the log of a stopped member
+//! blocks       damage to a whole block of that log
 //! state        damage to tables and snapshots
 //! ```
 //!
@@ -17,6 +18,8 @@
 //! File systems need Linux, root, a loop device, and `mkfs.ext4`, `e2fsck`, `mount` and `umount`. If
 //! something is missing, [`Disks::under`] says what, and the test must print that it is skipped.
 
+#[cfg(feature = "simulation")]
+pub(crate) mod blocks;
 mod injected;
 pub(crate) mod log;
 mod place;

@@ -1,0 +1,168 @@
+//! Brings machines back from the past: with an old image of their disk, or after their removal.
+//!
+//! A member with an old image has forgotten its votes, and no protocol is safe if it decides an election. So it returns
+//! only to a cluster that is sound without it. What counts is that it does not become a second cluster.
+
+use std::{path::PathBuf, time::Duration};
+
+use common::types::Consistency;
+use rand::{
+    RngExt,
+    seq::{IndexedRandom, IteratorRandom},
+};
+use tokio::time::Instant;
+
+use super::{
+    Checked, History, TICK,
+    ledger::{read_at, write_at},
+    names,
+};
+use crate::harness::{
+    cluster::copy_directory,
+    simulation::{heal, tell},
+};
+
+const PROMISE: &str = "only one cluster acknowledges writes";
+
+/// Once the others can reach it, a member with an old image may acknowledge writes on its own for this long.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// A copy of the data directory of a machine.
+#[derive(Clone)]
+pub(super) struct Image {
+    machine: usize,
+    path: PathBuf,
+    /// The names of the voters at that time.
+    voters: String,
+}
+
+impl History {
+    /// Copies the disk of a running voter. No other thread runs meanwhile, so the copy is as after a kill.
+    pub(super) fn take_image(&mut self) {
+        let running = self.running_voters().into_iter();
+        let machine = running.choose(&mut self.rng).expect("a voter");
+        let member = &self.cluster.members()[machine];
+
+        let extension = format!("image{}", self.images.len());
+        let path = member.data().with_extension(extension);
+        member.copy_data(&path);
+        self.images.push(Image {
+            machine,
+            path,
+            voters: names(&self.voters),
+        });
+    }
+
+    /// Starts a voter from an old image. It must exit, refuse writes or follow. Unless it follows, it is replaced.
+    pub(super) async fn return_from_image(&mut self) -> Checked<bool> {
+        let mut images = self.images.clone();
+        images.retain(|image| self.voters.contains(&image.machine));
+        if self.rng.random() {
+            // The oldest image has missed the most.
+            images.truncate(1);
+        }
+        let image = images.choose(&mut self.rng);
+        let Some(image) = image.filter(|_| self.voters.len() >= 3) else {
+            return Ok(false);
+        };
+        let (index, voters) = (image.machine, &image.voters);
+        tell(format_args!(
+            "STEP: n{} returns from an image of when the voters were {voters}",
+            index + 1
+        ));
+
+        // Each other voter gets all writes, and removed members stop. None of them can then elect with the image.
+        self.wake_all().await?;
+        for other in self.cluster.running() {
+            if other == index || !self.voters.contains(&other) {
+                self.crash(other);
+            }
+        }
+        self.await_sound("a majority of the newest voters elects")
+            .await?;
+
+        self.wipe(index);
+        copy_directory(&image.path, self.cluster.members()[index].data());
+        self.suspect = Some(index);
+        self.boot(index);
+
+        // Its network may come up later, and clients may write to it before that.
+        if self.rng.random() {
+            self.isolate(index);
+            self.pass_up_to(Duration::from_secs(3)).await?;
+            let _ = write_at(self.cluster.address(index), "image/early").await;
+            tell("all links work again");
+            heal();
+        }
+
+        let follows = self.comes_to_follow(index).await?;
+        self.suspect = None;
+        if !follows {
+            self.replace_disk(index).await?;
+        }
+        Ok(true)
+    }
+
+    /// Returns whether a member with an old image becomes a normal follower. Fails if it stays a cluster of its own.
+    async fn comes_to_follow(&mut self, index: usize) -> Checked<bool> {
+        let (began, address) = (Instant::now(), self.cluster.address(index).to_owned());
+        loop {
+            self.pass(4 * TICK).await?;
+            if !self.runs(index) {
+                return Ok(false);
+            }
+
+            let is_late = began.elapsed() > GRACE;
+            let key = format!("image/{}", simulator::elapsed().as_millis());
+            if write_at(&address, &key).await.is_err() {
+                if is_late {
+                    return Ok(false);
+                }
+                continue;
+            }
+
+            // A follower has passed the write on, and has no key that the cluster lacks. The load adds keys all the
+            // time, so the cluster is read last.
+            let own = read_at(&address, Consistency::STALE).await;
+            let all = self.read_all().await?;
+            let fault = match own {
+                _ if !all.contains_key(key.as_bytes()) => "acknowledges a write",
+                Ok(own) if own.keys().any(|key| !all.contains_key(key)) => "serves a key",
+                Ok(own) if own.contains_key(key.as_bytes()) => return Ok(true),
+                _ if is_late => return Ok(false),
+                _ => continue,
+            };
+
+            if is_late {
+                let alarms = self.cluster.status(index).await.map(|status| status.alarms);
+                let what = format!(
+                    "{GRACE:?} after its return, n{} {fault} that its cluster lacks, and raises {:?}",
+                    index + 1,
+                    alarms.unwrap_or_default()
+                );
+                return Err(self.explain(PROMISE, &what).await);
+            }
+        }
+    }
+
+    /// Starts a removed member, which may not know of its removal. It runs during the next steps, unless it exits.
+    pub(super) async fn return_after_removal(&mut self) -> Checked<bool> {
+        let machines = 0..self.cluster.members().len();
+        let removed = machines.filter(|index| !self.voters.contains(index) && !self.runs(*index));
+        let removed = Vec::from_iter(removed);
+        let Some(&index) = removed.choose(&mut self.rng) else {
+            return Ok(false);
+        };
+
+        tell(format_args!("STEP: the removed n{} returns", index + 1));
+        self.boot(index);
+        self.pass_up_to(Duration::from_secs(3)).await?;
+
+        // It has forgotten nothing, so whatever it acknowledges must be in the cluster.
+        let key = format!("removed/{}", simulator::elapsed().as_millis());
+        if write_at(self.cluster.address(index), &key).await.is_ok() {
+            self.ledger.note(key);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,176 @@
+//! A history of the membership: a cluster grows, shrinks and replaces its members, while some of them miss that.
+//!
+//! A [storm](super::storm) keeps its founders. Here, any member may go, so the test follows who the voters are. The
+//! seed draws a [`plan`], and then one step after the other:
+//!
+//! | module | steps |
+//! | --- | --- |
+//! | [`changes`] | The operator adds, removes or replaces a member, perhaps with [`interruptions`]. |
+//! | [`absences`] | Members are down across changes. Then a bare majority of the newest voters must elect. |
+//! | [`images`] | A machine returns with an old image of its disk, or after its removal. |
+//! | [`damage`] | A block in the log of one member is damaged, while others lag. |
+//!
+//! After each step, the running voters must serve, the [`ledger`] must have each acknowledged write, and [`health`]
+//! must be true at every member. A history ends at its first broken promise.
+
+mod absences;
+mod changes;
+mod damage;
+mod health;
+mod images;
+mod interruptions;
+mod ledger;
+mod machines;
+mod operator;
+mod plan;
+mod progress;
+
+use std::{collections::BTreeSet, time::Duration};
+
+use rand::{SeedableRng, rngs::StdRng};
+use tokio::task::LocalSet;
+
+use super::search::BROKEN;
+use crate::harness::{
+    cluster::Cluster,
+    run::panicked,
+    simulation::{compact_often, tell},
+};
+use images::Image;
+use ledger::Ledger;
+use plan::{Plan, Step};
+
+/// The time between two looks at the members.
+const TICK: Duration = Duration::from_millis(250);
+
+/// A majority must serve, and a change must end, within this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The namespace of large values. It has no history.
+const BULK: &str = "bulk";
+
+/// The error is a broken promise, and how it was broken.
+type Checked<T = ()> = Result<T, String>;
+
+/// A cluster in the course of its history. A machine is an index into the members of the [`Cluster`].
+struct History {
+    plan: Plan,
+    rng: StdRng,
+    cluster: Cluster,
+    ledger: Ledger,
+    /// The machines of the voters after the last complete change, whether they run or not.
+    voters: BTreeSet<usize>,
+    /// The machine that joins in the current change. It is among the `voters` if it replaces itself.
+    newcomer: Option<usize>,
+    /// The machine whose member the current change removes.
+    leaving: Option<usize>,
+    /// The machine that runs from an old image. It may exit, and gets no checked writes.
+    suspect: Option<usize>,
+    images: Vec<Image>,
+}
+
+/// Runs the history of a seed, and panics if it breaks a promise.
+pub(super) async fn run(seed: u64) {
+    let live = async {
+        let mut history = History::start(StdRng::seed_from_u64(seed)).await;
+        let result = history.live().await;
+
+        // The story has all that matters. A drop would add the logs of all members.
+        std::mem::forget(history);
+        result
+    };
+
+    let tasks = LocalSet::new();
+    if let Err(broken) = tasks.run_until(Box::pin(live)).await {
+        tell(format_args!("{BROKEN}{broken}"));
+        panic!("a promise is broken");
+    }
+}
+
+impl History {
+    async fn start(mut rng: StdRng) -> Self {
+        let plan = Plan::draw(&mut rng);
+        tell(&plan);
+        if plan.compacts {
+            compact_often();
+        }
+
+        let cluster = plan.access.prepare(plan.founders, &plan.settings());
+        plan.apply_conditions(&cluster);
+        let cluster = cluster.started().await;
+        cluster.turn_off_history(BULK).await;
+
+        Self {
+            ledger: Ledger::start(StdRng::from_rng(&mut rng)),
+            voters: (0..plan.founders).collect(),
+            newcomer: None,
+            leaving: None,
+            suspect: None,
+            images: Vec::new(),
+            plan,
+            rng,
+            cluster,
+        }
+    }
+
+    async fn live(&mut self) -> Checked {
+        self.await_sound("a new cluster serves").await?;
+
+        for _ in 0..self.plan.length {
+            if self.plan.steps.contains(&Step::OldImage) {
+                self.take_image();
+            }
+            self.take_step().await?;
+            self.check().await?;
+        }
+
+        // Those who were absent until now have missed the most.
+        self.leave_a_bare_majority().await?;
+        self.wake_all().await?;
+        self.check_ledger().await?;
+        self.await_healthy().await?;
+
+        match self.cluster.members().iter().find_map(panicked) {
+            Some(panic) => Err(panic),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks what must hold after each step.
+    async fn check(&mut self) -> Checked {
+        self.await_sound("a majority of the newest voters serves")
+            .await?;
+        self.check_ledger().await?;
+        self.check_health().await
+    }
+
+    /// Draws steps until one is possible, and takes it. Each step returns whether it was possible.
+    async fn take_step(&mut self) -> Checked {
+        loop {
+            let was_possible = match plan::one_of(&mut self.rng, &self.plan.steps) {
+                Step::Change => self.any_change().await?,
+                Step::Replace => self.replace().await?,
+                Step::Absence => self.miss_changes().await?,
+                Step::BareMajority => self.leave_a_bare_majority().await?,
+                Step::Compaction => self.compact().await,
+                Step::OldImage => self.return_from_image().await?,
+                Step::RemovedReturns => self.return_after_removal().await?,
+                Step::Damage => self.damage_a_block().await?,
+            };
+            if was_possible {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Returns the size of a majority.
+fn quorum(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// Returns the names of machines, such as `n1, n3`.
+fn names<'a>(machines: impl IntoIterator<Item = &'a usize>) -> String {
+    let names = machines.into_iter().map(|index| format!("n{}", index + 1));
+    Vec::from_iter(names).join(", ")
+}
