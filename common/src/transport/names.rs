@@ -1,27 +1,43 @@
-//! Lets members find each other while their name server is slow or down. Only `raftnoded` may use it.
+//! Connects to host names. Only raftnode's own programs may use it.
 //!
-//! Each connection looks its host up, so a new address counts at once. If the lookup fails or takes long, the connection
+//! A name may have several addresses, and a dead one may never answer. So the attempts overlap, and the first
+//! connection wins (RFC 8305).
+//!
+//! Members must also find each other while their name server is slow or down. Each connection looks its host up, so a new address counts at once. If the lookup fails or takes long, the connection
 //! uses the last known addresses, and the lookup continues in the background.
 //!
 //! A member checks who answers, so an outdated address does no harm. A new client could not tell its cluster from another
 //! one. That is why only the runtime of a member [remembers](remember) addresses.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::{
-    FutureExt,
+    FutureExt, StreamExt,
     future::{BoxFuture, Shared},
+    stream::FuturesUnordered,
 };
 use parking_lot::Mutex;
 use tokio::{
     net::{TcpStream, lookup_host},
     runtime::{self, Handle},
     sync::Semaphore,
-    time::{Instant, timeout_at},
+    time::{Instant, sleep, timeout_at},
 };
 
 /// How long a lookup may delay connections to a known host.
 const PATIENCE: Duration = Duration::from_millis(50);
+
+/// The head start of an address over the next one.
+const HEAD_START: Duration = Duration::from_millis(100);
+
+/// All addresses of a name are tried within this time. The timeout of a connection must leave room for a round trip.
+const ALL_STARTED: Duration = Duration::from_millis(400);
 
 /// The most lookups at a time. Each blocks a thread until the name server answers, and the same threads read data.
 const MAX_LOOKUPS: usize = 8;
@@ -49,6 +65,8 @@ struct Host {
     has_lookup_failed: bool,
     /// When it accepted the last connection, unless it did not.
     reached: Option<Instant>,
+    /// The address that has last accepted a connection.
+    preferred: Option<IpAddr>,
 }
 
 struct Hosts {
@@ -91,19 +109,62 @@ pub fn refresh(address: &str) {
 
 /// Opens a TCP connection to `HOST:PORT`.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    let Some(((name, port), hosts)) = split(address).zip(Hosts::current()) else {
+    let Some((name, port)) = split(address) else {
         return TcpStream::connect(address).await;
     };
+    let Some(hosts) = Hosts::current() else {
+        let addresses = Vec::from_iter(lookup_host(address).await?);
+        return race(addresses, TcpStream::connect).await;
+    };
+
     let found = hosts.resolve(name).await;
     let mut addresses = found.map_err(|error| io::Error::new(error.kind(), error))?;
     for address in &mut addresses {
         address.set_port(port);
     }
-    let connected = TcpStream::connect(&*addresses).await;
+
+    // Start with the address that has worked, so that a dead one delays only the first connection.
+    let preferred = hosts.update(name, |host| host.preferred);
+    addresses.sort_by_key(|address| Some(address.ip()) != preferred);
+
+    let connected = race(addresses, TcpStream::connect).await;
+    let reached = connected.as_ref().map(TcpStream::peer_addr);
     hosts.update(name, |host| {
-        host.reached = connected.is_ok().then(Instant::now)
+        host.reached = reached.is_ok().then(Instant::now);
+        if let Ok(Ok(address)) = reached {
+            host.preferred = Some(address.ip());
+        }
     });
     connected
+}
+
+/// Returns the first connection to any address. An attempt starts when another one fails, or after a head start.
+async fn race<T, F: Future<Output = io::Result<T>>>(
+    addresses: Vec<SocketAddr>,
+    connect: impl Fn(SocketAddr) -> F,
+) -> io::Result<T> {
+    let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+    let head_start = HEAD_START.min(ALL_STARTED / count.max(1));
+    let mut untried = addresses.into_iter();
+    let mut attempts = FuturesUnordered::new();
+    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+
+    loop {
+        attempts.extend(untried.next().map(&connect));
+
+        let ended = tokio::select! {
+            biased;
+            ended = attempts.next() => ended,
+            () = sleep(head_start), if untried.len() > 0 => continue,
+        };
+        match ended {
+            Some(Ok(connection)) => return Ok(connection),
+            // A refusal is the most useful error: it shows that the host runs, and the process does not.
+            Some(Err(_)) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
+            Some(Err(error)) => failure = error,
+            None => return Err(failure),
+        }
+    }
 }
 
 /// Returns the host name and the port, unless the address needs no lookup.
@@ -168,5 +229,47 @@ impl Hosts {
             }
         });
         found.map_err(Arc::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use io::ErrorKind::{ConnectionRefused, NetworkUnreachable};
+
+    use super::*;
+
+    const DEAD: u16 = 1;
+    const REFUSES: u16 = 2;
+    const NO_ROUTE: u16 = 3;
+    const ACCEPTS: u16 = 4;
+
+    /// Races addresses whose ports say how they behave. Also returns the milliseconds that it takes.
+    async fn outcome(ports: &[u16]) -> (Result<(), io::ErrorKind>, u128) {
+        let connect = async |address: SocketAddr| match address.port() {
+            DEAD => std::future::pending().await,
+            REFUSES => Err(ConnectionRefused.into()),
+            NO_ROUTE => Err(NetworkUnreachable.into()),
+            _ => Ok(()),
+        };
+        let addresses = ports.iter().map(|port| ([127, 0, 0, 1], *port).into());
+
+        let began = Instant::now();
+        let result = race(addresses.collect(), connect).await;
+        let result = result.map_err(|error| error.kind());
+        (result, began.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dead_address_hides_no_other() {
+        assert_eq!(outcome(&[ACCEPTS, DEAD]).await, (Ok(()), 0));
+        assert_eq!(outcome(&[REFUSES, ACCEPTS]).await, (Ok(()), 0));
+        assert_eq!(outcome(&[DEAD, ACCEPTS]).await, (Ok(()), 100));
+
+        let many = [&[DEAD; 19][..], &[ACCEPTS]].concat();
+        assert_eq!(outcome(&many).await, (Ok(()), 380));
+
+        let refused = (Err(ConnectionRefused), 0);
+        assert_eq!(outcome(&[REFUSES, NO_ROUTE]).await, refused);
+        assert_eq!(outcome(&[NO_ROUTE, REFUSES]).await, refused);
     }
 }
