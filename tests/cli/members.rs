@@ -47,7 +47,12 @@ async fn nodes_can_be_added_by_either_address_and_removed() {
     let raftctl = cluster.raftctl(0);
     ok(&raftctl.run(&["put", "default", "k", "v"]));
     let second = waiting(&mut cluster).await;
-    let added = raftctl.run(&["members", "add", cluster.address(second)]);
+    let misnamed = raftctl.run(&["members", "add", "n7", cluster.address(second)]);
+    assert!(
+        misnamed.code == 4 && misnamed.stderr.contains(r#"is named "n2", not "n7""#),
+        "{misnamed:?}"
+    );
+    let added = raftctl.run(&["members", "add", "n2", cluster.address(second)]);
     added.is(
         0,
         "OK  added n2 (id 2)  voters 2  quorum 2  tolerates 0\n",
@@ -78,6 +83,14 @@ async fn nodes_can_be_added_by_either_address_and_removed() {
     );
     assert_eq!(listed(&raftctl), voters(&["n1", "n2"]));
     assert_eq!(ok(&raftctl.run(&["get", "default", "k"])), "v");
+
+    // This is the only member that the command knows.
+    let removed = raftctl.run(&["-q", "members", "remove", "n1", "--yes"]);
+    let export = format!("export RAFTCTL_ENDPOINTS={}\n", cluster.address(second));
+    assert!(
+        removed.code == 0 && removed.stderr.ends_with(&export),
+        "{removed:?}"
+    );
 }
 
 #[tokio::test]

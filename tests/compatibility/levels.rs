@@ -14,7 +14,7 @@ use crate::harness::cluster::{
 };
 
 /// The feature level of this release.
-pub(crate) const LATEST: FeatureLevel = 4;
+pub(crate) const LATEST: FeatureLevel = 5;
 
 /// Returns `raftctl upgrade status` as JSON.
 pub(super) fn upgrade_status(raftctl: &Raftctl) -> Option<Value> {

@@ -12,10 +12,13 @@ use common::{
 };
 
 use super::levels::{LATEST, wait_for_level, wait_for_step};
-use crate::harness::{
-    cluster::{Cluster, Raftctl, program, wait_for},
-    resp,
-    run::{Plan, Run},
+use crate::{
+    cluster::membership::members,
+    harness::{
+        cluster::{Cluster, Raftctl, program, wait_for},
+        resp,
+        run::{Plan, Run},
+    },
 };
 
 /// Acknowledged calls between two steps.
@@ -172,14 +175,37 @@ impl Upgrade {
         assert!(installed(&self.run) > before);
     }
 
+    /// Lets a new member of a release take the place of one that has lost its disk.
+    async fn rejoin(&mut self, index: usize, release: Release) {
+        let cluster = &self.run.cluster;
+        let old_id = cluster.status(index).await.expect("status").id;
+        self.run.kill(index).await;
+
+        let member = self.run.cluster.member(index);
+        member.wipe();
+        member.set_program(release.program("raftnoded"));
+        member.unset("--token");
+        self.run.cluster.give_token(index);
+        self.run.restart(index).await;
+
+        wait_for("the new member has taken the place", async || {
+            let all = members(&self.run.cluster).await?;
+            let is_done = all.iter().all(|member| member.voter && member.id != old_id);
+            is_done.then_some(())
+        })
+        .await;
+        self.check().await;
+    }
+
     /// Replaces all members. While the first one alone has the release, the two others send it a snapshot
-    /// and take over from it. So both cross from one release to the other.
+    /// and take over from it. So both cross from one release to the other. The second one is a new
+    /// member, so the membership changes between two releases.
     async fn roll(&mut self, release: Release) {
         self.run.kill(0).await;
         self.start_by_snapshot(0, release).await;
         self.kill_as_leader(0).await;
         self.start(0, release).await;
-        self.replace(1, release).await;
+        self.rejoin(1, release).await;
         match self.has_new_level() {
             true => self.cannot_finish("upgrade_members", 4).await,
             false => self.has_nothing_to_finish().await,
@@ -264,6 +290,7 @@ async fn upgrade(store: &'static str, closed: bool, is_short: bool) {
     }
     for member in cluster.members_mut() {
         member.set_program(Old.program("raftnoded"));
+        member.set(&["--rejoin"]);
     }
     let mut run = Run::start_prepared(cluster, plan).await;
     let old_level = reached_level(&run.cluster, 0).await;

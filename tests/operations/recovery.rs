@@ -279,6 +279,58 @@ async fn a_recovery_never_ends_a_working_majority(access: Access) {
 
 open_and_closed!(a_recovery_never_ends_a_working_majority);
 
+async fn two_survivors_make_one_cluster(access: Access) {
+    let mut cluster = access.start(5, &[]).await;
+    cluster.settled().await;
+    cluster.member(0).kill();
+    let space = cluster.client().await.namespace("default");
+    space.put("order", "paid").await.expect("put");
+    cluster.settled().await;
+    cluster.kill_all();
+    let [worse, better] = [0, 1].map(|index| cluster.members()[index].data().to_owned());
+
+    // The command names the survivor with the most.
+    cluster.member(1).start();
+    wait_for("the other survivor is compared", async || {
+        let advice = recover(&worse, &[]).text();
+        advice.contains("n2 has the most").then_some(())
+    })
+    .await;
+
+    // It refuses beside a recovery.
+    cluster.member(1).kill();
+    assert_eq!(recover(&better, &["--confirm", "n2"]).code, 0);
+    cluster.member(1).start();
+    cluster.leader().await;
+    let refused = recover(&worse, &["--confirm", "n1"]);
+    assert_eq!(refused.code, 5, "{refused:?}");
+    assert!(refused.stderr.contains("already continues"), "{refused:?}");
+
+    // It cannot see one that is down. The recovery with less data then gives way, if it has no writes.
+    cluster.member(1).kill();
+    assert_eq!(recover(&worse, &["--confirm", "n1"]).code, 0);
+    cluster.member(0).start();
+    cluster.leader().await;
+    cluster.member(1).start();
+    assert_eq!(cluster.member(0).exited().await.code(), Some(3));
+    assert!(cluster.members()[0].stderr().contains("was recovered, too"));
+
+    // Otherwise both say so.
+    cluster.member(1).kill();
+    cluster.member(0).start();
+    cluster.leader().await;
+    let direct = cluster.direct(0).await;
+    direct.put("default", "k", "v").await.expect("put");
+    cluster.member(1).start();
+    for index in [0, 1] {
+        cluster
+            .await_problem(index, ProblemCode::SecondCluster, true)
+            .await;
+    }
+}
+
+open_and_closed!(two_survivors_make_one_cluster);
+
 #[tokio::test]
 #[ignore = "test-all: the member waits 30 s for its majority"]
 async fn a_running_minority_gives_way_to_a_recovered_cluster() {
@@ -291,8 +343,6 @@ async fn a_running_minority_gives_way_to_a_recovered_cluster() {
         recover(cluster.members()[2].data(), &["--confirm", "n3"]).code,
         0
     );
-    // With --peers, the first start fails while any old member answers.
-    cluster.member(0).pause();
     cluster.member(2).start();
     wait_for("the survivor leads", async || {
         cluster.status(2).await?.leader
@@ -304,7 +354,6 @@ async fn a_running_minority_gives_way_to_a_recovered_cluster() {
         .put("default", "k", "v")
         .await
         .expect("put");
-    cluster.member(0).resume();
     wait_at_most(
         Duration::from_secs(120),
         "the old member exits",

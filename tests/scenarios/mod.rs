@@ -17,6 +17,7 @@
 //! large_changes   18 kills, restarts and snapshots during a large delete and a large undo
 //! etcd         19 registers and mirrors over gRPC, while members are killed, paused and isolated
 //! groups       20 a consumer group delivers each item, while members and consumers die
+//! churn        21 random changes of the members, with kills in between
 //! ```
 //!
 //! `bad_days` draws faults and conditions at random, in a simulation.
@@ -31,6 +32,7 @@ macro_rules! scenario {
 #[cfg(feature = "simulation")]
 mod bad_days;
 mod broken;
+mod churn;
 mod clocks;
 mod damage;
 mod disks;

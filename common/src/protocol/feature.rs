@@ -142,6 +142,10 @@ features! {
         /// A follower tells the leader that clients wait for its commits.
         AwaitedCommits,
     }
+    protocol 13, level 5 {
+        /// A follower that rejects entries tells the leader where its log ends.
+        ConflictHints,
+    }
 }
 
 const _: () = assert!(Feature::Base.protocol() == PROTOCOL_VERSION);

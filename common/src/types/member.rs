@@ -180,6 +180,9 @@ pub struct MemberDetails {
     pub disputing: Vec<u64>,
     /// The milliseconds that it adds to its timeouts, because of the round trips and syncs that it has measured.
     pub allowance_ms: u64,
+    /// The ids of the voters after the change in progress; empty if there is none. Until it is complete, the cluster
+    /// needs a majority of the current voters and of these.
+    pub next_voters: Vec<u64>,
     /// Its alarms and notices, each with a code and a remedy.
     #[cfg_attr(feature = "json", schema(inline))]
     pub problems: Vec<Problem>,

@@ -6,11 +6,11 @@ use common::{
     Client, Error,
     client::Route,
     protocol::Lineage,
-    transport::Credentials,
+    transport::{Credentials, names},
     types::{Lag, Member, MemberDetails, MemberStatus, Role, TransferDirection},
 };
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::{net::TcpStream, time::Instant};
+use tokio::time::Instant;
 
 use super::{CatchUp, Health, Kind, MemberReport, Survey, label};
 
@@ -156,7 +156,7 @@ pub(crate) fn allowance<'a>(
 /// The relay alone proves nothing. It also wins against a slow handshake, and reaches a member that has just started.
 pub(super) async fn remark_on_relayed(members: impl Iterator<Item = &Member>) -> Option<String> {
     let unreachable = members.map(|member| async move {
-        let connect = TcpStream::connect(&member.client_address);
+        let connect = names::connect(&member.client_address);
         let connected = tokio::time::timeout(PROBE_TIMEOUT, connect).await;
         (!matches!(connected, Ok(Ok(_)))).then(|| label(member))
     });

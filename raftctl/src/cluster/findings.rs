@@ -10,7 +10,7 @@ use common::{
     types::{Problem, ProblemCode, Severity},
 };
 
-use super::{CatchUp, Health, Kind, MemberReport, Survey, label, used_percent};
+use super::{CatchUp, Health, Kind, MemberReport, Survey, label, quorum, used_percent};
 use crate::output::{
     shell::option,
     text::{counted_as, milliseconds, rounded, size},
@@ -112,6 +112,21 @@ impl Survey {
         }
     }
 
+    /// Says which majority is missing: that of the current voters, or that of the next ones.
+    fn missing_majority(&self) -> String {
+        let (up, voters, needed) = (self.voters_up, self.voters, self.quorum());
+        match self.next_voters().filter(|_| up >= needed) {
+            None => format!("{up} of {voters} voters up, {needed} needed"),
+            Some(next) => {
+                let up = next.iter().filter(|seen| seen.is_up()).count();
+                let (voters, needed) = (next.len(), quorum(next.len()));
+                format!(
+                    "a change of the members is in progress: {up} of {voters} new voters up, {needed} needed"
+                )
+            }
+        }
+    }
+
     fn outages(&self) -> Vec<Problem> {
         if self.voters == 0 {
             return vec![self.no_cluster()];
@@ -120,12 +135,7 @@ impl Survey {
         if self.lacks_voters() {
             let down = self.membership().filter(|seen| !seen.is_up());
             let down: Vec<&str> = down.map(|seen| label(&seen.member)).collect();
-            let message = format!(
-                "{} of {} voters up, {} needed",
-                self.voters_up,
-                self.voters,
-                self.quorum()
-            );
+            let message = self.missing_majority();
             // Not `raftnoded recover`: only an operator can know that members are lost for good.
             let remedy = format!("start {} again, or restore the network", down.join(", "));
             found.push(Problem::new(ProblemCode::NoQuorum, message).with_remedy(remedy));
@@ -133,7 +143,7 @@ impl Survey {
         // While too few voters are up, no other remedy helps.
         let outage = |code, message: &str| {
             let problem = Problem::new(code, message);
-            if self.voters_up >= self.quorum() {
+            if self.voters_up >= self.quorum() && !self.lacks_voters() {
                 problem
             } else {
                 problem.without_remedy()
@@ -248,6 +258,11 @@ impl Survey {
         let groups: Vec<String> = groups.collect();
         let what = format!("versions differ: {}", groups.join(", "));
         (groups.len() > 1).then(|| Problem::new(ProblemCode::VersionsDiffer, what).into())
+    }
+
+    /// Returns the progress of the members that do not vote yet.
+    pub(crate) fn joins(&self) -> Vec<Finding> {
+        self.joining().filter_map(progress).collect()
     }
 
     /// Returns the notices of all members. If there is a leader, it alone speaks for the shared data.

@@ -365,7 +365,29 @@ impl Survey {
         let in_contact = self
             .in_contact
             .is_some_and(|since| since < IN_CONTACT + self.allowance);
-        self.voters_up < self.quorum() && !(in_contact && self.leader.is_some())
+        let lacks_next = self.next_voters().is_some_and(|next| lacks_majority(&next));
+        let is_short = self.voters_up < self.quorum() || lacks_next;
+        is_short && !(in_contact && self.leader.is_some())
+    }
+
+    /// Returns the voters after the change in progress, if there is one. The cluster needs a majority of them, too.
+    fn next_voters(&self) -> Option<Vec<&MemberReport>> {
+        // The leader knows best. Without one, the member with the most would win the election.
+        let rank = |seen: &&MemberReport| {
+            let status = seen.status();
+            (seen.leads(), status.map(|own| (own.term, own.last_log)))
+        };
+        let best = self.membership().max_by_key(rank)?;
+
+        let ids = &best.details.as_ref()?.next_voters;
+        let next = Vec::from_iter(ids.iter().filter_map(|id| self.member(*id)));
+        (!next.is_empty()).then_some(next)
+    }
+
+    /// Returns the members that are to vote, and do not yet.
+    pub(crate) fn joining(&self) -> impl Iterator<Item = &MemberReport> {
+        self.membership()
+            .filter(|seen| Kind::of(&seen.member) == Kind::Joining)
     }
 
     /// Returns how to reach a member from here.
@@ -425,10 +447,28 @@ impl Survey {
         }
     }
 
+    /// Finds a member that is to be replaced. An earlier replacement may have the same name, and then stands for it.
+    ///
+    /// # Errors
+    /// Those of [`find`](Self::find).
+    pub(crate) fn find_replaced(&self, wanted: &str) -> Result<&MemberReport, Failure> {
+        let attempts = self.joining().filter(|seen| seen.member.name == wanted);
+        let mut originals = attempts.filter_map(|seen| self.member(seen.member.replaces?));
+        match originals.find(|original| original.member.name == wanted) {
+            Some(original) => Ok(original),
+            None => self.find(wanted),
+        }
+    }
+
     /// Returns the number of voters, and how many of them can acknowledge a write.
     pub(crate) fn counts(&self) -> Counts {
         let able = |seen: &&MemberReport| seen.member.voter && seen.can_acknowledge();
         let mut counts = Counts::of(self.voters, self.membership().filter(able).count());
+        if let Some(next) = self.next_voters() {
+            let able = next.iter().filter(|seen| seen.can_acknowledge()).count();
+            counts.tolerates = counts.tolerates.min(Counts::of(next.len(), able).tolerates);
+        }
+
         // The members that remain may be unable to elect a leader.
         if self.broken_links().any(|(from, ..)| from.member.voter) {
             counts.tolerates = 0;
@@ -532,6 +572,11 @@ impl Survey {
         let findings = self.findings().into_iter();
         findings.filter(|finding| finding.problem.severity > Severity::Notice)
     }
+}
+
+/// Returns whether too few of some voters are up.
+fn lacks_majority(voters: &[&MemberReport]) -> bool {
+    voters.iter().filter(|seen| seen.is_up()).count() < quorum(voters.len())
 }
 
 /// Returns the size of a majority.

@@ -108,6 +108,30 @@ fn three_responding_members_are_healthy() {
 }
 
 #[test]
+fn a_change_in_progress_needs_the_next_voters_too() {
+    let mut statuses = all_well();
+    statuses.pop();
+    for status in &mut statuses {
+        (status.role, status.leader) = (Role::Candidate, None);
+        status.members.push(Member {
+            voter: false,
+            ..member(4)
+        });
+    }
+    let mut details = MemberDetails::default();
+    details.next_voters = vec![1, 2, 3, 4];
+
+    let mut stuck = survey(statuses.clone(), &[3, 4]);
+    for status in &statuses {
+        stuck.add_details(status, &details);
+    }
+    let first = stuck.problems().next().unwrap().problem.to_string();
+    let expected = "a change of the members is in progress: 2 of 4 new voters up, 3 needed; start n3, n4 again";
+    assert!(first.starts_with(expected), "{first}");
+    assert!(!stuck.has_quorum());
+}
+
+#[test]
 fn a_broken_link_is_a_problem_unless_its_end_is_down() {
     let mut details = MemberDetails::default();
     details.unreachable_voters = vec![(3, "127.0.0.1:7523".to_owned())];

@@ -24,7 +24,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The arguments of `raftctl health`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Args {
-    /// Wait until the cluster is healthy. After this long, exit with the code of the last check
+    /// Wait until the cluster is healthy, and each new member votes. After this long, exit with the code of the last
+    /// check, or with 1 if a member is still joining
     /// [default: 30s]
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "30s", value_parser = parse_duration)]
     wait: Option<Duration>,
@@ -48,7 +49,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 output.note(remark);
             }
             match report(&cluster, output)? {
-                Exit::OK => Ok(()),
+                Exit::OK => match still_joining(&cluster) {
+                    Some(reason) => Err(timed_out(Exit::ERROR, reason)),
+                    None => Ok(()),
+                },
                 exit => Err(timed_out(exit, cluster.reasons().join("; "))),
             }
         }
@@ -71,8 +75,12 @@ async fn wait(limit: Duration, invocation: &Invocation) -> Result<Survey, Error>
         let checked = invocation.look(&[]).await;
         let reason = match &checked {
             Ok(cluster) if cluster.worst() > Severity::Notice => cluster.reasons().join("; "),
+            Ok(cluster) => match still_joining(cluster) {
+                Some(reason) => reason,
+                None => break checked,
+            },
             Err(error) if error.is_retryable() => error.to_string(),
-            _ => break checked,
+            Err(_) => break checked,
         };
         let left = limit.saturating_sub(began.elapsed());
         if left.is_zero() {
@@ -84,6 +92,15 @@ async fn wait(limit: Duration, invocation: &Invocation) -> Result<Survey, Error>
     };
     bar.finish_and_clear();
     last
+}
+
+/// Names the members that do not vote yet. The cluster tolerates fewer failures than its operator may expect.
+fn still_joining(cluster: &Survey) -> Option<String> {
+    let reasons = cluster
+        .joining()
+        .map(|seen| format!("{} does not vote yet", label(&seen.member)));
+    let reasons = Vec::from_iter(reasons);
+    (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
 /// Prints the health of the cluster, and returns its exit code.
@@ -137,8 +154,17 @@ fn health_text(cluster: &Survey, color: bool) -> String {
     let leader = format!("leader {}, term {}", escape(leader), cluster.term);
     let summary = match cluster.worst() {
         Severity::Notice => {
-            let members = cluster.membership().count();
-            format!("{leader}, {members} of {members} members up")
+            // A member that does not vote yet is no help in a failure, so it does not count as up.
+            let joining = cluster.joining().count();
+            let members = cluster.membership().count() - joining;
+            let summary = format!("{leader}, {members} of {members} members up");
+            match joining {
+                0 => summary,
+                _ => format!(
+                    "{summary}, {joining} joining, {}",
+                    tolerance(cluster.counts().tolerates)
+                ),
+            }
         }
         Severity::Problem => {
             let (up, voters) = (cluster.voters_up, cluster.voters);
@@ -153,6 +179,7 @@ fn health_text(cluster: &Survey, color: bool) -> String {
     text.extend(
         cluster
             .problems()
+            .chain(cluster.joins())
             .chain(cluster.reported())
             .map(|it| finding_text(&it, color)),
     );
@@ -211,6 +238,22 @@ mod tests {
 
     use super::*;
     use crate::cluster::tests::{status, survey};
+
+    #[test]
+    fn a_member_without_a_vote_is_not_up() {
+        let mut statuses = vec![status(1, Role::Leader, Some(1))];
+        statuses.extend([2, 3].map(|id| status(id, Role::Learner, Some(1))));
+        for member in statuses.iter_mut().flat_map(|status| &mut status.members) {
+            member.voter = member.id == 1;
+        }
+
+        let growing = survey(statuses, &[]);
+        let text = health_text(&growing, false);
+        let begins = "healthy: leader n1, term 7, 1 of 1 members up, 2 joining, tolerates 0 failures\nnote: n2 ";
+        assert!(text.starts_with(begins), "{text}");
+        let reason = still_joining(&growing).unwrap();
+        assert_eq!(reason, "n2 does not vote yet; n3 does not vote yet");
+    }
 
     #[test]
     fn health_has_an_exit_code_and_names_the_problems() {

@@ -36,7 +36,10 @@ pub(super) async fn run(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     let output = &invocation.output;
-    let old = args.replace.as_ref().map(|name| cluster.find(name));
+    let old = args
+        .replace
+        .as_ref()
+        .map(|name| cluster.find_replaced(name));
     let old = old.transpose()?;
     // Scripts combine their own options with the command of a closed cluster, so it stays as in earlier releases.
     let is_short = cluster.is_closed && !io::stdout().is_terminal();

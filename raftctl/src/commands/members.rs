@@ -8,8 +8,10 @@ use std::time::{Duration, Instant};
 
 use common::{
     Client, Error,
+    transport::Credentials,
     types::{AddMemberRequest, Member, RemoveMemberRequest, SetMemberRequest},
 };
+use futures::future::join_all;
 use serde_json::json;
 
 use super::{Invocation, compare, idempotent::IfExists, invite};
@@ -18,7 +20,7 @@ use crate::{
     cluster::{
         CatchUp, Health, Kind, MEMBER_TIMEOUT, MemberReport, Survey,
         effect::{Change, Counts, Effect},
-        label, peer_address,
+        label,
     },
     connection::endpoint::parse_endpoint,
     output::{
@@ -60,7 +62,11 @@ pub(crate) enum Command {
     ///
     /// Plain output of all membership changes: NAME, ID, KIND, ADDRESS, PEER_ADDRESS, VOTERS,
     /// QUORUM, TOLERATES.
+    #[command(allow_missing_positional = true)]
     Add {
+        /// Name that the node must have. It gets its name from `raftnoded --name`
+        #[arg(value_name = "NAME")]
+        name: Option<String>,
         /// Address of the node, for clients or for members
         #[arg(value_name = "HOST:PORT", value_parser = parse_endpoint)]
         address: String,
@@ -175,17 +181,30 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             invocation.output.table(members)
         }
         Command::Add {
+            name,
             address,
             learner,
             wait,
-        } => changes.add(address, *learner, None, wait.time()).await,
+        } => {
+            let node = NewNode {
+                name: name.as_deref(),
+                address,
+                learner: *learner,
+            };
+            changes.add(node, None, wait.time()).await
+        }
         Command::Replace {
             member,
             address,
             wait,
         } => {
-            let old = cluster.find(member)?;
-            changes.add(address, false, Some(old), wait.time()).await
+            let old = cluster.find_replaced(member)?;
+            let node = NewNode {
+                name: None,
+                address,
+                learner: false,
+            };
+            changes.add(node, Some(old), wait.time()).await
         }
         Command::Compare(args) => compare::run(args, cluster, invocation).await,
         Command::Invite(args) => invite::run(args, cluster, invocation).await,
@@ -230,6 +249,26 @@ impl Action<'_> {
     }
 }
 
+/// A node that is to be added.
+#[derive(Clone, Copy)]
+struct NewNode<'a> {
+    /// The name that the user expects.
+    name: Option<&'a str>,
+    address: &'a str,
+    learner: bool,
+}
+
+impl NewNode<'_> {
+    /// Says that the node has another name than expected.
+    fn other_name(&self, actual: &str) -> Option<String> {
+        let expected = self.name.filter(|expected| *expected != actual)?;
+        let address = self.address;
+        Some(format!(
+            "the node at {address} is named {actual:?}, not {expected:?}"
+        ))
+    }
+}
+
 /// Changes the membership.
 struct Changes<'a> {
     cluster: &'a Survey,
@@ -239,11 +278,21 @@ struct Changes<'a> {
 impl Changes<'_> {
     async fn add(
         &self,
-        address: &str,
-        learner: bool,
+        node: NewNode<'_>,
         old: Option<&MemberReport>,
         wait: Option<Duration>,
     ) -> Result<(), Failure> {
+        // If the node does not respond here, the leader tries the same address.
+        let client = self.invocation.client();
+        let status = client.status_of(node.address, MEMBER_TIMEOUT).await.ok();
+        if let Some(message) = status.as_ref().and_then(|own| node.other_name(&own.name)) {
+            let message = format!("{message}; nothing was changed");
+            let hint = "check the address, or start the node with that --name";
+            return Err(Failure::new(Exit::PRECONDITION, "other_member", message).with_hint(hint));
+        }
+        let address = status.map_or_else(|| node.address.to_owned(), |own| own.peer_address);
+
+        let learner = node.learner;
         let replaces = old.map(|old| old.member.id);
         self.show_effect(match old {
             Some(old) => Change::Replace(old),
@@ -258,11 +307,17 @@ impl Changes<'_> {
             ..Action::begin(if old.is_some() { "replaced" } else { "added" })
         };
         let request = AddMemberRequest {
-            address: peer_address(&self.invocation.client(), address).await,
+            address,
             learner,
             replaces,
         };
-        let added = self.send(async |client| client.add_member(request.clone()).await);
+        let added = self.send(async |client| {
+            let member = client.add_member(request.clone()).await?;
+            if let Some(message) = node.other_name(&member.name) {
+                output::warning(&message);
+            }
+            Ok(member)
+        });
         let id = added.await?;
         let is_done = |cluster: &Survey| {
             let is_gone = replaces.is_none_or(|old| cluster.member(old).is_none());
@@ -299,10 +354,16 @@ impl Changes<'_> {
     async fn remove(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
         self.confirm_loss("removes", seen, force).await?;
         let id = seen.member.id;
+        let is_only_way = self.knows_only(id).await;
+
         let action = Action::begin("removed");
         let request = RemoveMemberRequest { id, force };
         self.send(async |client| client.remove_member(request).await)
             .await?;
+        if is_only_way {
+            self.name_other_members(&seen.member);
+        }
+
         let local = self
             .invocation
             .credentials
@@ -316,6 +377,37 @@ impl Changes<'_> {
         let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, |cluster| cluster.member(id).is_none())
             .await
+    }
+
+    /// Returns whether no endpoint leads to another member than this one. A context follows the members by itself.
+    async fn knows_only(&self, id: u64) -> bool {
+        if self.invocation.context.is_some() {
+            return false;
+        }
+
+        // An endpoint may be a tunnel or another name of a member, so only its reply tells where it leads.
+        let client = self.invocation.client();
+        let endpoints = self.invocation.endpoints.iter();
+        let asking = endpoints.map(|endpoint| client.status_of(endpoint, MEMBER_TIMEOUT));
+        let mut replies = join_all(asking).await.into_iter().flatten();
+        replies.all(|status| status.id == id)
+    }
+
+    /// Tells the user how to reach the cluster without a removed member.
+    fn name_other_members(&self, removed: &Member) {
+        let mut addresses = self.cluster.addresses();
+        addresses.retain(|address| *address != removed.client_address);
+        let addresses = word(addresses.join(","));
+
+        let credentials = self.invocation.credentials.as_ref();
+        let way = match credentials.and_then(Credentials::only) {
+            Some(_) => format!("run `raftctl --local` on another member, or log in at {addresses}"),
+            None => format!("from now on, use: export RAFTCTL_ENDPOINTS={addresses}"),
+        };
+        let name = label(removed);
+        output::warning(&format!(
+            "raftctl reached the cluster only through {name}; {way}"
+        ));
     }
 
     async fn promote(&self, seen: &MemberReport, wait: Option<Duration>) -> Result<(), Failure> {

@@ -2,9 +2,8 @@
 
 use std::{io, time::Duration};
 
-use common::transport::{Credentials, Peer};
+use common::transport::{Credentials, Peer, names};
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::net::TcpStream;
 
 use crate::system::block_on;
 
@@ -14,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns the identity of a server, or `None` if it does not speak TLS.
 async fn identify(address: &str, credentials: &Credentials) -> io::Result<Option<Peer>> {
     let handshake = async {
-        let socket = TcpStream::connect(address).await?;
+        let socket = names::connect(address).await?;
         match credentials.encrypt(socket).await {
             Ok(socket) => Ok(socket.peer()),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(None),

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! snapshot/damage         why the state needs a repair; it exists until the repair ends
+//! snapshot/seal           how far the log has come; it tells damage at its end from a torn write
 //! snapshot/log.draft/     a new log, until it is complete
 //! snapshot/log.repaired/  the complete new log, until it has replaced the old one
 //! db/incoming/            a new RocksDB store, until it is complete
@@ -17,7 +18,11 @@ use std::{
 };
 
 use super::identity::Store;
-use crate::{process::failure::Failure, tls};
+use crate::{
+    process::failure::Failure,
+    raft::{log::seal::SealFile, types::MemberId},
+    tls,
+};
 
 /// The files of a repair in a data directory. All methods may block.
 #[derive(Clone)]
@@ -26,6 +31,16 @@ pub(crate) struct DamageFiles(pub(crate) PathBuf);
 impl DamageFiles {
     fn mark(&self) -> PathBuf {
         self.0.join("snapshot/damage")
+    }
+
+    fn seal_path(&self) -> PathBuf {
+        self.0.join("snapshot/seal")
+    }
+
+    /// Returns the file that tells how far the log of a member has come.
+    pub(crate) fn seal(&self, owner: MemberId) -> SealFile {
+        let path = self.seal_path();
+        SealFile { path, owner }
     }
 
     /// Returns the directory for damaged files.
@@ -166,6 +181,8 @@ impl DamageFiles {
             File::open(&to)?.sync_all()?;
         }
         sync(log)?;
+        // The new log may lack entries of the old one that a later leader has replaced.
+        remove(&self.seal_path())?;
         fs::rename(&repaired, self.log_draft())?;
         sync(&self.0.join("snapshot"))
     }

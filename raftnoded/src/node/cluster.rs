@@ -25,7 +25,7 @@ use crate::{
         announce_difference,
         formation::{self, FormationError},
         log::LogStore,
-        peer::discovery,
+        peer::{discovery, neighbourhood::Viewpoint},
         types::{MemberInfo, TargetRole},
     },
     service::Stage,
@@ -158,20 +158,29 @@ impl Node {
             found = self.find_nodes(membership, Timeouts::CALL).await;
         }
         found.map_err(|reason| self.stopped_by(reason))?;
-        // A cluster that has run may serve clients, so only an explicit request to join another one stops it.
+
+        // A cluster that has run may serve clients, so only an explicit request to join another one stops it. A
+        // recovered member expects the old cluster at these addresses, and judges its neighbours when it has started.
         let should_join = self.config.join.is_some() && self.ignores_cluster_settings();
-        if !membership.alone || (membership.log_begun && !should_join) {
+        let is_recovered = membership.replaces != 0;
+        if !membership.alone || is_recovered || (membership.log_begun && !should_join) {
             return Ok(());
         }
-        let others = self.other_members();
-        let found = discovery::find_stranger(self.keys.as_deref(), cluster_id, &others).await;
-        let Some(stranger) = found else {
+
+        let viewpoint = Viewpoint {
+            keys: self.keys.as_deref(),
+            own: Some(cluster_id),
+            old: None,
+        };
+        let found = viewpoint.look(&self.other_members(), Timeouts::CALL).await;
+        let Some(stranger) = found.strangers.first() else {
             return Ok(());
         };
         let message = format!(
             "this data directory holds its own cluster {cluster_id:032x}, but {stranger}, and clients \
-             must not find two clusters. To add this node to that cluster, start it with a new --data-dir \
-             and --join {}{}. To start its own cluster anyway, omit --peers and --join",
+             must not find two clusters. If this directory has the data that you want, stop that node, and start \
+             again. If that cluster has it and works, keep this directory, and add this node: start it with a new \
+             --data-dir and --join {}{}. To start its own cluster anyway, omit --peers and --join",
             stranger.address,
             self.token_advice()
         );
@@ -349,6 +358,25 @@ impl Node {
                 );
                 Failure::new(DATA, message)
             }
+            StopReason::Outdated { lacks } => {
+                self.note(|membership| membership.differs = true);
+                let message = format!(
+                    "member {id} leads without knowing member {lacks}, which has joined the cluster. So {path} is \
+                     from an earlier time, for example from an old image of the machine. It may have the only copy \
+                     of the writes since this start: `raftnoded extract` prints them. The member must not come back \
+                     under its old id, so {REPLACE}. If you want the whole cluster back at that time, stop all \
+                     members, and run `raftnoded recover` here"
+                );
+                Failure::new(DATA, message)
+            }
+            StopReason::SecondRecovery { name, address } => Failure::new(
+                DATA,
+                format!(
+                    "`raftnoded recover` has made this member a new cluster, but {name} at {address} was recovered, too, \
+                     and has no less data. A cluster needs only one recovery, and this one has no writes. Start this \
+                     node with a new --data-dir and --join {address}{token}"
+                ),
+            ),
             StopReason::Copied {
                 client_address,
                 peer_address,

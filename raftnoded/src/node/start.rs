@@ -140,7 +140,7 @@ impl Node {
         let mut pause = disk::RETRY_EVERY;
         let mut has_repaired = false;
         let (files, log) = loop {
-            let failure = match self.open_log(log_failure.clone()).await {
+            let failure = match self.open_log(membership, log_failure.clone()).await {
                 Ok(opened) => break opened,
                 Err(failure) if failure.is_damage && has_repaired => {
                     return Err(Failure::new(
@@ -185,17 +185,19 @@ impl Node {
 
     async fn open_log(
         &self,
+        membership: &Membership,
         log_failure: watch::Sender<Option<Failure>>,
     ) -> Result<(SnapshotFiles, LogStore), Failure> {
         let path = self.directory.path().to_owned();
         let (options, marks) = (self.log_options(), self.damage_files());
+        let seal = marks.seal(membership.member_id(self.identity.incarnation));
         let on_failure = Box::new(move |error: &io::Error| {
             log_failure.send_replace(Some(Failure::log(error)));
         });
         self.blocking(move || {
             let files = open::snapshot_files(&path)?;
             marks.settle()?;
-            let log = LogStore::open(path.join("wal"), options, on_failure)?;
+            let log = LogStore::open_sealed(path.join("wal"), options, on_failure, seal)?;
             Ok((files, log))
         })
         .await

@@ -20,6 +20,7 @@ use super::{
     },
     print,
     source::SourceArguments,
+    survivors::{self, place},
 };
 use crate::{
     config::{Config, Options, host_name, invalid, remembered},
@@ -28,7 +29,6 @@ use crate::{
         failure::{Failure, REJECTED, SETTINGS},
         shell,
     },
-    state_machine::Position,
     tls::{self, ca::AuthorityFile},
 };
 
@@ -76,12 +76,13 @@ backup, and may need room for all of it in $TMPDIR.";
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
-The command asks the other members, and refuses while a majority answers. \
+The command asks the other members, and refuses while a majority answers, or one of them was already recovered. \
 Without --confirm, the command shows what it would do and what may be lost, and changes nothing. On a terminal \
 it then asks for confirmation. The old files are kept beside the directory, or in it if it is a mount point.
 
-If several members survive, look at each, and recover the one whose last log entry has the highest term, and \
-among those the highest index. Then let the others join with new data directories.";
+If several members survive, recover only the one with the most data. The command compares this member with those \
+that run. Otherwise look at each: the last log entry with the highest term wins, and among those the highest index. \
+Then let the others join with new data directories.";
 
 #[derive(Args)]
 #[command(after_help = EXTRACT_DETAILS)]
@@ -439,17 +440,17 @@ pub(super) fn run_recover(
     print(&describe(&recovery, bump.beyond(recovery.salvaged.last)?));
     print(&bump.warning(recovery.salvaged.last));
     let name = recovery.identity.name.clone();
-    if let Some(majority) = runtime.block_on(recovery.running_majority())? {
-        let message = format!(
-            "nothing was changed, because the cluster needs no recovery: {majority} answer, and are a majority. \
-             Start {name} as usual, and it catches up. To give up their data anyway, stop them first"
-        );
+    let neighbours = runtime.block_on(recovery.look_around())?;
+    if let Some(message) = survivors::objection(&name, &neighbours) {
         if arguments.confirm.is_some() {
             return Err(Failure::new(REJECTED, message));
         }
         print(&format!("{message}\n"));
         return Ok(());
     }
+    let last = recovery.salvaged.last;
+    print(&survivors::comparison(&name, last, &neighbours));
+
     match &arguments.confirm {
         Some(given) if *given == name => {}
         Some(given) => {
@@ -474,8 +475,12 @@ pub(super) fn run_recover(
             let flag = arguments
                 .bump_revision
                 .map(|bump| format!(" --bump-revision {bump}"));
+            let purpose = match survivors::better_survivor(last, &neighbours) {
+                Some(_) => "to give those writes up anyway",
+                None => "to create the new cluster",
+            };
             print(&format!(
-                "nothing was changed; to create the new cluster: raftnoded recover {}{} {}\n",
+                "nothing was changed; {purpose}: raftnoded recover {}{} {}\n",
                 settings(given, &config.data_dir, &name),
                 flag.unwrap_or_default(),
                 shell::flag("confirm", &name),
@@ -502,12 +507,6 @@ pub(super) fn run_recover(
 fn describe(recovery: &Recovery, beyond: u64) -> String {
     let (found, own) = (&recovery.salvaged, recovery.membership.node_id);
     let name = &recovery.identity.name;
-    let place = |position: Option<Position>| {
-        position.map_or_else(
-            || "none".to_owned(),
-            |position| format!("index {}, term {}", position.index, position.term),
-        )
-    };
     let others: Vec<String> = found
         .members
         .iter()
@@ -531,6 +530,12 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
              not have been acknowledged."
         ),
     };
+    let lost_end = recovery.lost_end().map_or_else(String::new, |end| {
+        format!(
+            " (its log is damaged, and had reached {})",
+            place(Some(end))
+        )
+    });
     let mut text = String::new();
     let _ = write!(
         text,
@@ -539,7 +544,7 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
          given up         {others}\n\
          state on disk    {}\n\
          known committed  {}\n\
-         last log entry   {}\n\n\
+         last log entry   {}{lost_end}\n\n\
          What it means:\n\
          - {kept}\n\
          - Acknowledged writes that never reached {name} are lost. If another member survives whose last \

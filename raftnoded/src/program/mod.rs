@@ -12,6 +12,7 @@ mod output;
 #[doc(hidden)]
 pub mod simulated;
 mod source;
+mod survivors;
 
 use std::{
     backtrace::{Backtrace, BacktraceStatus},

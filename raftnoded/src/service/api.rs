@@ -176,7 +176,7 @@ impl Control for Allowed {
         let reply_deadline = self.0.call(None, &context).reply_deadline();
         let left = reply_deadline.saturating_duration_since(Instant::now());
         let timeout = left.min(replica.consensus.timeouts().handover());
-        replica.raft.handover().transfer_leader(to, timeout).await
+        replica.raft.placement().choose_leader(to, timeout).await
     }
 
     /// Each member can serve a backup. It first asks the leader for the current revision, and waits until

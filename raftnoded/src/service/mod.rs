@@ -350,7 +350,7 @@ impl Service {
             leader: replica
                 .filter(|_| !self.lifecycle.is_closed())
                 .and_then(|replica| replica.consensus.leader()),
-            members: replica.map_or_else(Vec::new, |replica| replica.consensus.members()),
+            members: replica.map_or_else(Vec::new, |replica| replica.raft.members()),
             max_request_bytes: self.node.bounds.max_run_bytes() as u64,
         }
     }

@@ -3,6 +3,8 @@
 mod change;
 mod join;
 mod lost;
+#[cfg(feature = "simulation")]
+mod past;
 mod removal;
 mod under_load;
 

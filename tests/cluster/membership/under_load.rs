@@ -224,7 +224,6 @@ async fn leader_killed_during(kind: &str, delays: &[u64]) {
         cluster.member(leader).start();
         let (fewest, most) = match kind {
             "add" => (before.len(), before.len() + 1),
-            // Both members vote for a moment.
             "replace" => (before.len(), before.len()),
             _ => (before.len() - 1, before.len()),
         };

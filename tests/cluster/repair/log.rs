@@ -1,13 +1,16 @@
 //! A member repairs its damaged log, and takes no part until then.
 
-use std::{fs, time::Duration};
+use std::{fs, path::Path, time::Duration};
 
 use common::types::ProblemCode;
 
 use super::{KEYS, await_exit, filled, stop, value};
 use crate::harness::{
     cluster::{Access, Cluster, DEFAULT_TIMEOUT, copy_directory, wait_for},
-    faults::disks::{log::damage_entry, state::damage_state},
+    faults::disks::{
+        log::{Segment, damage_entry},
+        state::damage_state,
+    },
 };
 
 /// Stores keys that are also their values.
@@ -50,11 +53,24 @@ async fn members_that_have_lost_different_entries_repair_each_other() {
 simulated!(a_member_does_not_vote_without_an_entry_that_it_has_acknowledged);
 
 async fn a_member_does_not_vote_without_an_entry_that_it_has_acknowledged() {
+    waits_for_the_other_copy(|data| damage_entry(data, "paid-order")).await;
+}
+
+simulated!(a_member_does_not_vote_without_the_end_of_its_log);
+
+async fn a_member_does_not_vote_without_the_end_of_its_log() {
+    waits_for_the_other_copy(|data| Segment::all(data).remove(0).cut()).await;
+}
+
+/// Damages one of the two logs that have some writes. Its member starts first, with the one that lacks them.
+async fn waits_for_the_other_copy(damage: impl FnOnce(&Path)) {
     let mut cluster = Cluster::start(&[]).await;
     cluster.member(2).kill();
     put(&cluster, &["paid-order", "next-order"]).await;
+    // The guarantees allow for this window.
+    tokio::time::sleep(Duration::from_millis(100)).await;
     cluster.kill_all();
-    damage_entry(cluster.members()[1].data(), "paid-order");
+    damage(cluster.members()[1].data());
     cluster.member(1).start();
     cluster.member(2).start();
     cluster.await_problem(1, ProblemCode::Repairing, true).await;

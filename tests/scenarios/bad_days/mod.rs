@@ -12,6 +12,7 @@ mod conditions;
 mod contenders;
 mod dates;
 mod differences;
+mod distances;
 mod erasure;
 mod etcd;
 mod filled_disks;

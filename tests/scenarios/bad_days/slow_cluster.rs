@@ -227,3 +227,24 @@ fn a_client_with_default_settings_reaches_a_distant_secured_cluster() {
         assert!(began.elapsed() < Duration::from_millis(1100));
     });
 }
+
+#[test]
+fn an_idle_cluster_notices_that_its_disks_are_fast_again() {
+    simulation::run(async || {
+        let cluster = Cluster::start(&FAST_ELECTIONS).await;
+        let allowance = async || cluster.details(0).await.unwrap().allowance_ms;
+        Slow(500, 0).apply(&cluster);
+        let space = cluster.client().await.namespace("default");
+        for _ in 0..3 {
+            space.put("k", "v").await.unwrap();
+        }
+        sleep(Duration::from_secs(30)).await;
+        assert!(allowance().await >= 1000);
+
+        Slow(0, 0).apply(&cluster);
+        wait_at_most(Duration::from_secs(15), "the allowance fades", async || {
+            (allowance().await < 100).then_some(())
+        })
+        .await;
+    });
+}

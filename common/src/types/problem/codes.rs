@@ -146,10 +146,14 @@ codes! {
         /// The host name of another member cannot be resolved.
         NameUnresolved = "name_unresolved", Notice,
             "repair the name server before you restart a member";
-        /// A node in the settings belongs to another cluster, or the cluster from before a recovery still runs.
+        /// Another cluster runs at an address of this one, or expects a member here.
         SecondCluster = "second_cluster", Problem,
-            "Keep one cluster, and let the other node join it with a new --data-dir (in a secured cluster, with the \
-             --token that `raftctl members invite` prints); or correct --peers and --join";
+            "Stop the clients, and find out which cluster has your data. Stop the nodes of the other one, and keep \
+             their data directories. If only an address is wrong, correct --peers and --join";
+        /// A caller claims to have joined the cluster, and the member cannot verify that.
+        UnknownMember = "unknown_member", Problem,
+            "start a member that knows both. If this member runs from an old copy of its disk, stop it, keep its data \
+             directory, and replace it. If you have added no member, replace the CA";
         /// The cluster cannot move to the next feature level.
         UpgradeFailed = "upgrade_failed", Problem,
             "check that all members run the new release";

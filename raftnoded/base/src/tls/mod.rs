@@ -11,6 +11,7 @@
 //! need the CA. See [`ca`].
 
 pub mod ca;
+mod endorsement;
 mod given;
 mod handshakes;
 
@@ -41,6 +42,7 @@ use rustls::{
 use crate::process::failure::{DATA, Failure, SETTINGS};
 use ca::{Authority, AuthorityFile, Validity, pem};
 
+pub use endorsement::Endorsement;
 pub use given::GivenCertificate;
 pub use handshakes::Handshakes;
 
@@ -230,6 +232,11 @@ impl Keys {
     /// Returns the hash of the member's public key.
     pub fn key(&self) -> KeyHash {
         ca::hash_of(&self.member)
+    }
+
+    /// Signs that a member of a cluster has a key.
+    pub fn endorse(&self, cluster: u128, member: u64, key: KeyHash) -> Option<Endorsement> {
+        Endorsement::sign(&self.member, cluster, member, key)
     }
 
     /// Returns the hash of the CA's public key.

@@ -46,6 +46,9 @@ pub enum OpenError {
         offset: u32,
         evidence: String,
     },
+    /// The log ends before records that the caller knows to be durable.
+    #[error("log segment {} is damaged at offset {offset}: the log ends there, but later records had been synced", path.display())]
+    CutShort { path: PathBuf, offset: u32 },
 }
 
 impl OpenError {
@@ -65,6 +68,7 @@ impl OpenError {
                 | Self::DamagedHeader { .. }
                 | Self::WrongSequence { .. }
                 | Self::Damaged { .. }
+                | Self::CutShort { .. }
         )
     }
 

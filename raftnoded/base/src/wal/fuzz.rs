@@ -100,6 +100,7 @@ fn open(dir: &std::path::Path) -> Result<(Wal, Vec<(RecordPosition, Record)>), O
         false,
         Box::new(|_| {}),
         visit,
+        &|| true,
     )?;
     Ok((wal, seen))
 }

@@ -56,7 +56,8 @@
 //!
 //! # Caveats
 //!
-//! - If a crash prevents the proof of the last sync, damage to that batch looks like a torn write.
+//! - The last block has the only proof of its own records, so damage to it looks like a torn write. A caller that keeps
+//!   a proof elsewhere uses [`Wal::open_checked`].
 //! - The log does not notice if somebody removes the oldest segments, or all of them.
 //! - With `fsync: false`, nothing proves anything. After a power cut, the log ends at its first bad
 //!   record.
@@ -171,8 +172,20 @@ impl Wal {
         on_failure: OnFailure,
         visit: &mut Visit<'_>,
     ) -> Result<Self, OpenError> {
+        Self::open_checked(dir, options, on_failure, visit, &|| true)
+    }
+
+    /// Like [`open`](Self::open), for a caller that knows how far the log must reach. `is_whole` is called after the last
+    /// record. If it returns false, the end of the log is damaged, and stays unchanged.
+    pub fn open_checked(
+        dir: impl Into<PathBuf>,
+        options: Options,
+        on_failure: OnFailure,
+        visit: &mut Visit<'_>,
+        is_whole: &dyn Fn() -> bool,
+    ) -> Result<Self, OpenError> {
         let hook = Arc::new(NoHook);
-        Self::open_through(dir.into(), options, hook, true, on_failure, visit)
+        Self::open_through(dir.into(), options, hook, true, on_failure, visit, is_whole)
     }
 
     /// Opens the log with a hook before each write and sync. Without `background`, the writer makes
@@ -184,6 +197,7 @@ impl Wal {
         background: bool,
         on_failure: OnFailure,
         visit: &mut Visit<'_>,
+        is_whole: &dyn Fn() -> bool,
     ) -> Result<Self, OpenError> {
         let segment_bytes = options
             .segment_bytes
@@ -196,7 +210,7 @@ impl Wal {
                 segment::sync_dir(parent).map_err(OpenError::io("sync", parent))?;
             }
         }
-        let log = recovery::recover(&dir, segment_bytes, fsync, &hook, visit)?;
+        let log = recovery::recover(&dir, segment_bytes, fsync, &hook, visit, is_whole)?;
         let space = Space::new(dir, segment_bytes, fsync, hook, log.segments, log.spares);
         let mut wal = Self {
             shared: Arc::new(Shared::new(space, log.end, on_failure)),

@@ -26,6 +26,7 @@ pub(super) fn recover(
     fsync: bool,
     hook: &Arc<dyn IoHook>,
     visit: &mut Visit<'_>,
+    is_whole: &dyn Fn() -> bool,
 ) -> Result<Recovered, OpenError> {
     let (sequences, mut spares) = list(dir)?;
     let mut segments = Vec::with_capacity(sequences.len());
@@ -38,6 +39,12 @@ pub(super) fn recover(
         segments.push(made);
     }
     let (active, proven) = scan(&segments, visit)?;
+    if !is_whole() {
+        return Err(OpenError::CutShort {
+            path: segments[active].path.clone(),
+            offset: segments[active].end(),
+        });
+    }
 
     // Newest first, so that a crash in between changes nothing.
     let dead = segments.split_off(active + 1);

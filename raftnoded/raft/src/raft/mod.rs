@@ -73,7 +73,7 @@ pub use member::{
     server::{PeerServer, Repairing},
 };
 pub use membership::{
-    predecessor::{find_old_majority, remember_predecessors},
+    predecessor::remember_predecessor,
     upgrade::{UpgradeStep, nodes::RequiredLevel},
 };
 pub use peer::{

@@ -28,10 +28,10 @@ impl Node {
         tracing::error!(damage, "repairing the log: check the disk");
         self.report("log", damage, "reading its files");
         let own = membership.member_id(self.identity.incarnation);
-        let (files, log) = self.read_damaged_log(own.cluster).await?;
+        let (files, log) = self.read_damaged_log(own).await?;
         check(&log, own, membership, damage)?;
         self.make_room_for(&log)?;
-        let fetched = if log.holes().is_empty() {
+        let fetched = if log.holes().is_empty() && !log.doubts_end() {
             None
         } else {
             self.fetch(
@@ -62,14 +62,14 @@ impl Node {
 
     async fn read_damaged_log(
         &self,
-        cluster_id: u128,
+        own: MemberId,
     ) -> Result<(SnapshotFiles, Arc<DamagedLog>), Failure> {
         let (store, memory) = (self.identity.store, self.config.max_memory.0);
         let marks = self.damage_files();
         self.blocking(move || {
             let files = open::snapshot_files(&marks.0)?;
             let read_position = || -> Result<_, Failure> {
-                let engine = open::stored_state(&marks.0, store, memory, cluster_id, &files)?;
+                let engine = open::stored_state(&marks.0, store, memory, own.cluster, &files)?;
                 engine.verify()?;
                 Ok(state_machine::applied(&*engine)?)
             };
@@ -78,7 +78,7 @@ impl Node {
                 Err(failure) if failure.is_damage => None,
                 applied => applied?,
             };
-            let log = DamagedLog::read(&marks.current_log(), applied)
+            let log = DamagedLog::read(&marks.current_log(), applied, marks.seal(own).read())
                 .map_err(|error| Failure::new(DATA, error))?;
             Ok((files, Arc::new(log)))
         })

@@ -11,18 +11,20 @@ use crate::{
     config::Store,
     data_dir::{
         compat,
+        damage::DamageFiles,
         identity::{DataDirectory, Identity, Membership},
         open::{self, Opened},
     },
     engine::Engine,
     process::failure::{DATA, Failure},
     raft::{
-        Timeouts, find_old_majority,
+        Timeouts,
         log::LogStore,
-        remember_predecessors,
+        peer::neighbourhood::{Neighbourhood, Viewpoint},
+        remember_predecessor,
         salvage::{Salvaged, salvage},
     },
-    state_machine::SnapshotWriter,
+    state_machine::{Position, SnapshotWriter},
     tls::{Keys, Origin},
     wal,
 };
@@ -140,8 +142,15 @@ impl Recovery {
         others.map(|it| it.peer_address.clone()).collect()
     }
 
-    /// Asks the other members. Returns the names of those that run, if they are a majority.
-    pub(crate) async fn running_majority(&self) -> Result<Option<String>, Failure> {
+    /// Returns the last entry that the log had, if damage has taken its end.
+    pub(crate) fn lost_end(&self) -> Option<Position> {
+        let owner = self.membership.member_id(self.identity.incarnation);
+        let seal = DamageFiles(self.original.clone()).seal(owner).read()?;
+        seal.last.filter(|last| Some(*last) > self.salvaged.last)
+    }
+
+    /// Finds out who runs at the addresses of the other members.
+    pub(crate) async fn look_around(&self) -> Result<Neighbourhood, Failure> {
         let mut keys = None;
         if self.membership.closed && Keys::has_authority(&self.original) {
             // Opening the keys changes their directory.
@@ -156,13 +165,15 @@ impl Recovery {
                 vec!["localhost".to_owned()],
             )?);
         }
-        Ok(find_old_majority(
-            keys.as_ref(),
-            self.membership.cluster_id,
-            self.other_addresses(),
-            Timeouts::CALL,
-        )
-        .await)
+
+        let viewpoint = Viewpoint {
+            keys: keys.as_ref(),
+            own: None,
+            old: Some(self.membership.cluster_id),
+        };
+        Ok(viewpoint
+            .look(&self.other_addresses(), Timeouts::CALL)
+            .await)
     }
 
     /// Puts a new cluster in the place of the old one. Returns its id, the highest revision
@@ -185,7 +196,7 @@ impl Recovery {
         let filled = plan.fill(&new, state, &original.display());
         filled.map_err(|it| advise(it, &*self.opened.engine, original))?;
         let files = open::snapshot_files(&new)?;
-        remember_predecessors(&files, &self.other_addresses())
+        remember_predecessor(&files, &self.other_addresses(), self.salvaged.last)
             .and_then(|()| files.set_erased(plan.cluster_id(), self.opened.files.erased(parent)))
             .and_then(|()| sync_all(&new))
             .map_err(Failure::io("write", &new))?;

@@ -50,6 +50,7 @@ impl Service {
             details.scrub_problem = erasure.problem;
             details.differing = replica.raft.verdicts().differing();
             details.disputing = replica.raft.verdicts().disputing();
+            details.next_voters = replica.consensus.next_voters().unwrap_or_default();
             details.dead_tokens.clone_from(&replica.dead_tokens);
         }
         details
@@ -163,6 +164,6 @@ fn fill(status: &mut MemberStatus, replica: &Replica) {
     status.since_leader = replica.raft.contact().since_leader();
     status.transfers = replica.consensus.transfers();
     status.lags = replica.raft.replication().lags();
-    status.members = replica.consensus.members();
+    status.members = replica.raft.members();
     status.log_bytes = replica.consensus.log().disk_bytes();
 }

@@ -150,6 +150,7 @@ fn failing() -> Failing {
             calls.fetch_add(1, Ordering::SeqCst);
         }),
         &mut |_, _| std::ops::ControlFlow::Continue(()),
+        &|| true,
     )
     .expect("opens");
     let kept = append_placed(&wal, &[Owned::sample(1, 100)]);

@@ -158,6 +158,7 @@ fn try_open(
             seen.push((position, Owned::from(record)));
             ControlFlow::Continue(())
         },
+        &|| true,
     )?;
     Ok((wal, seen))
 }

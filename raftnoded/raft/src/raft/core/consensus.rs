@@ -221,6 +221,24 @@ impl Consensus {
         members.collect()
     }
 
+    /// Returns the voters after the change in progress, if there is one. Until it is complete, the cluster needs a
+    /// majority of them, too.
+    pub fn next_voters(&self) -> Option<Vec<u64>> {
+        let latest = self.server_state().membership_config;
+        let next = latest.membership().get_joint_config().last()?;
+
+        let voters = self.members().into_iter().filter(|member| member.voter);
+        let is_change = voters.map(|member| member.id).ne(next.iter().copied());
+        is_change.then(|| next.iter().copied().collect())
+    }
+
+    /// Returns the highest member id in the log, even if that member is removed or not committed yet.
+    pub(crate) fn highest_id(&self) -> u64 {
+        let latest = self.server_state().membership_config;
+        let ids = latest.nodes().map(|(id, _)| *id);
+        ids.fold(self.applied_members().highest_id, u64::max)
+    }
+
     pub fn view(&self) -> View {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

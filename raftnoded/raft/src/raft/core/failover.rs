@@ -13,8 +13,9 @@
 //! use the read index and not the lease.
 //!
 //! The survivors run in the order of their ids, one election apart, so that they do not split the
-//! votes. A member does not wait for one with a shorter log, which cannot win. If the pre-votes of two members with equal
-//! logs cross anyway, the one with the lower id refuses once.
+//! votes. A member does not wait for one with a shorter log, which cannot win. Nor does it wait for one that is
+//! much farther away than its own majority, so a near member wins. If the pre-votes of two members with equal logs cross
+//! anyway, the one with the lower id refuses once.
 //!
 //! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
 //! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.
@@ -31,8 +32,8 @@ use crate::raft::{
         leadership::LeaderTerm,
         protocol::{self, Channel, ControlConnection, Expected, Reply, Request},
     },
-    timing::Timeouts,
-    types::{LogId, Vote},
+    timing::{Timeouts, distance},
+    types::{LogId, StoredMembership, Vote},
 };
 
 /// The least time between the turns of two survivors: more than an election takes in a fast cluster.
@@ -205,6 +206,18 @@ impl Failover {
         Ok((reply, protocol::open(connection)))
     }
 
+    /// Returns the voters that are much farther from this member than its majority is. They would be slower leaders.
+    fn distant_survivors(&self, membership: &StoredMembership, dead: u64) -> Vec<u64> {
+        let survivors = membership.voter_ids().filter(|id| *id != dead);
+        let mut trips = self.consensus.timing().round_trips(survivors);
+        let Some(own) = distance::to_majority(&trips, membership.voter_ids().count()) else {
+            return Vec::new();
+        };
+
+        trips.retain(|_, trip| distance::is_much_longer(*trip, own));
+        trips.into_keys().collect()
+    }
+
     /// Runs for leader until there is a settled one, or until the election timeout takes over.
     async fn run_for_leader(&self, dead: u64, vote: &Vote) {
         self.consensus.timing().expect_election();
@@ -249,6 +262,7 @@ impl Failover {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
             }
+            let distant = self.distant_survivors(&membership, dead);
             let turn = {
                 let requests = requests.borrow_and_update();
                 let can_win = |id: u64| requests.get(&id).is_none_or(|last| *last >= own);
@@ -261,6 +275,7 @@ impl Failover {
                 let first = membership
                     .voter_ids()
                     .filter(|id| *id < self.consensus.node_id() && *id != dead && can_win(*id))
+                    .filter(|id| !distant.contains(id))
                     .count();
                 not_before
                     + TURN.max(timeouts.allowance()) * u32::try_from(first).unwrap_or(u32::MAX)

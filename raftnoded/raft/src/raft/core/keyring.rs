@@ -1,9 +1,9 @@
 //! The keys and tokens by which a closed cluster knows its callers.
 //!
 //! The membership has the key of each member. But a member that was down has an old membership, and must accept a leader
-//! that has joined since. So it also trusts the keys that known members have named, until their owners are removed.
+//! that has joined since. So it also trusts some [hearsay](super::hearsay).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use common::{
     token::{KeyHash, Token, TokenKind},
@@ -11,37 +11,46 @@ use common::{
 };
 use parking_lot::Mutex;
 
-use super::consensus::Consensus;
-use crate::{state_machine, tls::Keys};
+use super::{
+    consensus::Consensus,
+    hearsay::{Hearsay, Roster},
+};
+use crate::{
+    raft::peer::protocol::{NodeInfo, NodeState},
+    state_machine,
+    tls::{Endorsement, Keys},
+};
 
 /// The keys that this member trusts.
 pub struct Keyring {
     consensus: Arc<Consensus>,
-    /// The keys of members that this one does not have in its membership yet. Other members named them.
-    new_keys: Mutex<BTreeMap<u64, KeyHash>>,
+    hearsay: Mutex<Hearsay>,
 }
 
 impl Keyring {
     pub(crate) fn new(consensus: &Arc<Consensus>) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
-            new_keys: Mutex::new(consensus.settings().member_keys.iter().copied().collect()),
+            hearsay: Mutex::new(Hearsay::new(&consensus.settings().member_keys)),
         })
     }
 
-    /// Returns the key of a member, if it has one and was not removed.
-    pub(super) fn key_of(&self, id: u64) -> Option<KeyHash> {
-        match self
-            .consensus
-            .server_state()
-            .membership_config
-            .get_node(&id)
-        {
-            // The log of a cluster that was secured later begins with memberships without keys.
-            Some(info) => info.key.or_else(|| self.new_keys.lock().get(&id).copied()),
-            None if self.consensus.applied_members().removed(id) => None,
-            None => self.new_keys.lock().get(&id).copied(),
+    /// Returns the members of the latest membership. A removal counts only once it is applied.
+    fn roster(&self) -> Roster {
+        let applied = self.consensus.applied_members();
+        let latest = self.consensus.server_state().membership_config;
+        let leaving = applied.membership.nodes().map(|(id, _)| (*id, None));
+        let current = latest.nodes().map(|(id, info)| (*id, info.key));
+        Roster {
+            keys: leaving.chain(current).collect(),
+            highest_id: applied.highest_id,
         }
+    }
+
+    /// Returns the key of a member, if it has one and was not removed.
+    pub(crate) fn key_of(&self, id: u64) -> Option<KeyHash> {
+        let roster = self.roster();
+        self.hearsay.lock().key_of(id, &roster)
     }
 
     /// Returns the keys of the members of a closed cluster.
@@ -54,10 +63,8 @@ impl Keyring {
 
     /// Returns whether a current member has this key.
     pub fn is_member_key(&self, key: KeyHash) -> bool {
-        let new: Vec<u64> = self.new_keys.lock().keys().copied().collect();
-        let members = self.consensus.server_state().membership_config;
-        let mut ids = members.nodes().map(|(id, _)| *id).chain(new);
-        ids.any(|id| self.key_of(id) == Some(key))
+        let roster = self.roster();
+        self.hearsay.lock().owner_of(key, &roster).is_some()
     }
 
     /// Waits until no current member has this key.
@@ -96,8 +103,28 @@ impl Keyring {
         self.key_of(id) == Some(peer.key())
     }
 
-    /// Trusts the keys that a known member has named.
-    pub(crate) fn learn_keys(&self, keys: impl IntoIterator<Item = (u64, KeyHash)>) {
-        self.new_keys.lock().extend(keys);
+    /// Learns keys and removals from the reply of another member of this cluster.
+    pub(crate) fn learn_from(&self, node: &NodeInfo) {
+        if let Some(from) = node.key
+            && let NodeState::Member {
+                members,
+                highest_id,
+                ..
+            } = &node.state
+        {
+            let theirs = Roster {
+                keys: members.iter().map(|(id, info)| (*id, info.key)).collect(),
+                highest_id: *highest_id,
+            };
+            let own = self.roster();
+            self.hearsay.lock().hear_roster(from, theirs, &own);
+        }
+    }
+
+    /// Learns the keys that trusted members have endorsed.
+    pub(crate) fn learn_endorsed(&self, endorsements: Vec<Endorsement>) {
+        let (cluster, own) = (self.consensus.id().cluster, self.roster());
+        let mut hearsay = self.hearsay.lock();
+        hearsay.hear_endorsements(cluster, endorsements, &own);
     }
 }

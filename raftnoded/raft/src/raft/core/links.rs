@@ -63,6 +63,11 @@ impl Links {
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let checking = async {
             loop {
+                // Only a sync can show that a slow disk has recovered, and an idle cluster has none.
+                if self.consensus.timing().doubts_sync() {
+                    self.consensus.log().probe_sync();
+                }
+
                 let is_well = self.check_all_links().await && self.consensus.date().is_known();
                 let pause = if is_well { INTERVAL } else { RETRY_INTERVAL };
                 let _ = tokio::time::timeout(pause, self.consensus.date().wanted()).await;
@@ -155,6 +160,11 @@ impl Links {
                 let other_port = protocol::connect(&info.client_address).await;
                 let is_down = other_port.is_err_and(|error| is_refusal(&error));
                 return Err(Checks::failed_at(&address, is_down));
+            }
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                // The node with the wrong key may be an old image of a member that was replaced.
+                self.consensus.peers().request_introduction(to);
+                return Err(Checks::failed_at(&address, false));
             }
             Ok(_) | Err(_) => return Err(Checks::failed_at(&address, false)),
         };

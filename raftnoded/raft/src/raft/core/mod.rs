@@ -16,6 +16,7 @@ pub(crate) mod consensus;
 pub(crate) mod contact;
 pub(crate) mod failover;
 pub(crate) mod freshness;
+mod hearsay;
 pub(crate) mod keyring;
 pub(crate) mod links;
 pub(crate) mod reads;

@@ -9,6 +9,7 @@ use common::transport::Peer;
 
 use crate::raft::{
     core::{consensus::Consensus, keyring::Keyring},
+    membership::{neighbours::Neighbours, outdated::Outdated},
     peer::protocol::{NodeState, Reply},
     types::{AppliedMembers, LogId, MemberId, StoredMembership, errors::StopReason, position},
 };
@@ -17,13 +18,22 @@ use crate::raft::{
 pub(crate) struct Callers {
     consensus: Arc<Consensus>,
     keyring: Arc<Keyring>,
+    outdated: Arc<Outdated>,
+    neighbours: Arc<Neighbours>,
 }
 
 impl Callers {
-    pub(crate) fn new(consensus: &Arc<Consensus>, keyring: &Arc<Keyring>) -> Arc<Self> {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        keyring: &Arc<Keyring>,
+        outdated: &Arc<Outdated>,
+        neighbours: &Arc<Neighbours>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
+            outdated: Arc::clone(outdated),
+            neighbours: Arc::clone(neighbours),
         })
     }
 
@@ -46,6 +56,25 @@ impl Callers {
                 .into_iter()
                 .collect(),
             highest_id,
+        }
+    }
+
+    /// Notes a caller that takes this member for one of its cluster. It may show that there is a second cluster, or a
+    /// later membership.
+    pub(super) fn note(&self, from: MemberId, peer: Option<&Peer>) {
+        let is_certified = || {
+            let keys = self.consensus.keys().zip(peer);
+            keys.is_none_or(|(keys, peer)| peer.is_certified_by(keys.ca()))
+        };
+
+        if from.cluster != self.consensus.id().cluster {
+            if is_certified() {
+                self.neighbours.note_caller(from);
+            }
+        } else if peer.is_none_or(|peer| self.keyring.has_key_of(peer, from.node)) {
+            self.outdated.note_member(from.node);
+        } else if is_certified() {
+            self.outdated.note_claim(from.node);
         }
     }
 

@@ -114,6 +114,11 @@ impl Channels {
                         AppendResult::Matching(last) if self.awaits_commits() => {
                             AppendResult::Awaited(last)
                         }
+                        AppendResult::HintedConflict(entry, _)
+                            if !self.consensus.has(Feature::ConflictHints) =>
+                        {
+                            AppendResult::Conflict(entry)
+                        }
                         result => result,
                     },
                 };

@@ -10,7 +10,7 @@ pub(crate) mod server;
 
 use std::sync::Arc;
 
-use common::types::Problem;
+use common::types::{Member, Problem};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
@@ -28,10 +28,11 @@ use super::{
         repair::{donor::Donor, files::FileCheck},
     },
     membership::{
-        changes::Changes, handover::Handover, lookout::Lookout, notifier::Notifier,
+        changes::Changes, handover::Handover, introductions::Introductions, lookout::Lookout,
+        neighbours::Neighbours, notifier::Notifier, outdated::Outdated, placement::Placement,
         predecessor::Predecessor, proposals::Proposals, requests::Requests, upgrade::Upgrade,
     },
-    peer::protocol::{Answer, Question},
+    peer::protocol::{Answer, Question, Standing},
     space::free::FreeSpace,
     storage::{
         log::LogStore,
@@ -55,10 +56,14 @@ pub struct RaftMember {
     replication: Arc<Replication>,
     failover: Arc<Failover>,
     handover: Arc<Handover>,
+    placement: Arc<Placement>,
     changes: Arc<Changes>,
     requests: Arc<Requests>,
     lookout: Arc<Lookout>,
+    introductions: Arc<Introductions>,
+    outdated: Arc<Outdated>,
     predecessor: Arc<Predecessor>,
+    neighbours: Arc<Neighbours>,
     upgrade: Arc<Upgrade>,
     proposals: Arc<Proposals>,
     compactor: Arc<Compactor>,
@@ -90,7 +95,8 @@ impl RaftMember {
         let consensus = Consensus::start(settings, log, machine, files, space).await?;
         let member = Arc::new(Self::assemble(consensus, server));
         member.spawn_essential_tasks();
-        member.predecessor.check_before_start().await;
+        member.neighbours.check_before_start().await;
+        member.introductions.collect_before_start().await;
         if member.log_check.check_before_start().await {
             server.set_phase(Phase::Member(Arc::clone(&member)));
         }
@@ -109,8 +115,12 @@ impl RaftMember {
         let notifier = Notifier::new(&consensus, required);
         let changes = Changes::new(&consensus, &replication, &handover, &notifier);
         let requests = Requests::new(&consensus, &keyring, &notifier, &changes);
-        let lookout = Lookout::new(&consensus, &keyring, &contact, &requests);
+        let placement = Placement::new(&consensus, &replication, &handover);
+        let introductions = Introductions::new(&consensus, &keyring);
+        let outdated = Outdated::new(&consensus, &keyring);
+        let lookout = Lookout::new(&consensus, &keyring, &contact, &requests, &outdated);
         let predecessor = Predecessor::new(&consensus, server.node().replaces);
+        let neighbours = Neighbours::new(&consensus, &predecessor);
         let upgrade = Upgrade::new(&consensus, &changes, required);
         let proposals = Proposals::new(&consensus, &upgrade);
 
@@ -127,7 +137,7 @@ impl RaftMember {
         let donor = Donor::new(&consensus, &verdicts, &log_check, &scanner);
         let receiver = SnapshotReceiver::new(&consensus, &log_check);
 
-        let callers = Callers::new(&consensus, &keyring);
+        let callers = Callers::new(&consensus, &keyring, &outdated, &neighbours);
         let channels = Channels::new(&consensus, &contact, &failover, &log_check);
         Self {
             consensus,
@@ -137,10 +147,14 @@ impl RaftMember {
             replication,
             failover,
             handover,
+            placement,
             changes,
             requests,
             lookout,
+            introductions,
+            outdated,
             predecessor,
+            neighbours,
             upgrade,
             proposals,
             compactor,
@@ -170,14 +184,16 @@ impl RaftMember {
             self.monitor.clone().watch_free_space(),
         );
         essential("membership", self.lookout.clone().watch_membership());
-        essential("other clusters", self.lookout.clone().watch_strangers());
+        essential("other clusters", self.neighbours.clone().watch());
         essential(
             "membership changes",
             self.changes.clone().reconcile_membership(),
         );
+        essential("introductions", self.introductions.clone().run());
+        essential("later members", self.outdated.clone().watch());
         essential(
-            "the cluster before a recovery",
-            self.predecessor.clone().watch(),
+            "the place of the leader",
+            self.placement.clone().watch_distance(),
         );
         essential("the feature level", self.upgrade.clone().watch_level());
     }
@@ -222,15 +238,32 @@ impl RaftMember {
         problems.extend(self.receiver.problem());
         problems.extend(self.consensus.date().problem());
         problems.extend(self.upgrade.problem());
-        problems.extend(
-            self.predecessor
-                .problem()
-                .or_else(|| self.lookout.problem()),
-        );
+        problems.extend(self.neighbours.problem());
+        problems.extend(self.outdated.problem());
+        problems.extend(self.consensus.log().problem());
         problems.extend(self.verdicts.problem());
         problems.extend(self.scanner.problem());
         problems.extend(self.links.problem());
         problems
+    }
+
+    /// Returns the members. A new member that has received no membership yet returns those that others have named.
+    pub fn members(&self) -> Vec<Member> {
+        let members = self.consensus.members();
+        if members.is_empty() {
+            return self.lookout.named_members();
+        }
+        members
+    }
+
+    fn standing(&self) -> Standing {
+        let membership = self.consensus.server_state().membership_config;
+        Standing {
+            last: self.consensus.log().last(),
+            round_trips: self.consensus.timing().round_trips(membership.voter_ids()),
+            recovered_at: self.predecessor.recovered_at(),
+            is_unused: self.predecessor.is_unused(),
+        }
     }
 
     /// Answers another member that compares itself with this one.
@@ -265,6 +298,10 @@ impl RaftMember {
 
     pub fn handover(&self) -> &Handover {
         &self.handover
+    }
+
+    pub fn placement(&self) -> &Placement {
+        &self.placement
     }
 
     pub fn requests(&self) -> &Requests {

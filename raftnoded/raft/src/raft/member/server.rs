@@ -4,7 +4,7 @@
 //! joining nodes are asked who they are ([`formation`](crate::raft::member::formation)).
 //!
 //! In a closed cluster, a member speaks only for itself: its key must be the one in the membership.
-//! Strangers can only ask to join, with a token.
+//! Other callers can only ask to join, with a token, or prove that they have joined.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -241,6 +241,7 @@ impl PeerServer {
             }
             (Request::Open { from, to, channel }, Phase::Member(own)) => {
                 let peer = connection.get_ref().peer();
+                own.callers.note(from, peer.as_ref());
                 let rejection = own
                     .callers
                     .rejection(from, peer.as_ref(), to, &self.node.name);
@@ -277,6 +278,22 @@ impl PeerServer {
             }
             (Request::Differs(member), Phase::Member(own)) => {
                 own.verdicts.note_difference(member);
+                Reply::Done
+            }
+            (Request::Describe, Phase::Member(own)) => Reply::Described(own.standing()),
+            (Request::Chosen { cluster, term }, Phase::Member(own))
+                if cluster == own.consensus.id().cluster =>
+            {
+                own.placement.note_choice(term);
+                Reply::Done
+            }
+            (Request::Endorse(member), Phase::Member(own)) => {
+                let peer = connection.get_ref().peer();
+                own.introductions.endorse(member, peer.as_ref())
+            }
+            (Request::Introduce { from, endorsements }, Phase::Member(own)) => {
+                own.keyring.learn_endorsed(endorsements);
+                own.callers.note(from, connection.get_ref().peer().as_ref());
                 Reply::Done
             }
             (Request::Join(request), Phase::Member(own)) => own.requests.join(&request).await,
@@ -388,14 +405,17 @@ impl PeerServer {
         let is_allowed = match request {
             // The reply to `Open` says if the caller was removed.
             Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
-            Request::Identify | Request::Check { .. } | Request::Measure { .. } => {
-                keys.credentials().belongs(&peer)
-            }
+            Request::Identify
+            | Request::Describe
+            | Request::Check { .. }
+            | Request::Measure { .. } => keys.credentials().belongs(&peer),
             Request::Admit(_) => peer.is_certified_by(keys.ca()),
+            Request::Endorse(member) => is_member(member.node),
             Request::UpdateAddresses(update) => is_member(update.member.node),
             Request::Dismiss(_)
             | Request::LogLost { .. }
             | Request::Compare { .. }
+            | Request::Chosen { .. }
             | Request::Differs(_) => match self.phase() {
                 Phase::Member(own) => own.keyring.is_member_key(peer.key()),
                 _ => false,
@@ -405,7 +425,8 @@ impl PeerServer {
                 // A member that is starting cannot tell who was removed.
                 _ => self.node.state == NodeState::Starting && peer.is_certified_by(keys.ca()),
             },
-            Request::Join(_) | Request::Unknown => true,
+            // A token and endorsements prove themselves.
+            Request::Join(_) | Request::Introduce { .. } | Request::Unknown => true,
         };
         (!is_allowed).then(|| format!("{name} does not know the key of the caller"))
     }

@@ -257,15 +257,18 @@ impl Changes {
                     self.notifier.dismiss(situation, situation.leaving());
                 }
             }
-            MembershipStep::Promote { id } => {
-                let promotion = ChangeMembers::AddVoterIds(BTreeSet::from([*id]));
+            MembershipStep::Promote { ids } => {
+                let promotion = ChangeMembers::AddVoterIds(ids.clone());
                 self.change(situation, vec![promotion], false, false)
                     .await?;
-                tracing::info!(id, name = name(id), "learner promoted to voter");
+                for id in ids {
+                    tracing::info!(id, name = name(id), "learner promoted to voter");
+                }
             }
             MembershipStep::Replace { of, by } => {
-                let removal = removal(situation, *of);
-                self.change(situation, removal, false, false).await?;
+                let mut changes = removal(situation, *of);
+                changes.push(ChangeMembers::AddVoterIds(BTreeSet::from([*by])));
+                self.change(situation, changes, false, false).await?;
                 tracing::info!(id = of, name = name(of), by, "member replaced");
                 self.notifier.dismiss(situation, [*of]);
             }

@@ -12,7 +12,10 @@ use std::{
 use common::{Error, types::Leader};
 
 use super::{invalid, situation, unavailable, unknown};
-use crate::raft::core::{consensus::Consensus, replication::Replication};
+use crate::raft::{
+    core::{consensus::Consensus, replication::Replication},
+    timing::distance,
+};
 
 /// Hands leadership to another voter.
 pub struct Handover {
@@ -29,7 +32,7 @@ impl Handover {
     }
 
     /// Hands leadership to a voter, or to the best one, and returns the new leader.
-    pub async fn transfer_leader(
+    pub(super) async fn transfer_leader(
         &self,
         to: Option<u64>,
         timeout: Duration,
@@ -80,7 +83,7 @@ impl Handover {
         }
     }
 
-    /// If this member leads, hands leadership to the voter with the longest log, and waits until that one takes over.
+    /// If this member leads, hands leadership to the best voter, and waits until that one takes over.
     pub async fn hand_over(&self) {
         self.hand_over_to(None, self.consensus.timeouts().handover())
             .await;
@@ -112,16 +115,24 @@ impl Handover {
         }
     }
 
+    /// Returns the best successor: one with space, then one that is near, then the one with the longest log.
     fn next_leader(&self, tried: &[u64]) -> Option<u64> {
         let situation = situation::current(&self.consensus, &self.replication);
         let term = self.consensus.view().term;
-        let voters = situation.voters().into_iter().filter(|id| {
-            *id != self.consensus.node_id() && situation.alive.contains(id) && !tried.contains(id)
-        });
-        voters.max_by_key(|id| {
+        let mut candidates = &situation.voters() & &situation.alive;
+        candidates.retain(|id| *id != self.consensus.node_id() && !tried.contains(id));
+
+        // This leader is probably near a majority, and then so is its neighbour. One that lags would delay the handover.
+        let current = &candidates & &situation.caught_up;
+        let trips = self.consensus.timing().round_trips(current);
+        let nearest = trips.values().copied().min().unwrap_or_default();
+        let is_near = |trip: &Duration| !distance::is_much_longer(*trip, nearest);
+
+        candidates.into_iter().max_by_key(|id| {
             // One with a full disk would hand leadership over at once.
             let has_space = self.consensus.peers().disk(*id) < crate::process::disk::Level::Full;
-            (has_space, self.consensus.peers().matched(*id, term))
+            let last = self.consensus.peers().matched(*id, term);
+            (has_space, trips.get(id).is_some_and(is_near), last)
         })
     }
 

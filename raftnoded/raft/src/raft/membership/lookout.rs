@@ -6,21 +6,21 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use common::types::{Problem, ProblemCode};
+use common::types::Member;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::requests::Requests;
+use super::{outdated::Outdated, requests::Requests};
 use crate::{
     raft::{
         core::{consensus::Consensus, contact::Contact, keyring::Keyring},
         peer::{
-            discovery::{Stranger, find_stranger, stop_reason, survey},
+            discovery::{stop_reason, survey},
             protocol::{self, AddressUpdate, Expected, NodeState, Reply, Request},
         },
         timing::Timeouts,
-        types::errors::StopReason,
+        types::{MemberInfo, TargetRole, errors::StopReason},
     },
     tls::Keys,
 };
@@ -37,9 +37,6 @@ const ASK_FOR: Duration = Duration::from_secs(60);
 /// restarting.
 const GIVE_WAY_AFTER: Duration = Duration::from_secs(30);
 
-/// How often a cluster of one looks for other clusters.
-const SEARCH_EVERY: Duration = Duration::from_secs(2);
-
 /// The pause after the leader rejected new addresses.
 const REJECTED_PAUSE: Duration = Duration::from_secs(5);
 
@@ -49,8 +46,9 @@ pub(crate) struct Lookout {
     keyring: Arc<Keyring>,
     contact: Arc<Contact>,
     requests: Arc<Requests>,
-    /// A node of another cluster at an address in the settings.
-    stranger: Mutex<Option<Stranger>>,
+    outdated: Arc<Outdated>,
+    /// The members that another one has last named.
+    named: Mutex<Vec<(u64, MemberInfo)>>,
 }
 
 impl Lookout {
@@ -59,41 +57,27 @@ impl Lookout {
         keyring: &Arc<Keyring>,
         contact: &Arc<Contact>,
         requests: &Arc<Requests>,
+        outdated: &Arc<Outdated>,
     ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
             contact: Arc::clone(contact),
             requests: Arc::clone(requests),
-            stranger: Mutex::default(),
+            outdated: Arc::clone(outdated),
+            named: Mutex::default(),
         })
     }
 
-    /// Looks for other clusters until this one gets a second member, or consensus stops.
-    pub(crate) async fn watch_strangers(self: Arc<Self>) {
-        let mut others = self.consensus.settings().hints.clone();
-        others.retain(|address| *address != self.consensus.settings().peer_address);
-        while self.consensus.is_running()
-            && !others.is_empty()
-            && self.consensus.applied_members().highest_id <= 1
-        {
-            if self.consensus.effective_members().len() == 1 {
-                let found =
-                    find_stranger(self.consensus.keys(), self.consensus.id().cluster, &others)
-                        .await;
-                *self.stranger.lock() = found;
-            }
-            tokio::time::sleep(SEARCH_EVERY).await;
-        }
-        *self.stranger.lock() = None;
-    }
-
-    /// Reports that clients may find two clusters.
-    pub(crate) fn problem(&self) -> Option<Problem> {
-        let stranger = self.stranger.lock().clone()?;
-        let message =
-            format!("this cluster has one member, and {stranger}: clients may write to both");
-        Some(Problem::new(ProblemCode::SecondCluster, message))
+    /// Returns the members that another one has named, for a new member that has no membership yet. The list does not
+    /// tell voters from members that are joining, except for this one.
+    pub(crate) fn named_members(&self) -> Vec<Member> {
+        let named = self.named.lock();
+        let members = named.iter().map(|(id, info)| {
+            let votes = info.target == TargetRole::Voter && *id != self.consensus.node_id();
+            info.to_member(*id, votes)
+        });
+        members.collect()
     }
 
     /// Asks other nodes and keeps the addresses in the membership up to date, until this member
@@ -105,8 +89,12 @@ impl Lookout {
         let mut foreign = BTreeSet::new();
         let mut update_at = started;
         let mut worked_at = None;
+
+        // A new member asks at once, so that its status names the others.
+        let is_new = self.consensus.log().is_pristine();
+        let mut pause = if is_new { Duration::ZERO } else { CHECK_EVERY };
         loop {
-            tokio::time::sleep(CHECK_EVERY).await;
+            tokio::time::sleep(std::mem::replace(&mut pause, CHECK_EVERY)).await;
             if !self.consensus.is_running() || self.consensus.is_stop_requested() {
                 return;
             }
@@ -151,8 +139,8 @@ impl Lookout {
                     let NodeState::Member {
                         cluster_id,
                         id,
-                        members: theirs,
-                        ..
+                        members: ref theirs,
+                        highest_id,
                     } = node.state
                     else {
                         continue;
@@ -173,10 +161,17 @@ impl Lookout {
                         }
                         continue;
                     }
-                    let named = theirs
+
+                    self.keyring.learn_from(&node);
+                    let committed = theirs
                         .iter()
-                        .filter_map(|(id, info)| Some((*id, info.key?)));
-                    self.keyring.learn_keys(named);
+                        .map(|(id, _)| *id)
+                        .filter(|id| *id <= highest_id);
+                    if let Some(youngest) = committed.max() {
+                        self.outdated.note_member(youngest);
+                        self.named.lock().clone_from(theirs);
+                    }
+
                     let known = members.get(&id).filter(|_| id != self.consensus.node_id());
                     if silent && known.is_some_and(|info| info.incarnation == node.incarnation) {
                         self.consensus.peers().found(id, &address);

@@ -6,15 +6,30 @@
 //!
 //! A node is added as a learner first, and told afterwards. It gets a new id, and votes once it has
 //! caught up.
+//!
+//! The log does not bring all news. These parts deal with members that have missed some, or have parted ways:
+//!
+//! | part | question |
+//! | --- | --- |
+//! | [`lookout`] | Was this member removed, and where are the others? |
+//! | [`introductions`] | How does it prove to an outdated member that it has joined? |
+//! | [`outdated`] | Does it lead with a membership from the past? |
+//! | [`neighbours`] | Does a second cluster run beside this one? |
 
+mod admission;
 pub(crate) mod changes;
 pub(crate) mod handover;
+pub(crate) mod introductions;
 pub(super) mod joint;
 pub(crate) mod lookout;
+pub(crate) mod neighbours;
 pub(crate) mod notifier;
+pub(crate) mod outdated;
+pub(crate) mod placement;
 mod plan;
 pub(crate) mod predecessor;
 pub(crate) mod proposals;
+mod recurring;
 pub(crate) mod requests;
 mod situation;
 pub(crate) mod upgrade;

@@ -4,9 +4,12 @@
 //! another has begun. A step is one membership change:
 //!
 //! - First comes the end of a joint configuration that a dead leader left.
-//! - A learner is promoted once it has caught up.
-//! - A replacement is promoted first. Then the replaced member is removed. If that is the leader,
-//!   it hands leadership over before.
+//! - A replacement that has caught up gets its vote in the step that removes the old member. If that is the leader, it
+//!   hands leadership over before.
+//! - All other learners that have caught up are promoted together.
+//!
+//! So no step needs more members than the memberships before and after it. For example, 1 and 2 are a majority all the
+//! way from {1, 2, 3} to {1, 2, 4}. They would be none of {1, 2, 3, 4}.
 //!
 //! A step waits if after it no majority of the voters would acknowledge entries.
 
@@ -37,9 +40,9 @@ pub(super) struct ClusterView {
 pub(super) enum MembershipStep {
     /// Leaves the joint configuration. Members that lose their vote stay as learners if `stay`.
     Finish { stay: bool },
-    /// Makes a learner a voter.
-    Promote { id: u64 },
-    /// Removes a member whose replacement votes.
+    /// Makes learners voters.
+    Promote { ids: BTreeSet<u64> },
+    /// Removes a member, and makes its replacement a voter.
     Replace { of: u64, by: u64 },
     /// Hands leadership over, because the next step removes the leader.
     HandOver,
@@ -82,28 +85,59 @@ impl ClusterView {
             let stay = !leaving.is_empty() && leaving.iter().all(is_learner);
             return Some(MembershipStep::Finish { stay });
         }
+        self.next_replacement().or_else(|| self.next_promotion())
+    }
+
+    /// Returns the member that another one is to replace, unless it is gone.
+    pub(super) fn replaced_by(&self, id: u64) -> Option<u64> {
+        match self.members.get(&id)?.target {
+            TargetRole::Replacement { of } if self.members.contains_key(&of) => Some(of),
+            _ => None,
+        }
+    }
+
+    fn is_ready_to_vote(&self, id: u64) -> bool {
+        self.caught_up.contains(&id) && self.alive.contains(&id)
+    }
+
+    fn next_replacement(&self) -> Option<MembershipStep> {
         let voters = self.voters();
-        self.members.iter().find_map(|(&id, info)| {
+        self.members.keys().find_map(|&by| {
+            let of = self.replaced_by(by)?;
+            if !voters.contains(&by) && !self.is_ready_to_vote(by) {
+                return None;
+            }
+
             let mut after = voters.clone();
-            let step = match info.target {
-                TargetRole::Voter | TargetRole::Replacement { .. } if !voters.contains(&id) => {
-                    if !self.caught_up.contains(&id) || !self.alive.contains(&id) {
-                        return None;
-                    }
-                    after.insert(id);
-                    MembershipStep::Promote { id }
-                }
-                TargetRole::Replacement { of } if self.members.contains_key(&of) => {
-                    after.remove(&of);
-                    match of == self.me {
-                        true => MembershipStep::HandOver,
-                        false => MembershipStep::Replace { of, by: id },
-                    }
-                }
-                _ => return None,
+            after.insert(by);
+            after.remove(&of);
+            let step = if of != self.me {
+                MembershipStep::Replace { of, by }
+            } else if voters.len() > 1 {
+                MembershipStep::HandOver
+            } else {
+                // The only voter can hand over to nobody but its replacement, so that one votes first.
+                let ids = BTreeSet::from([by]);
+                MembershipStep::Promote { ids }
             };
             self.majority_acknowledges(&after).then_some(step)
         })
+    }
+
+    fn next_promotion(&self) -> Option<MembershipStep> {
+        let voters = self.voters();
+        let waiting = self.members.iter().filter(|(id, info)| {
+            let is_to_vote = info.target != TargetRole::Learner && self.replaced_by(**id).is_none();
+            is_to_vote && !voters.contains(id) && self.is_ready_to_vote(**id)
+        });
+        let ready = BTreeSet::from_iter(waiting.map(|(id, _)| *id));
+
+        // A learner that does not acknowledge must not hold the others back.
+        let acknowledging = &ready & &self.acknowledging;
+        let is_possible =
+            |ids: &BTreeSet<u64>| !ids.is_empty() && self.majority_acknowledges(&(&voters | ids));
+        let ids = [ready, acknowledging].into_iter().find(is_possible)?;
+        Some(MembershipStep::Promote { ids })
     }
 
     pub(super) fn member(&self, id: u64) -> Result<&MemberInfo, Error> {
@@ -131,15 +165,13 @@ mod tests {
                 situation.configs = vec![after];
                 return;
             }
-            MembershipStep::Promote { id } => {
-                after.insert(*id);
-            }
+            MembershipStep::Promote { ids } => after.extend(ids),
             MembershipStep::Replace { of, by } => {
+                after.insert(*by);
                 after.remove(of);
                 situation.members.get_mut(by).unwrap().target = TargetRole::Voter;
                 if !before.contains(of) {
                     situation.members.remove(of);
-                    return;
                 }
             }
             MembershipStep::HandOver => {
@@ -270,7 +302,7 @@ mod tests {
     #[test]
     fn a_learner_is_promoted_when_it_has_caught_up_and_a_majority_acknowledges() {
         let mut situation = three(TargetRole::Voter);
-        let promote = Some(MembershipStep::Promote { id: 4 });
+        let promote = Some(MembershipStep::Promote { ids: [4].into() });
         assert_eq!(situation.next(), promote);
         situation.acknowledging.remove(&3);
         assert_eq!(situation.next(), promote, "three of four");
@@ -283,26 +315,30 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_is_promoted_before_the_other_member_is_removed() {
+    fn learners_that_are_ready_together_vote_together() {
+        let mut situation = three(TargetRole::Voter);
+        situation.members.insert(5, info(TargetRole::Voter));
+        situation.alive.insert(5);
+        situation.caught_up.insert(5);
+        let ids = [4, 5].into();
+        assert_eq!(steps(situation), [MembershipStep::Promote { ids }]);
+    }
+
+    #[test]
+    fn a_replacement_takes_one_step() {
         let mut situation = three(TargetRole::Replacement { of: 3 });
         situation.alive.remove(&3);
         situation.acknowledging.remove(&3);
-        let expected = [
-            MembershipStep::Promote { id: 4 },
-            MembershipStep::Replace { of: 3, by: 4 },
-        ];
-        assert_eq!(steps(situation), expected);
+        assert_eq!(steps(situation), [MembershipStep::Replace { of: 3, by: 4 }]);
     }
 
     #[test]
     fn a_leader_hands_over_before_it_is_replaced() {
-        let promote = |id| MembershipStep::Promote { id };
+        let promote = |id| MembershipStep::Promote { ids: [id].into() };
         let replace = |by| MembershipStep::Replace { of: 1, by };
         let situation = three(TargetRole::Replacement { of: 1 });
-        assert_eq!(
-            steps(situation),
-            [promote(4), MembershipStep::HandOver, replace(4)]
-        );
+        assert_eq!(steps(situation), [MembershipStep::HandOver, replace(4)]);
+
         let alone = ClusterView {
             version: None,
             me: 1,

@@ -7,9 +7,11 @@ use common::{
     token::{Token, TokenKind},
     types::{AddMemberRequest, Member, SetMemberRequest},
 };
+use futures::future::join_all;
 use openraft::ChangeMembers;
 
 use super::{
+    admission::Admission,
     changes::{Changes, removal, set},
     invalid,
     notifier::Notifier,
@@ -227,28 +229,37 @@ impl Requests {
             );
             return unavailable(&address, reason);
         }
-        let mut members = self.consensus.effective_members().into_iter().rev();
-        let namesake = members
-            .find(|(_, info)| info.name == node.name)
-            .filter(|(_, info)| info.incarnation != node.incarnation);
-        if let Some((id, info)) = &namesake {
-            let found = self.identify_member(&info.peer_address, info).await;
+
+        // A member and its replacement have the same name. A node that was added before is not its own namesake.
+        let mut namesakes = self.consensus.effective_members();
+        namesakes.retain(|_, info| info.name == node.name);
+        if namesakes
+            .values()
+            .any(|info| info.incarnation == node.incarnation)
+        {
+            namesakes.clear();
+        }
+
+        // A member whose process runs is never replaced.
+        let asking = namesakes
+            .values()
+            .map(|info| self.identify_member(&info.peer_address, info));
+        let answers = join_all(Vec::from_iter(asking)).await;
+        for ((id, info), found) in namesakes.iter().zip(answers) {
             if found.is_ok_and(|found| found.incarnation == info.incarnation) {
-                // A member whose process runs is never replaced.
                 return Err(Error::MemberExists {
                     what: info.name.clone(),
                     name: info.name.clone(),
                     id: *id,
                 });
             }
-            if !request.rejoin {
-                return Ok(Reply::NameTaken {
-                    cluster_id: self.consensus.id().cluster,
-                    id: *id,
-                });
-            }
         }
-        let replaced = namesake.map(|(id, _)| id);
+
+        let replaced = namesakes.into_keys().next_back();
+        if let Some(id) = replaced.filter(|_| !request.rejoin) {
+            let cluster_id = self.consensus.id().cluster;
+            return Ok(Reply::NameTaken { cluster_id, id });
+        }
         self.add_node(&address, node, false, replaced).await?;
         Ok(Reply::Done)
     }
@@ -359,68 +370,31 @@ impl Requests {
             self.notifier.admit(*id, info).await;
             return Ok(*id);
         }
-        replaced.map(|id| situation.member(id)).transpose()?;
-        for (id, info) in &situation.members {
-            let same = [
-                (&info.name, &node.name),
-                (&info.peer_address, &node.peer_address),
-                (&info.client_address, &node.client_address),
-            ];
-            let same = same.into_iter().find(|(known, new)| known == new);
-            if let Some((what, _)) = same
-                && replaced != Some(*id)
-            {
-                return Err(Error::MemberExists {
-                    what: what.clone(),
-                    name: info.name.clone(),
-                    id: *id,
-                });
-            }
-        }
-        let learner = learner || node.learner;
-        let mut target = if learner {
-            TargetRole::Learner
-        } else {
-            TargetRole::Voter
+
+        let wanted = match learner || node.learner {
+            true => TargetRole::Learner,
+            false => TargetRole::Voter,
         };
-        let mut changes = Vec::new();
-        let mut gone = None;
-        match replaced {
-            Some(of) if situation.voters().contains(&of) => {
-                if learner {
-                    return Err(invalid(format!(
-                        "member {of} votes, and a node that stays a learner cannot replace it"
-                    )));
-                }
-                target = TargetRole::Replacement { of };
-            }
-            // A learner can be replaced at once.
-            Some(of) => {
-                if situation.member(of)?.target == TargetRole::Learner {
-                    target = TargetRole::Learner;
-                }
-                changes.extend(removal(&situation, of));
-                gone = Some(of);
-            }
-            None => {}
-        }
-        let highest = situation.members.keys().max().copied().unwrap_or(0);
-        let id = highest.max(self.consensus.applied_members().highest_id) + 1;
-        let info = MemberInfo {
+        let mut info = MemberInfo {
             name: node.name,
             incarnation: node.incarnation,
             client_address: node.client_address,
-            peer_address: address.to_owned(),
-            target,
+            peer_address: node.peer_address,
+            target: wanted,
             key: node.key,
         };
+        let Admission { target, superseded } = situation.admission(&info, replaced)?;
+        (info.target, info.peer_address) = (target, address.to_owned());
         self.notifier.check_new_member(&info).await?;
-        changes.push(set(id, info.clone()));
+
+        let id = self.consensus.highest_id() + 1;
+        let removals = superseded.iter().flat_map(|id| removal(&situation, *id));
+        let changes = removals.chain([set(id, info.clone())]).collect();
         self.changes
             .change(&situation, changes, true, false)
             .await?;
         tracing::info!(id, name = info.name, role = ?info.target, "node added as a learner");
-        self.notifier.dismiss(&situation, gone);
+        self.notifier.dismiss(&situation, superseded);
         drop(turn);
         self.notifier.admit(id, &info).await;
         self.changes.reconcile_soon();

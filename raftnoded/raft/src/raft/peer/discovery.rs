@@ -8,10 +8,6 @@
 //! In a closed cluster, only the replies of members count whose keys this one knows. They also name the
 //! keys of members that joined while this one was down.
 //!
-//! A backup that is restored on several machines becomes several clusters of one, with the same settings.
-//! So such a cluster looks for other clusters at the addresses in its settings, whatever their keys are. It
-//! does not start for the first time if it finds one. Later, it only raises an alarm: both may have data.
-//!
 //! # Caveats
 //!
 //! If all members move at once, at least one new address must be in the settings of the others
@@ -19,19 +15,15 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, io,
     time::Duration,
 };
 
 use common::token::KeyHash;
 use futures::future::join_all;
 
-use super::protocol::{self, Expected, Found, NodeInfo, NodeState, Reply, Request, identify};
+use super::protocol::{Expected, Found, NodeInfo, NodeState, identify};
 use crate::{
-    raft::{
-        timing::Timeouts,
-        types::{MemberId, TargetRole, errors::StopReason},
-    },
+    raft::types::{MemberId, TargetRole, errors::StopReason},
     tls::Keys,
 };
 
@@ -79,66 +71,6 @@ pub async fn survey(
         next = named;
     }
     nodes
-}
-
-/// A node that belongs to another cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stranger {
-    pub address: String,
-    /// Its name and its cluster. A closed cluster with another CA does not tell them.
-    known: Option<(String, u128)>,
-}
-
-impl fmt::Display for Stranger {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let address = &self.address;
-        match &self.known {
-            Some((name, cluster_id)) => {
-                let name = name.escape_debug();
-                write!(
-                    f,
-                    "{name} at {address} belongs to cluster {cluster_id:032x}"
-                )
-            }
-            None => write!(f, "the node at {address} belongs to another cluster"),
-        }
-    }
-}
-
-/// Returns a node of another cluster at one of some addresses. The replies are not authenticated, so they
-/// must not stop a cluster that runs.
-pub async fn find_stranger(
-    keys: Option<&Keys>,
-    cluster_id: u128,
-    addresses: &[String],
-) -> Option<Stranger> {
-    let asking = addresses.iter().map(|address| async move {
-        let (expected, timeout) = (Expected::Anyone, Timeouts::CALL);
-        let node = match protocol::ask(keys, address, expected, Request::Identify, timeout).await {
-            Ok(Reply::Node(node)) => Some(*node),
-            Ok(Reply::Refused { .. }) => None,
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return None,
-            // It may be a client port, or a node without TLS.
-            _ => match identify(None, address, expected, timeout).await {
-                Found::Node(node) => Some(*node),
-                Found::ClientPort { peer_address, .. } => {
-                    let found = identify(None, &peer_address, expected, timeout).await;
-                    Some(found.node().ok()?)
-                }
-                Found::Refused(_) | Found::Nothing(_) => return None,
-            },
-        };
-        let known = match node.map(|node| (node.name, node.state)) {
-            Some((name, NodeState::Member { cluster_id: id, .. })) if id != cluster_id => {
-                Some((name, id))
-            }
-            Some(_) => return None,
-            None => None,
-        };
-        let address = address.clone();
-        Some(Stranger { address, known })
-    });
-    join_all(asking).await.into_iter().flatten().next()
 }
 
 /// Returns the names of the running members of a cluster among the nodes of a survey, if they are a majority of the

@@ -6,6 +6,7 @@ mod dialer;
 pub mod discovery;
 mod hedge;
 pub(crate) mod leadership;
+pub mod neighbourhood;
 pub(super) mod network;
 mod pace;
 mod patience;

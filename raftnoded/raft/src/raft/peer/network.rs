@@ -13,8 +13,8 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
     raft::{
-        self, AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        self, AppendEntriesRequest, AppendError, ConflictHint, SnapshotResponse,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use tokio::{sync::Semaphore, time::Instant};
@@ -152,7 +152,10 @@ impl Link {
                 "{name} answers at {address} with a different data directory than the one that joined; if \
                  that directory is lost, replace the member"
             ),
-            Reply::Refused { message } => message,
+            Reply::Refused { message } => {
+                peers.request_introduction(self.id);
+                message
+            }
             Reply::Removed { by } => return Err(self.removed(by)),
             _ => {
                 return Err(io::Error::new(
@@ -197,28 +200,10 @@ impl Link {
                 }
                 Ok(matching)
             }
-            AppendResult::Conflict(entry) => {
-                let entry: LogId = entry.into();
-                if let Some(lost) = peers.lacks(self.id, term, entry) {
-                    if lost.new {
-                        tracing::error!(
-                            peer = self.id,
-                            name = self.info.name,
-                            acknowledged = lost.acknowledged.index(),
-                            lacks = entry.index(),
-                            "a member has lost acknowledged log entries: replace it"
-                        );
-                    }
-                    self.report_lost_log(term, lost.acknowledged);
-                    // openraft must not know: it would send the entries again.
-                    return Err(unreachable(&io::Error::other(
-                        "it has lost acknowledged log entries",
-                    )));
-                }
-                Err(AppendError::Conflict {
-                    log_id: entry,
-                    hint: None,
-                })
+            AppendResult::Conflict(entry) => Err(self.conflict(term, entry.into(), None)?),
+            AppendResult::HintedConflict(entry, ends) => {
+                let hint = ConflictHint::new(ends.into_iter().map(Into::into).collect());
+                Err(self.conflict(term, entry.into(), Some(hint))?)
             }
             AppendResult::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
             // openraft waits before it tries an unreachable member again.
@@ -229,6 +214,41 @@ impl Link {
                 )));
             }
         })
+    }
+
+    /// Takes a follower's reply that it lacks an entry. Fails if it has acknowledged that entry.
+    #[expect(
+        clippy::result_large_err,
+        reason = "openraft's error has room for a member"
+    )]
+    fn conflict(
+        &self,
+        term: u64,
+        entry: LogId,
+        hint: Option<ConflictHint<TypeConfig>>,
+    ) -> Result<AppendError<TypeConfig>, RpcError> {
+        let Some(lost) = self.context.peers.lacks(self.id, term, entry) else {
+            return Ok(AppendError::Conflict {
+                log_id: entry,
+                hint,
+            });
+        };
+
+        if lost.new {
+            tracing::error!(
+                peer = self.id,
+                name = self.info.name,
+                acknowledged = lost.acknowledged.index(),
+                lacks = entry.index(),
+                "a member has lost acknowledged log entries: replace it"
+            );
+        }
+        self.report_lost_log(term, lost.acknowledged);
+
+        // openraft must not know: it would send the entries again.
+        Err(unreachable(&io::Error::other(
+            "it has lost acknowledged log entries",
+        )))
     }
 
     /// Tells a member that its log was truncated, so that it stops.

@@ -63,6 +63,8 @@ struct Peer {
     checks: Checks,
     capacity: Option<Capacity>,
     rejections: LogLimit,
+    /// Whether the node at its address has not recognized this member, or had another key.
+    needs_introduction: bool,
 }
 
 /// A follower lacks an entry that it has acknowledged.
@@ -326,6 +328,20 @@ impl Peers {
         if self.update(id, |peer| peer.rejections.is_due()) {
             tracing::warn!(peer = id, name, message, "member refused");
         }
+    }
+
+    /// Notes that the node at the address of a member may not know this one.
+    pub(crate) fn request_introduction(&self, id: u64) {
+        self.update(id, |peer| peer.needs_introduction = true);
+    }
+
+    /// Returns the members that were noted since the last call.
+    pub(crate) fn take_introductions(&self) -> Vec<u64> {
+        let mut peers = self.0.lock();
+        let take = |(id, peer): (&u64, &mut Peer)| {
+            std::mem::take(&mut peer.needs_introduction).then_some(*id)
+        };
+        peers.iter_mut().filter_map(take).collect()
     }
 
     /// Lowers the last index of a purge, so that members can continue after their snapshots.

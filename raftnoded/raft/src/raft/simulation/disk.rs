@@ -47,13 +47,18 @@ impl Disk {
     /// Opens the log.
     pub(super) fn open(self: &Arc<Self>) -> Result<LogStore, Failure> {
         let directory = format!("disk-{}", self.node).into();
-        LogStore::recover(directory, SimulatedDisk::SEGMENT_BYTES, |_, visit| {
-            Ok(Box::new(Observed {
-                log: self.content.open(visit),
-                disk: Arc::clone(self),
-                opened: self.content.crashes(),
-            }))
-        })
+        LogStore::recover(
+            directory,
+            SimulatedDisk::SEGMENT_BYTES,
+            None,
+            |_, visit, _| {
+                Ok(Box::new(Observed {
+                    log: self.content.open(visit),
+                    disk: Arc::clone(self),
+                    opened: self.content.crashes(),
+                }))
+            },
+        )
     }
 
     /// Returns whether a record survives a crash after it was synced.

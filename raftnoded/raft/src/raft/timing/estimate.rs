@@ -17,6 +17,12 @@ use super::{
 /// A member that has not replied for this long no longer counts. Each link is checked much more often.
 const MEMORY: Duration = Duration::from_secs(10);
 
+/// A faster sync changes no timeout much, so it is not measured again.
+const SLOW_SYNC: Duration = Duration::from_millis(50);
+
+/// A slow sync is measured again after this long without another one.
+const SYNC_MEMORY: Duration = Duration::from_secs(3);
+
 /// The last three samples of a duration.
 #[derive(Default)]
 struct Samples {
@@ -88,6 +94,26 @@ impl Estimate {
         self.timeouts.steady = steady.unwrap_or_default();
     }
 
+    /// Returns the shortest of the last round trips to a member, if it has replied lately.
+    pub(super) fn round_trip(&self, member: u64, now: Instant) -> Option<Duration> {
+        let samples = self.round_trips.get(&member)?;
+        let is_recent = samples.ended.is_some_and(|ended| now - ended < MEMORY);
+
+        // A place without a sample has zero.
+        let taken = samples.values.into_iter().filter(|value| !value.is_zero());
+        is_recent.then(|| taken.min().unwrap_or_default())
+    }
+
+    /// Returns whether the disk was slow, and has not been used since. It may have recovered.
+    pub(super) fn doubts_sync(&self, now: Instant) -> bool {
+        let was_slow = self.syncs.median().max(self.syncs.latest()) >= SLOW_SYNC;
+        was_slow
+            && self
+                .syncs
+                .ended
+                .is_some_and(|ended| now - ended >= SYNC_MEMORY)
+    }
+
     pub(super) fn has_replies(&self) -> bool {
         !self.round_trips.is_empty()
     }
@@ -154,6 +180,20 @@ mod tests {
             estimate.timeouts().failover().as_millis()
         });
         assert_eq!(failovers, [2200, 2200, 2200, 6200, 2200]);
+    }
+
+    #[test]
+    fn an_idle_disk_is_measured_again_until_it_is_fast() {
+        let mut estimate = Estimate::default();
+        let mut now = Instant::now();
+        let doubts = [SLOWEST, SLOWEST, Duration::ZERO, Duration::ZERO].map(|time| {
+            estimate.synced(now, now + time);
+            assert!(!estimate.doubts_sync(now + time));
+            now += time + SYNC_MEMORY;
+            estimate.doubts_sync(now)
+        });
+        assert_eq!(doubts, [true, true, true, false]);
+        assert_eq!(estimate.timeouts().allowance(), Duration::ZERO);
     }
 
     #[test]

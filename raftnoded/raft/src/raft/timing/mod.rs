@@ -6,6 +6,7 @@
 //!
 //! Safety never depends on a timeout.
 
+pub(super) mod distance;
 mod estimate;
 pub(super) mod stretch;
 mod timeouts;
@@ -17,6 +18,7 @@ use std::{
 
 use parking_lot::Mutex;
 
+use distance::RoundTrips;
 use estimate::Estimate;
 pub use timeouts::Timeouts;
 
@@ -55,6 +57,18 @@ impl Timing {
     /// Returns whether any member has replied since the start.
     pub(super) fn has_replies(&self) -> bool {
         self.estimate.lock().has_replies()
+    }
+
+    /// Returns the round trips to those of some members that have replied lately.
+    pub(super) fn round_trips(&self, members: impl IntoIterator<Item = u64>) -> RoundTrips {
+        let (estimate, now) = (self.estimate.lock(), Instant::now());
+        let measured = |member| Some((member, estimate.round_trip(member, now)?));
+        members.into_iter().filter_map(measured).collect()
+    }
+
+    /// Returns whether the log should sync, because the estimate of a slow disk may be outdated.
+    pub(super) fn doubts_sync(&self) -> bool {
+        self.estimate.lock().doubts_sync(Instant::now())
     }
 
     /// Notes a reply that has needed no sync, and a number of round trips.

@@ -281,14 +281,23 @@ pub(crate) enum AppendResult {
     /// Like `Matching`, and clients of the follower wait for changes. It needs
     /// [`Feature::AwaitedCommits`](common::protocol::Feature::AwaitedCommits).
     Awaited(Option<WireLogId>),
+    /// Like `Conflict`, with the last entries of the latest terms in the log. They save the leader a search for the last
+    /// common entry. It needs [`Feature::ConflictHints`](common::protocol::Feature::ConflictHints).
+    HintedConflict(WireLogId, Vec<WireLogId>),
 }
 
 impl From<raft::AppendResult<TypeConfig>> for AppendResult {
     fn from(result: raft::AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(matching) => Self::Matching(matching.map(Into::into)),
-            // The protocol has no room for the hint. Without it, the leader searches for the last common entry.
-            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::Conflict { log_id, hint: None }) => Self::Conflict(log_id.into()),
+            Err(AppendError::Conflict {
+                log_id,
+                hint: Some(hint),
+            }) => {
+                let ends = hint.log_ids.into_iter().map(Into::into).collect();
+                Self::HintedConflict(log_id.into(), ends)
+            }
             Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }

@@ -66,6 +66,10 @@ pub enum StopReason {
     },
     /// `raftnoded recover` created its cluster, but these members of the old one are a majority.
     NeedlessRecovery { majority: String },
+    /// `raftnoded recover` created its cluster, but the member `name` runs another recovery that has no less data.
+    SecondRecovery { name: String, address: String },
+    /// It leads, but lacks a member that has joined. So its files are from an earlier time.
+    Outdated { lacks: u64 },
 }
 
 pub(crate) type StopSender = watch::Sender<Option<StopReason>>;

@@ -66,6 +66,13 @@ mod tests {
         let new = apply(ChangeMembers::AddVoterIds([].into()), &joint);
         assert_eq!(new, Membership::new_with_defaults(vec![two], [4]));
 
+        let swap = vec![
+            ChangeMembers::RemoveVoters([3].into()),
+            ChangeMembers::AddVoterIds([4].into()),
+        ];
+        let joint = apply(ChangeMembers::Batch(swap), &old);
+        assert_eq!(*joint.get_joint_config(), [three.clone(), [1, 2, 4].into()]);
+
         let new = apply(ChangeMembers::RemoveNodes([4].into()), &old);
         assert_eq!(new, Membership::new_with_defaults(vec![three], []));
     }

@@ -43,7 +43,10 @@ pub(super) fn replay(
     if applied.is_none() {
         state_machine::initialize(state)?;
     }
-    let log = DamagedLog::read(&DamageFiles(data_dir.to_owned()).current_log(), applied)?;
+    let files = DamageFiles(data_dir.to_owned());
+    let owner = identity.and_then(|own| Some(own.membership.as_ref()?.member_id(own.incarnation)));
+    let seal = owner.and_then(|owner| files.seal(owner).read());
+    let log = DamagedLog::read(&files.current_log(), applied, seal)?;
     if let Some(identity) = identity {
         check_log(&log, identity, report)?;
     }

@@ -16,7 +16,7 @@ use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::process::failure::{DATA, Failure};
 
 /// The highest level of this program.
-pub const SUPPORTED_LEVEL: FeatureLevel = 4;
+pub const SUPPORTED_LEVEL: FeatureLevel = 5;
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Self {

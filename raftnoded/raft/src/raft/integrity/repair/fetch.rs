@@ -21,10 +21,10 @@ use crate::{
         },
         space::memory::MemorySpace,
         storage::{
-            log::damaged::DamagedLog,
+            log::damaged::{DamagedLog, Hole},
             machine::{SnapshotData, files::SnapshotFiles},
         },
-        types::{MemberId, Vote},
+        types::{Entry, MemberId, Vote},
     },
     state_machine::Position,
     tls::Keys,
@@ -175,17 +175,28 @@ impl Fetch<'_> {
         let mut has_gained = true;
         while std::mem::take(&mut has_gained) {
             for hole in log.holes() {
-                let mut connection: Connection<Copies, Copies> =
-                    self.open(donor, Channel::Entries(hole)).await?;
-                let frame = timeout(FRAME_TIMEOUT, connection.next())
-                    .await
-                    .map_err(io::Error::from)?;
-                let copies = frame.ok_or_else(|| Obstacle::passing("it has sent no entries"))??;
-                donor.committed = copies.committed;
-                has_gained |= log.fill(hole, copies.into_entries()?);
+                has_gained |= log.fill(hole, self.entries(donor, hole).await?);
             }
         }
+
+        // One batch is much more than a lost block can hold.
+        if let Some(hole) = log.beyond_end() {
+            log.extend(self.entries(donor, hole).await?);
+        }
         Ok(())
+    }
+
+    /// Fetches the first entries of a hole, if a member has them.
+    async fn entries(&self, donor: &mut Candidate<'_>, hole: Hole) -> Result<Vec<Entry>, Obstacle> {
+        let mut connection: Connection<Copies, Copies> =
+            self.open(donor, Channel::Entries(hole)).await?;
+        let frame = timeout(FRAME_TIMEOUT, connection.next())
+            .await
+            .map_err(io::Error::from)?;
+        let copies = frame.ok_or_else(|| Obstacle::passing("it has sent no entries"))??;
+
+        donor.committed = copies.committed;
+        Ok(copies.into_entries()?)
     }
 
     /// Returns the index that the state of a member must have reached.

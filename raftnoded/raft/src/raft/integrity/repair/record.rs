@@ -55,7 +55,7 @@ impl Repairs {
             Repaired::State => format!("{at}\n"),
             Repaired::File => format!("{at} file\n"),
         });
-        files.replace(FILE, &String::from_iter(lines))
+        files.replace(FILE, String::from_iter(lines))
     }
 
     pub fn count(&self, subject: Repaired) -> usize {

@@ -4,7 +4,7 @@
 //! have refused for good, or if one of them shows that this member may have the only copy of some writes.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
 };
 
@@ -29,6 +29,9 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// How long it waits after all others have refused. If they are damaged too, they must learn that from it.
 const GRACE: Duration = Duration::from_secs(10);
 
+/// How long a member that doubts the end of its log waits for all others. A cluster must also return without one of them.
+const DOUBT: Duration = Duration::from_secs(5);
+
 /// Why a search has ended without a state.
 pub enum Unfetched {
     /// The cluster has no other member.
@@ -51,6 +54,7 @@ pub async fn search(
     // The last answer of each member, and its last refusal.
     let mut obstacles = BTreeMap::<String, Obstacle>::new();
     let mut refusals = BTreeMap::new();
+    let mut have_sent_entries = BTreeSet::new();
     let began = Instant::now();
     let mut hopeful_at = began;
     report("asking the other members");
@@ -82,12 +86,22 @@ pub async fn search(
         if let OwnLog::Damaged(log) = fetch.log {
             for donor in &mut donors {
                 // A member of an earlier release refuses this, but may still send its state.
-                if let Err(Obstacle { reason, .. }) = fetch.fill_holes(log, donor).await {
-                    tracing::debug!(peer = donor.id, reason, "no entries fetched");
+                match fetch.fill_holes(log, donor).await {
+                    Ok(()) => _ = have_sent_entries.insert(donor.id),
+                    Err(Obstacle { reason, .. }) => {
+                        tracing::debug!(peer = donor.id, reason, "no entries fetched");
+                    }
                 }
             }
+
             if log.holes().is_empty() {
-                return Ok(None);
+                let may_learn_more = log.doubts_end() && have_sent_entries.len() < others;
+                if !may_learn_more || began.elapsed() > DOUBT {
+                    return Ok(None);
+                }
+                report("waits for the other members, which may have its last writes");
+                sleep(PAUSE).await;
+                continue;
             }
         }
         for donor in &donors {

@@ -12,7 +12,7 @@ use common::{
 };
 use tokio::net::TcpStream;
 
-use super::{Hello, NodeInfo, Reply, Request};
+use super::{Hello, NodeInfo, Reply, Request, Standing};
 use crate::{
     limits::MAX_PEER_FRAME,
     raft::{timing::Timeouts, types::MemberInfo},
@@ -99,6 +99,19 @@ pub async fn ask(
     call(keys, address, expected, request, timeout)
         .await
         .map(|(_, reply)| reply)
+}
+
+/// Asks a member for its standing. One that is starting has none, nor has one of a release before 0.6.
+pub(crate) async fn describe(
+    keys: Option<&Keys>,
+    address: &str,
+    expected: Expected,
+    timeout: Duration,
+) -> Option<Standing> {
+    match ask(keys, address, expected, Request::Describe, timeout).await {
+        Ok(Reply::Described(standing)) => Some(standing),
+        _ => None,
+    }
 }
 
 /// Continues with a channel's messages after the handshake.

@@ -1,6 +1,6 @@
 //! The first frame of a connection between members, and its reply.
 
-use std::{io, ops::RangeInclusive, time::Duration};
+use std::{collections::BTreeMap, io, ops::RangeInclusive, time::Duration};
 
 use bytes::BytesMut;
 use common::{
@@ -17,12 +17,13 @@ use crate::{
         storage::log::damaged::Hole,
         types::{MemberId, MemberInfo, codec::WireLogId},
     },
-    tls::ca::AuthorityFile,
+    state_machine::Position,
+    tls::{Endorsement, ca::AuthorityFile},
 };
 
 /// The highest version of this protocol. A hello has the lowest version that knows its request, so members
 /// of different releases work together.
-pub const PEER_PROTOCOL: u32 = 9;
+pub const PEER_PROTOCOL: u32 = 10;
 
 /// The versions that this program accepts.
 const VERSIONS: RangeInclusive<u32> = 5..=PEER_PROTOCOL;
@@ -123,6 +124,17 @@ pub enum Request {
     Differs(MemberId),
     /// Like `Check`, and asks for the space of the member.
     Measure { cluster: u128, to: u64 },
+    /// Asks a member for its [`Standing`].
+    Describe,
+    /// Tells a leader that an operator has chosen it for a term.
+    Chosen { cluster: u128, term: u64 },
+    /// Asks a member of a closed cluster to endorse the key of the sender.
+    Endorse(MemberId),
+    /// Proves to a member with an older membership that the sender has joined since.
+    Introduce {
+        from: MemberId,
+        endorsements: Vec<Endorsement>,
+    },
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
@@ -132,6 +144,7 @@ impl Request {
     /// Returns the first protocol version that has this request.
     fn version(&self) -> u32 {
         match self {
+            Self::Describe | Self::Chosen { .. } | Self::Endorse(_) | Self::Introduce { .. } => 10,
             Self::Open {
                 channel: Channel::Entries(_),
                 ..
@@ -219,6 +232,22 @@ pub enum Reply {
         unreachable: Vec<u64>,
         capacity: Capacity,
     },
+    Described(Standing),
+    /// The endorsement of the caller, after those that lead to its signer.
+    Endorsed(Vec<Endorsement>),
+}
+
+/// What others need to know of a member to choose a leader, or a survivor.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// Its last log entry.
+    pub last: Option<Position>,
+    /// Its round trips to the other voters.
+    pub round_trips: BTreeMap<u64, Duration>,
+    /// The last log entry of the survivor, if `raftnoded recover` has created this member and noted that.
+    pub recovered_at: Option<Position>,
+    /// Whether that recovery has no write and no second member yet.
+    pub is_unused: bool,
 }
 
 /// Makes a node a member.

@@ -16,9 +16,11 @@ pub(crate) mod handshake;
 mod messages;
 mod redirect;
 
-pub(crate) use calls::{Expected, Found, ask, call, connect, identify, no_peer_port, open};
+pub(crate) use calls::{
+    Expected, Found, ask, call, connect, describe, identify, no_peer_port, open,
+};
 pub(crate) use comparison::{Answer, Question};
-pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request};
+pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request, Standing};
 pub use handshake::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{
     AppendConnection, ControlConnection, ControlReply, ControlRequest, SnapshotFrame, SnapshotReply,

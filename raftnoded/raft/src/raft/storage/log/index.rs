@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::lineage::Lineage;
+use super::{lineage::Lineage, seal::Seal};
 use crate::{
     raft::types::{
         LogId, MemberId, Vote,
         codec::{self, kind},
-        log_id,
+        log_id, position,
     },
     wal::{RecordPosition, RecordRef},
 };
@@ -64,6 +64,11 @@ impl Index {
             0 => self.purged,
             held => self.id(self.first + held - 1),
         }
+    }
+
+    pub(super) fn seal(&self) -> Option<Seal> {
+        let last = self.last().map(position);
+        self.vote.map(|vote| Seal { vote, last })
     }
 
     pub(super) fn id(&self, index: u64) -> Option<LogId> {

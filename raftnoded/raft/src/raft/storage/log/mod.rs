@@ -10,7 +10,8 @@
 //! - `purge` writes owner, vote, commit index and its own mark again before it releases segments,
 //!   because they may hold the only copies.
 //! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last
-//!   entry. So a [`damaged`] log still tells what its member has promised.
+//!   entry. So a [`damaged`] log still tells what its member has promised. A
+//!   [copy](seal) outside the log does that if its last block is lost.
 //!
 //! The newest entries stay in memory for the state machine and the followers. Older ones are read
 //! from the files on a thread that may block.
@@ -23,19 +24,21 @@ mod lineage;
 pub(crate) mod marks;
 mod raw;
 mod read;
+pub mod seal;
 #[cfg(test)]
 mod tests;
 
 use std::{
+    cell::Cell,
     collections::{BTreeMap, BTreeSet, VecDeque},
-    io,
+    fs, io,
     ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
     time::{Duration, Instant},
 };
 
-use common::types::Latencies;
+use common::types::{Latencies, Problem, ProblemCode};
 use openraft::{
     EntryPayload, LogState, OptionalSend,
     storage::{IOFlushed, RaftLogStorage},
@@ -63,6 +66,7 @@ use index::{Index, record};
 pub use raw::RawEntry;
 use read::Reader;
 pub use read::{Content, EntryInfo};
+use seal::{Seal, SealFile, Sealer};
 
 /// Bytes of new entries kept in memory.
 const CACHE_BYTES: usize = 8 << 20;
@@ -88,6 +92,7 @@ struct Shared {
     segment_bytes: u64,
     state: Mutex<State>,
     timing: OnceLock<Arc<Timing>>,
+    sealer: OnceLock<Sealer>,
     /// Whether a read has met damage since the files were last found sound.
     is_damaged: watch::Sender<bool>,
 }
@@ -105,33 +110,88 @@ impl LogStore {
         options: Options,
         on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
     ) -> Result<Self, Failure> {
+        Self::open_reaching(directory, options, on_failure, None)
+    }
+
+    /// Opens the log of a running member, and keeps a copy of its latest seal in `file`. A log that ends before that copy
+    /// is damaged.
+    pub fn open_sealed(
+        directory: PathBuf,
+        options: Options,
+        on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
+        file: SealFile,
+    ) -> Result<Self, Failure> {
+        // Without syncs, nothing proves anything. And a log that is gone needs an operator, not a repair.
+        let is_gone = match fs::read_dir(&directory) {
+            Ok(mut files) => files.next().is_none(),
+            Err(error) => error.kind() == io::ErrorKind::NotFound,
+        };
+        if is_gone || !options.fsync {
+            file.remove().map_err(Failure::io("remove", &file.path))?;
+        }
+
+        let log = Self::open_reaching(directory, options, on_failure, file.read())?;
+
+        if options.fsync {
+            let sealer = Sealer::start(file).map_err(Failure::log)?;
+            if let Some(seal) = log.state().index.seal() {
+                sealer.note(seal);
+            }
+            let _ = log.shared.sealer.set(sealer);
+        }
+        Ok(log)
+    }
+
+    fn open_reaching(
+        directory: PathBuf,
+        options: Options,
+        on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
+        seal: Option<Seal>,
+    ) -> Result<Self, Failure> {
         let segment_bytes = u64::from(options.segment_bytes);
-        Self::recover(directory, segment_bytes, |directory, visit| {
-            let wal = Wal::open(directory, options, on_failure, visit)?;
-            Ok(Box::new(wal))
-        })
+        Self::recover(
+            directory,
+            segment_bytes,
+            seal,
+            |directory, visit, is_whole| {
+                let wal = Wal::open_checked(directory, options, on_failure, visit, is_whole)?;
+                Ok(Box::new(wal))
+            },
+        )
         // Opening is a sync, too.
         .inspect(Self::seal)
     }
 
-    /// Builds the log from the records that a journal visits when it is opened.
+    /// Builds the log from the records that a journal visits when it is opened. The last argument of `open` tells whether
+    /// they have reached the `seal`.
     pub(crate) fn recover(
         directory: PathBuf,
         segment_bytes: u64,
-        open: impl FnOnce(&Path, &mut Visit<'_>) -> Result<Box<dyn Journal>, OpenError>,
+        seal: Option<Seal>,
+        open: impl FnOnce(
+            &Path,
+            &mut Visit<'_>,
+            &dyn Fn() -> bool,
+        ) -> Result<Box<dyn Journal>, OpenError>,
     ) -> Result<Self, Failure> {
         let mut index = Index::default();
         let mut fault = String::new();
-        let opened = open(
-            &directory,
-            &mut |position, found| match index.replay(position, &found) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(reason) => {
-                    fault = reason;
-                    ControlFlow::Break(())
-                }
-            },
-        );
+        let unreached = Cell::new(seal);
+        let mut visit = |place, found: RecordRef<'_>| {
+            if let Err(reason) = index.replay(place, &found) {
+                fault = reason;
+                return ControlFlow::Break(());
+            }
+
+            let is_reached =
+                |seal: Seal| seal.is_reached_by(index.vote, index.last().map(position));
+            if unreached.get().is_some_and(is_reached) {
+                unreached.set(None);
+            }
+            ControlFlow::Continue(())
+        };
+
+        let opened = open(&directory, &mut visit, &|| unreached.get().is_none());
         let journal = opened.map_err(|error| match error {
             OpenError::Unwanted { path, offset } => {
                 let path = path.display();
@@ -151,6 +211,7 @@ impl LogStore {
                 journal,
                 segment_bytes,
                 timing: OnceLock::new(),
+                sealer: OnceLock::new(),
                 is_damaged: watch::Sender::default(),
                 state: Mutex::new(State {
                     index,
@@ -166,8 +227,13 @@ impl LogStore {
         let _ = self.shared.timing.set(timing);
     }
 
-    /// Returns a callback for the next sync that also seals it, and reports its time.
-    fn after_sync(&self, done: impl FnOnce(io::Result<()>) + Send + 'static) -> Done {
+    /// Returns a callback for the next sync that also seals it, and reports its time. `promised` is what that sync makes
+    /// durable, if it has a vote or entries.
+    fn after_sync(
+        &self,
+        promised: Option<Seal>,
+        done: impl FnOnce(io::Result<()>) + Send + 'static,
+    ) -> Done {
         let timing = self.shared.timing.get().cloned();
         let queued = Instant::now();
         let shared = Arc::downgrade(&self.shared);
@@ -178,6 +244,9 @@ impl LogStore {
             if result.is_ok()
                 && let Some(shared) = shared.upgrade()
             {
+                if let Some((sealer, seal)) = shared.sealer.get().zip(promised) {
+                    sealer.note(seal);
+                }
                 Self { shared }.seal();
             }
             done(result);
@@ -202,6 +271,28 @@ impl LogStore {
         }
     }
 
+    /// Syncs a seal, to measure the disk. Does nothing while another sync is in progress.
+    pub(crate) fn probe_sync(&self) {
+        if self.waiting().is_zero() {
+            self.seal();
+            let _ = self
+                .shared
+                .journal
+                .append(&[], Some(self.after_sync(None, drop)));
+        }
+    }
+
+    /// Reports that the copy of the seal cannot be written.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let failure = self.shared.sealer.get()?.failure()?;
+        Some(Problem::new(ProblemCode::FileDamaged, failure))
+    }
+
+    /// Returns the last entry, even if it is purged.
+    pub(crate) fn last(&self) -> Option<state_machine::Position> {
+        self.state().index.last().map(position)
+    }
+
     /// Returns the flag that each read sets when it meets damage.
     ///
     /// Nothing clears it. A failed read may stop consensus a moment later, and the member must then repair itself, even
@@ -217,7 +308,11 @@ impl LogStore {
     /// Writes what is queued, and closes the files.
     pub fn close(&self) -> io::Result<()> {
         self.seal();
-        self.shared.journal.close()
+        let closed = self.shared.journal.close();
+        if let Some(sealer) = self.shared.sealer.get() {
+            sealer.close();
+        }
+        closed
     }
 
     /// Returns the bytes of log from an index on, approximately. A restart replays them.
@@ -456,7 +551,7 @@ impl LogStore {
         let appended = self
             .shared
             .journal
-            .append(&records, Some(self.after_sync(drop)));
+            .append(&records, Some(self.after_sync(None, drop)));
         // They may be in two segments. Both must stay.
         if let Some(first) = appended.map_err(io::Error::other)?.first() {
             let needed = state.index.oldest_needed(first.segment());
@@ -476,8 +571,17 @@ impl LogStore {
         &self,
         records: &[RecordRef<'_>],
     ) -> io::Result<impl Future<Output = io::Result<()>> + Send + use<>> {
+        self.append_promising(records, None)
+    }
+
+    /// The same for records after which the member has `promised` more.
+    fn append_promising(
+        &self,
+        records: &[RecordRef<'_>],
+        promised: Option<Seal>,
+    ) -> io::Result<impl Future<Output = io::Result<()>> + Send + use<>> {
         let (synced, wait) = tokio::sync::oneshot::channel();
-        let done = self.after_sync(move |result| {
+        let done = self.after_sync(promised, move |result| {
             let _ = synced.send(result);
         });
         let appended = self.shared.journal.append(records, Some(done));
@@ -530,7 +634,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 self.append_unsynced(&records)?;
                 None
             } else {
-                Some(self.append_synced(&records)?)
+                let last = state.index.last().map(position);
+                Some(self.append_promising(&records, Some(Seal { vote: *vote, last }))?)
             };
             state.index.vote = Some(*vote);
             synced
@@ -576,7 +681,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 ..mark(*kind, entry.log_id)
             })
             .collect();
-        let done = self.after_sync(move |result| callback.io_completed(result));
+        let promised = self.vote().zip(entries.last()).map(|(vote, entry)| Seal {
+            vote,
+            last: Some(position(entry.log_id)),
+        });
+        let done = self.after_sync(promised, move |result| callback.io_completed(result));
         #[cfg(feature = "failpoints")]
         let done: Done = if failpoint::is_on(Switch::EarlyAck) {
             done(Ok(()));

@@ -145,7 +145,7 @@ impl SnapshotFiles {
 
     /// Stores the revision of a complete erasure.
     pub fn set_erased(&self, cluster_id: u128, revision: u64) -> io::Result<()> {
-        self.replace(ERASED, &format!("{cluster_id:032x} {revision}\n"))
+        self.replace(ERASED, format!("{cluster_id:032x} {revision}\n"))
     }
 
     /// Returns the members that are known to differ.
@@ -161,7 +161,7 @@ impl SnapshotFiles {
     /// Stores the members that are known to differ.
     pub(crate) fn set_differing(&self, cluster_id: u128, ids: &BTreeSet<u64>) -> io::Result<()> {
         let lines = ids.iter().map(|id| verdict(cluster_id, *id) + "\n");
-        self.replace(DIFFERING, &String::from_iter(lines))
+        self.replace(DIFFERING, String::from_iter(lines))
     }
 
     /// Returns the text of a small file. It is empty if the file cannot be read.
@@ -169,10 +169,15 @@ impl SnapshotFiles {
         fs::read_to_string(self.directory.join(name)).unwrap_or_default()
     }
 
+    /// The same for a file that is no text.
+    pub(crate) fn read_bytes(&self, name: &str) -> Vec<u8> {
+        fs::read(self.directory.join(name)).unwrap_or_default()
+    }
+
     /// Replaces a small file, atomically and durably.
-    pub(crate) fn replace(&self, name: &str, text: &str) -> io::Result<()> {
+    pub(crate) fn replace(&self, name: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
         let mut file = self.incoming()?;
-        file.write_all(text.as_bytes())?;
+        file.write_all(content.as_ref())?;
         file.finish()?.persist(self.directory.join(name))?;
         File::open(&self.directory)?.sync_all()
     }

@@ -4,6 +4,9 @@
 //! A lost one needs no repair if the state covers it. Otherwise it is a [`Hole`], which another member must fill. Then
 //! the log is rewritten with all that its member has acknowledged.
 //!
+//! If the last block is lost, only the [copy of the seal](super::seal) tells where the log has ended. That copy lags a
+//! little. So the log also takes the entries that other members have just after that end.
+//!
 //! # Invariants
 //!
 //! - The damaged files never change.
@@ -20,7 +23,7 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use parking_lot::Mutex;
 
-use super::{LogStore, marks::Mark};
+use super::{LogStore, marks::Mark, seal::Seal};
 use crate::{
     limits::BATCH_BYTES,
     raft::types::{
@@ -40,6 +43,8 @@ const MAX_FETCHED_BYTES: usize = 128 << 20;
 /// The readable part of a log, and the entries that other members have added.
 pub struct DamagedLog {
     files: Salvage,
+    /// Whether only the copy of the seal has told where the log ends.
+    doubts_end: bool,
     state: Mutex<State>,
 }
 
@@ -53,11 +58,27 @@ struct State {
 }
 
 impl DamagedLog {
-    /// Reads a log whose member has a sound state up to `applied`. Blocks.
-    pub fn read(directory: &Path, applied: Option<Position>) -> Result<Self, OpenError> {
+    /// Reads a log whose member has a sound state up to `applied`, and a copy of its `seal`. Blocks.
+    pub fn read(
+        directory: &Path,
+        applied: Option<Position>,
+        seal: Option<Seal>,
+    ) -> Result<Self, OpenError> {
         let files = Salvage::open(directory)?;
         let mut outline = Outline::default();
-        files.scan(&mut |found| outline.add(found))?;
+        let mut unreached = seal;
+        files.scan(&mut |found| {
+            outline.add(found);
+            unreached.take_if(|seal| seal.is_reached_by(outline.vote(), outline.last()));
+        })?;
+
+        // The copy may be old, for example after a rollback of the release. So it only extends a log that would pass
+        // for complete, and does not vouch for a gap of unknown size.
+        let lost_end = unreached.filter(|_| outline.seems_whole());
+        if let Some(seal) = lost_end {
+            outline.add_lost_end(seal);
+        }
+
         let base = applied.max(outline.purged());
         bug!(
             TruncatedDamage,
@@ -70,7 +91,11 @@ impl DamagedLog {
             base,
             ..State::default()
         });
-        Ok(Self { files, state })
+        Ok(Self {
+            files,
+            doubts_end: lost_end.is_some(),
+            state,
+        })
     }
 
     /// Returns the member that the log belongs to, unless that is lost.
@@ -86,6 +111,40 @@ impl DamagedLog {
     /// Returns whether the id of the last entry is certain.
     pub fn knows_end(&self) -> bool {
         self.state.lock().outline.knows_end()
+    }
+
+    /// Returns whether the log may have had a few more entries than it knows of.
+    pub fn doubts_end(&self) -> bool {
+        self.doubts_end
+    }
+
+    /// Returns the entries after such an end, unless the state is ahead of it.
+    pub(crate) fn beyond_end(&self) -> Option<Hole> {
+        let state = self.state.lock();
+        let last = state.outline.last();
+        let anchor = last.filter(|_| self.doubts_end && last >= state.base)?;
+        Some(Hole {
+            first: anchor.index + 1,
+            last: u64::MAX - 1,
+            anchor,
+        })
+    }
+
+    /// Appends entries from a log that has the last entry of this one, as if their leader had sent them.
+    pub(crate) fn extend(&self, entries: Vec<Entry>) {
+        for entry in entries {
+            let Some(hole) = self.beyond_end() else {
+                return;
+            };
+            let vote = self.state.lock().outline.vote();
+
+            // A member has no entries of a later term than its vote.
+            let at = position(entry.log_id);
+            let is_known_term = vote.is_some_and(|vote| at.term <= vote.leader_id.term);
+            if at.index != hole.first || !is_known_term || !self.fill(hole, vec![entry]) {
+                return;
+            }
+        }
     }
 
     /// Returns the last entry that the log need not have.

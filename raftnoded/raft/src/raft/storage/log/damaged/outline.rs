@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     raft::{
-        storage::log::index::record,
+        storage::log::{index::record, seal::Seal},
         types::{
             MemberId, Vote,
             codec::{self, kind},
@@ -101,6 +101,21 @@ impl Outline {
             }
             _ => self.add_gap(),
         }
+    }
+
+    /// Returns whether the log seems to have ended in order: no gap leaves its vote or its end open.
+    pub(super) fn seems_whole(&self) -> bool {
+        let is_empty = self.last().is_none();
+        self.knows_end() && (self.vote.is_some() || is_empty)
+    }
+
+    /// Notes that unreadable records follow, which have led to a seal.
+    pub(super) fn add_lost_end(&mut self, seal: Seal) {
+        if let Some(last) = seal.last.filter(|last| self.last() < Some(*last)) {
+            self.add_gap();
+            self.end_at(last);
+        }
+        self.vote = Some(seal.vote);
     }
 
     fn add_gap(&mut self) {

@@ -5,7 +5,11 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    raft::types::{Payload, Proposal, Vote},
+    process::failure::Failure,
+    raft::{
+        storage::log::seal::SealFile,
+        types::{Payload, Proposal, Vote},
+    },
     wal::Options,
 };
 
@@ -87,7 +91,7 @@ impl Sample {
     }
 
     fn read(&self, applied: Option<Position>) -> DamagedLog {
-        DamagedLog::read(self.directory.path(), applied).unwrap()
+        DamagedLog::read(self.directory.path(), applied, None).unwrap()
     }
 
     /// Fills the holes, and checks that the result is the original log.
@@ -174,4 +178,110 @@ async fn an_entry_is_dropped_only_if_the_state_covers_or_contradicts_it() {
         rewritten(sample.read(Some(at(6, 27)))).await,
         (vote, Vec::new())
     );
+}
+
+/// A log with the copy of its seal.
+struct Sealed(TempDir);
+
+impl Sealed {
+    /// Writes the entries 0 to 11 of term 1, and returns them.
+    async fn new() -> (Self, Vec<Entry>) {
+        let sealed = Self(TempDir::new().unwrap());
+        let mut log = sealed.open().unwrap();
+        follow(&mut log, 1, 0..12).await;
+        let entries = log.read(0, 12, usize::MAX).await.unwrap();
+        log.close().unwrap();
+        (sealed, entries)
+    }
+
+    fn wal(&self) -> PathBuf {
+        self.0.path().join("wal")
+    }
+
+    fn file(&self) -> SealFile {
+        let owner = MemberId {
+            cluster: u128::MAX,
+            node: u64::MAX,
+            incarnation: u64::MAX,
+        };
+        let path = self.0.path().join("seal");
+        SealFile { path, owner }
+    }
+
+    fn open(&self) -> Result<LogStore, Failure> {
+        let options = Options {
+            segment_bytes: 64 << 10,
+            fsync: true,
+        };
+        LogStore::open_sealed(self.wal(), options, Box::new(|_| {}), self.file())
+    }
+
+    /// Overwrites the log from the block that has a text.
+    fn lose_from(&self, text: &str) {
+        let path = self.wal().join("segment-0000000001.wal");
+        let mut bytes = fs::read(&path).unwrap();
+        let mut windows = bytes.windows(text.len());
+        let offset = windows.position(|found| found == text.as_bytes()).unwrap();
+        bytes[offset / 4096 * 4096..].fill(0xaa);
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_lost_end_is_damage_and_takes_the_entries_that_follow() {
+    for lost in ["<1:0>", "<1:11>"] {
+        let (sealed, mut entries) = Sealed::new().await;
+        sealed.lose_from(lost);
+        for _ in 0..2 {
+            assert!(sealed.open().is_err_and(|failure| failure.is_damage));
+        }
+
+        let log = DamagedLog::read(&sealed.wal(), None, sealed.file().read()).unwrap();
+        let [hole] = log.holes()[..] else {
+            panic!("{:?}", log.holes());
+        };
+        assert_eq!(hole.anchor, at(1, 11));
+        log.fill(hole, entries.clone());
+
+        // The member may have acknowledged the first of these, but not that of a later term.
+        let blank = |(term, index)| Entry {
+            log_id: log_id(term, index),
+            payload: Payload::Blank,
+        };
+        log.extend([(1, 12), (2, 13)].map(blank).into());
+        entries.push(blank((1, 12)));
+        assert!(rewritten(log).await == (Some(Vote::new_committed(1, 1)), entries));
+    }
+}
+
+#[tokio::test]
+async fn an_outdated_copy_of_the_seal_is_no_damage() {
+    // An earlier release truncates the log in the same term, and then follows another leader.
+    let (sealed, _) = Sealed::new().await;
+    for (term, indexes) in [(1, 5..6), (2, 3..4)] {
+        let outdated = fs::read(sealed.file().path).unwrap();
+        let mut log = open(&sealed.wal());
+        follow(&mut log, term, indexes).await;
+        log.close().unwrap();
+
+        sealed.open().unwrap().close().unwrap();
+        fs::write(sealed.file().path, outdated).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_or_foreign_copy_of_the_seal_is_ignored() {
+    let (sealed, _) = Sealed::new().await;
+    let mut file = sealed.file();
+    assert_eq!(file.read().unwrap().last, Some(at(1, 11)));
+    file.owner.incarnation = 1;
+    assert_eq!(file.read(), None);
+
+    let sound = fs::read(&file.path).unwrap();
+    for offset in 0..sound.len() {
+        let mut bytes = sound.clone();
+        bytes[offset] ^= 1;
+        fs::write(&file.path, bytes).unwrap();
+        assert_eq!(sealed.file().read(), None, "{offset}");
+    }
 }

@@ -1,0 +1,255 @@
+//! Watches for a second cluster, so that none is silent.
+//!
+//! A member [looks](crate::raft::peer::neighbourhood) at the addresses where clients may expect its cluster:
+//!
+//! - those of its members that answer wrongly,
+//! - those in its settings, while it is the only member,
+//! - those of the cluster that it was recovered from.
+//!
+//! It also notices the members of another cluster that keep calling it. A finding raises an alarm, because both
+//! clusters may have data. Only a recovery without writes stops, and only for a cluster with no less data.
+
+use std::{
+    collections::BTreeSet,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use common::types::{Problem, ProblemCode};
+use parking_lot::Mutex;
+
+use super::{predecessor::Predecessor, recurring::Recurring};
+use crate::{
+    raft::{
+        core::consensus::Consensus,
+        peer::neighbourhood::{Neighbourhood, Relative, Viewpoint},
+        timing::Timeouts,
+        types::{MemberId, errors::StopReason},
+    },
+    state_machine::Position,
+};
+
+/// The pause between two looks.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The pause between two looks for the old cluster, once the recovered one has grown and found nothing.
+const LATER_EVERY: Duration = Duration::from_secs(60);
+
+/// The remedy if both clusters have the data from before a recovery.
+const KEEP_ONE: &str =
+    "stop the clients, export what you need from one cluster, and stop its members";
+
+/// Looks for other clusters.
+pub(crate) struct Neighbours {
+    consensus: Arc<Consensus>,
+    predecessor: Arc<Predecessor>,
+    /// The result of the last look.
+    found: Mutex<Option<Problem>>,
+    /// The members of other clusters that expect one of theirs here.
+    callers: Mutex<Recurring<MemberId>>,
+}
+
+impl Neighbours {
+    pub(crate) fn new(consensus: &Arc<Consensus>, predecessor: &Arc<Predecessor>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            predecessor: Arc::clone(predecessor),
+            found: Mutex::default(),
+            callers: Mutex::new(Recurring::new()),
+        })
+    }
+
+    /// Looks once before the member serves, if the result could stop it.
+    pub(crate) async fn check_before_start(&self) {
+        if self.predecessor.is_unused() {
+            let timeout = Timeouts::first_call(self.consensus.settings().election_timeout);
+            self.check(true, timeout).await;
+        }
+    }
+
+    /// Looks regularly, until consensus stops.
+    pub(crate) async fn watch(self: Arc<Self>) {
+        let mut asked_old = Instant::now();
+        while self.consensus.is_running() {
+            tokio::time::sleep(LOOK_EVERY).await;
+
+            let is_urgent = self.is_alone() || self.found.lock().is_some();
+            let asks_old = is_urgent || asked_old.elapsed() >= LATER_EVERY;
+            self.check(asks_old, Timeouts::CALL).await;
+            if asks_old {
+                asked_old = Instant::now();
+            }
+        }
+    }
+
+    /// Returns whether the cluster has never had another member. One that has just joined knows no member at all.
+    fn is_alone(&self) -> bool {
+        self.consensus.node_id() == 1 && self.consensus.highest_id() == 1
+    }
+
+    /// Returns the addresses at which no other cluster belongs.
+    fn own_addresses(&self) -> BTreeSet<String> {
+        let mut members = self.consensus.effective_members();
+        members.retain(|id, _| {
+            let checks = self.consensus.peers().checks(*id);
+            checks.failures > 0 && !checks.is_down
+        });
+        let mut addresses =
+            BTreeSet::from_iter(members.into_values().map(|info| info.peer_address));
+
+        // Once the cluster has grown, its operator may give these addresses to anything else.
+        if self.is_alone() {
+            addresses.extend(self.consensus.settings().hints.iter().cloned());
+            addresses.extend(self.predecessor.addresses().iter().cloned());
+        }
+        addresses.remove(&self.consensus.settings().peer_address);
+        addresses
+    }
+
+    async fn check(&self, asks_old: bool, timeout: Duration) {
+        // Look.
+        let own_addresses = self.own_addresses();
+        let mut addresses = own_addresses.clone();
+        if asks_old {
+            addresses.extend(self.predecessor.addresses().iter().cloned());
+        }
+        let cluster = self.consensus.id().cluster;
+        let viewpoint = Viewpoint {
+            keys: self.consensus.keys(),
+            own: Some(cluster),
+            old: self.predecessor.cluster(),
+        };
+        let mut found = viewpoint.look(&Vec::from_iter(addresses), timeout).await;
+        found
+            .strangers
+            .retain(|stranger| own_addresses.contains(&stranger.address));
+
+        // Act.
+        let recovered_at = self.predecessor.recovered_at();
+        if self.predecessor.is_unused()
+            && let Some(reason) = reason_to_give_way(cluster, recovered_at, &found)
+        {
+            return self.consensus.request_stop(reason);
+        }
+        *self.found.lock() = alarm(recovered_at, &found);
+        if let Some(majority) = found.old_majority {
+            self.predecessor.drop_claim(majority).await;
+        }
+    }
+
+    /// Notes a member of another cluster that expects one of its own here.
+    pub(crate) fn note_caller(&self, caller: MemberId) {
+        // The survivors of the old cluster keep calling until they give way.
+        if Some(caller.cluster) != self.predecessor.cluster() {
+            self.callers.lock().note(caller, Instant::now());
+        }
+    }
+
+    /// Reports that clients may find two clusters.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        self.found.lock().clone().or_else(|| {
+            let MemberId { cluster, node, .. } = self.callers.lock().get(Instant::now())?;
+            let message = format!(
+                "member {node} of cluster {cluster:032x} expects a member of that cluster here, and may have data \
+                 that this one lacks"
+            );
+            Some(Problem::new(ProblemCode::SecondCluster, message))
+        })
+    }
+}
+
+/// Returns why a recovered cluster without writes must stop. Its survivor had the log up to `recovered_at`.
+fn reason_to_give_way(
+    cluster: u128,
+    recovered_at: Option<Position>,
+    found: &Neighbourhood,
+) -> Option<StopReason> {
+    if let Some(majority) = found.old_majority.clone() {
+        return Some(StopReason::NeedlessRecovery { majority });
+    }
+
+    // Two recoveries with equal data and no writes see each other, so their ids decide which one stays.
+    let own_rank = (recovered_at?, false, cluster);
+    let is_better = |other: &&Relative| {
+        let standing = &other.standing;
+        let rank = |at| (at, !standing.is_unused, other.cluster);
+        standing.recovered_at.is_some_and(|at| rank(at) > own_rank)
+    };
+    let better = found.successors.iter().find(is_better)?;
+    Some(StopReason::SecondRecovery {
+        name: better.name.clone(),
+        address: better.address.clone(),
+    })
+}
+
+/// Returns the alarm for another cluster that may accept writes. A minority of the old cluster accepts none.
+fn alarm(recovered_at: Option<Position>, found: &Neighbourhood) -> Option<Problem> {
+    let problem = |what: String| {
+        let message = format!("{what}: clients may write to both");
+        Problem::new(ProblemCode::SecondCluster, message)
+    };
+
+    if let Some(majority) = &found.old_majority {
+        let what = format!("{majority} still run the cluster from before the recovery");
+        return Some(problem(what).with_remedy(KEEP_ONE));
+    }
+
+    if let Some(other @ Relative { name, address, .. }) = found.successors.first() {
+        let comparison = match recovered_at.zip(other.standing.recovered_at) {
+            Some((own, theirs)) if theirs > own => ", from a survivor with more data",
+            Some((own, theirs)) if theirs < own => ", from a survivor with less data",
+            _ => "",
+        };
+        let what = format!(
+            "{name} at {address} also continues the cluster from before the recovery{comparison}"
+        );
+        return Some(problem(what).with_remedy(KEEP_ONE));
+    }
+
+    let stranger = found.strangers.first()?;
+    Some(problem(stranger.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::peer::protocol::Standing;
+
+    fn at(index: u64) -> Option<Position> {
+        Some(Position { term: 1, index })
+    }
+
+    fn beside(cluster: u128, recovered_at: Option<Position>, is_unused: bool) -> Neighbourhood {
+        let successor = Relative {
+            name: "n2".to_owned(),
+            address: "h:1".to_owned(),
+            cluster,
+            standing: Standing {
+                recovered_at,
+                is_unused,
+                ..Standing::default()
+            },
+        };
+        Neighbourhood {
+            successors: vec![successor],
+            ..Neighbourhood::default()
+        }
+    }
+
+    #[test]
+    fn a_recovery_never_gives_way_to_one_with_less_data() {
+        for (other, gives_way) in [
+            (beside(4, at(11), true), true),
+            (beside(4, at(10), false), true),
+            (beside(6, at(10), true), true),
+            (beside(4, at(10), true), false),
+            (beside(6, at(9), false), false),
+            (beside(6, None, false), false),
+        ] {
+            let reason = reason_to_give_way(5, at(10), &other);
+            assert_eq!(reason.is_some(), gives_way, "{other:?}");
+            assert_eq!(reason_to_give_way(5, None, &other), None);
+            assert!(alarm(at(10), &other).is_some(), "{other:?}");
+        }
+    }
+}

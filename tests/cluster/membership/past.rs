@@ -1,0 +1,195 @@
+//! Members that have missed changes of the membership, or return from the time before them. The time is simulated.
+
+use std::{fs, time::Duration};
+
+use common::types::{ProblemCode, Role};
+use tokio::time::sleep;
+
+use super::{members, operator, put, remove, wait_for_members};
+use crate::harness::{
+    cluster::{Access, Cluster, copy_directory, wait_for},
+    simulation::{self, change_link},
+};
+
+/// Starts a node that joins through a member, and returns its index.
+fn join(cluster: &mut Cluster, through: usize) -> usize {
+    let peer = cluster.members()[through].peer().to_owned();
+    let index = cluster.add(&["--join", &peer]);
+    cluster.member(index).start();
+    index
+}
+
+/// Puts a copy back in the place of a data directory.
+fn put_back(cluster: &Cluster, image: &str, index: usize) {
+    let data = cluster.members()[index].data();
+    fs::remove_dir_all(data).expect("data directory");
+    copy_directory(&cluster.directory().join(image), data);
+}
+
+#[test]
+fn a_member_follows_a_leader_whose_sponsors_it_has_never_known() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(3, &[]).await;
+        cluster.settled().await;
+        cluster.member(2).kill();
+
+        // n4 and n5 take the places of n1 and n2. Then n6 takes that of n4.
+        for (through, gone, voters) in [
+            (0, 0, ["n1", "n2", "n3", "n4"]),
+            (1, 1, ["n2", "n3", "n4", "n5"]),
+            (3, 3, ["n3", "n4", "n5", "n6"]),
+        ] {
+            join(&mut cluster, through);
+            wait_for_members(&cluster, &voters, &[]).await;
+            let removal = remove(gone as u64 + 1);
+            let operator = operator(&cluster).await;
+            operator.remove_member(removal).await.expect("removal");
+            cluster.member(gone).exited().await;
+        }
+        put(&operator(&cluster).await, "default", "before").await;
+
+        cluster.member(4).kill();
+        cluster.member(5).kill();
+        cluster.member(5).start();
+        cluster.member(2).start();
+        put(&operator(&cluster).await, "default", "after").await;
+        cluster.assert_replicas_equal("default").await;
+    });
+}
+
+fn an_old_image_stops(access: Access) {
+    simulation::run(async || {
+        let mut cluster = access.start(1, &[]).await;
+        put(&cluster.client().await, "default", "first").await;
+        cluster.members()[0].copy_data(&cluster.directory().join("image"));
+        for _ in 0..2 {
+            join(&mut cluster, 0);
+        }
+        wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
+        cluster.settled().await;
+        cluster.member(0).kill();
+        put(&operator(&cluster).await, "default", "later").await;
+
+        // It leads by itself before the others reach it.
+        put_back(&cluster, "image", 0);
+        let set_cut = |cluster: &Cluster, is_cut| {
+            for other in &cluster.members()[1..] {
+                change_link(other, &cluster.members()[0], |link| link.is_cut = is_cut);
+            }
+        };
+        set_cut(&cluster, true);
+        cluster.member(0).start();
+        wait_for("the old image leads", async || {
+            (cluster.status(0).await?.role == Role::Leader).then_some(())
+        })
+        .await;
+        set_cut(&cluster, false);
+
+        assert_eq!(cluster.member(0).exited().await.code(), Some(3));
+        let stderr = cluster.members()[0].stderr();
+        assert!(stderr.contains("is from an earlier time"), "{stderr}");
+        assert_eq!(cluster.member(0).refused().await.0, Some(3));
+        put(&operator(&cluster).await, "default", "last").await;
+    });
+}
+
+#[test]
+fn an_old_image_of_an_open_cluster_stops() {
+    an_old_image_stops(Access::Open);
+}
+
+#[test]
+fn an_old_image_of_a_closed_cluster_stops() {
+    an_old_image_stops(Access::Closed);
+}
+
+#[test]
+fn a_caller_without_proof_raises_an_alarm_and_stops_nobody() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(1, &[]).await;
+        cluster.members()[0].copy_data(&cluster.directory().join("image"));
+        join(&mut cluster, 0);
+        wait_for_members(&cluster, &["n1", "n2"], &[]).await;
+        cluster.settled().await;
+
+        cluster.kill_all();
+        put_back(&cluster, "image", 0);
+        let endorsements = cluster.members()[1].data().join("snapshot/endorsements");
+        fs::remove_file(endorsements).expect("endorsements");
+        cluster.start_all();
+
+        cluster
+            .await_problem(0, ProblemCode::UnknownMember, true)
+            .await;
+        assert!(!cluster.member(0).has_exited());
+    });
+}
+
+#[test]
+fn emptied_founders_do_not_form_a_second_cluster_in_silence() {
+    simulation::run(async || {
+        let mut cluster = Access::Open.start(3, &[]).await;
+        let last = join(&mut cluster, 0);
+        wait_for_members(&cluster, &["n1", "n2", "n3", "n4"], &[]).await;
+        cluster.settled().await;
+
+        for founder in 0..3 {
+            cluster.member(founder).kill();
+            cluster.member(founder).wipe();
+        }
+        cluster.start_all();
+        for index in [0, last] {
+            cluster
+                .await_problem(index, ProblemCode::SecondCluster, true)
+                .await;
+        }
+
+        cluster.member(last).kill();
+        cluster
+            .await_problem(0, ProblemCode::SecondCluster, false)
+            .await;
+    });
+}
+
+#[test]
+fn a_replacement_that_fails_before_it_votes_can_be_repeated() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(3, &[]).await;
+        let space = cluster.client().await.namespace("default");
+        for number in 0..5 {
+            let large = space.put(number.to_string(), vec![1; 1_000_000]);
+            large.await.expect("put");
+        }
+        let set_rate = |cluster: &Cluster, rate| {
+            for other in &cluster.members()[..2] {
+                change_link(other, &cluster.members()[2], |link| link.rate = rate);
+            }
+        };
+
+        cluster.member(2).kill();
+        cluster.allow_rejoin(2);
+        set_rate(&cluster, Some(100_000));
+        for id in [4, 5] {
+            cluster.member(2).wipe();
+            cluster.member(2).start();
+            wait_for("the node is admitted", async || {
+                let status = cluster.status(2).await?;
+                // It can name the others before it has their log.
+                (status.id == id && status.members.len() >= 3).then_some(())
+            })
+            .await;
+            sleep(Duration::from_secs(1)).await;
+            cluster.member(2).kill();
+        }
+
+        set_rate(&cluster, None);
+        cluster.member(2).wipe();
+        cluster.member(2).start();
+        wait_for("the third attempt votes", async || {
+            let all = members(&cluster).await?;
+            let found = all.iter().map(|member| (member.id, member.voter));
+            found.eq([(1, true), (2, true), (6, true)]).then_some(())
+        })
+        .await;
+    });
+}
