@@ -39,6 +39,20 @@ pub async fn problems(
         .reasons())
 }
 
+/// Returns whether `raftctl health --wait` would succeed now.
+///
+/// # Errors
+/// No member responds.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub async fn is_settled(
+    client: &common::Client,
+    endpoints: &[String],
+) -> Result<bool, common::Error> {
+    let survey = cluster::ask(client, endpoints, std::time::Duration::MAX).await?;
+    Ok(survey.reasons().is_empty() && survey.joining().next().is_none())
+}
+
 /// Returns how many failures the cluster tolerates, as `raftctl health` reports it.
 ///
 /// # Errors

@@ -34,11 +34,18 @@ impl Block {
     }
 }
 
-/// Overwrites a random block of the log with zeros or garbage. Returns what it has done.
+/// What [`damage`] has done.
+pub(crate) struct Damage {
+    pub(crate) description: String,
+    /// Whether it has hit the header of a segment, without which no record in that file can be read.
+    pub(crate) is_header: bool,
+}
+
+/// Overwrites a random block of the log with zeros or garbage.
 ///
 /// Most blocks hold only old entries, and are easy to repair. So the end of the log, votes and truncations are hit more
 /// often than their share.
-pub(crate) fn damage(data: &Path, rng: &mut StdRng) -> String {
+pub(crate) fn damage(data: &Path, rng: &mut StdRng) -> Damage {
     let segments = Segment::all(data);
     let (place, candidates) = match rng.random_range(0..4) {
         0 => ("a written block", written(data)),
@@ -68,7 +75,10 @@ pub(crate) fn damage(data: &Path, rng: &mut StdRng) -> String {
         .expect("the block is written");
 
     let name = block.path.file_name().unwrap_or_default().display();
-    format!("{content} over {place}, number {} of {name}", block.number)
+    Damage {
+        description: format!("{content} over {place}, number {} of {name}", block.number),
+        is_header: block.number == 0 && !block.path.ends_with(SEAL),
+    }
 }
 
 /// Returns the blocks that are not empty, of any file of the log.

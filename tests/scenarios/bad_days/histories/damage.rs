@@ -1,7 +1,8 @@
 //! Damages one block in the log of a crashed member, while others lag. Those start first, together with that member.
 //!
 //! If the member takes the damage for a torn write, they elect a leader that lacks acknowledged writes. It must repair
-//! itself instead, and may wait for a member that has the entries.
+//! itself instead, and may wait for a member that has the entries. Only a member that has lost a whole segment with its
+//! header may exit, and is then replaced.
 
 use std::time::Duration;
 
@@ -21,6 +22,9 @@ const WINDOW: Duration = Duration::from_millis(100);
 
 /// The number of those syncs.
 const SYNCS: u32 = 4;
+
+/// A member that has lost a whole segment knows by this time whether it can be repaired.
+const REPAIR_TIME: Duration = Duration::from_secs(10);
 
 impl History {
     pub(super) async fn damage_a_block(&mut self) -> Checked<bool> {
@@ -56,7 +60,8 @@ impl History {
             self.crash(index);
         }
         let damage = blocks::damage(self.cluster.members()[victim].data(), &mut self.rng);
-        tell(format_args!("n{} has {damage}", victim + 1));
+        tell(format_args!("n{} has {}", victim + 1, damage.description));
+        self.suspect = Some(victim).filter(|_| damage.is_header);
 
         tell(format_args!("{} lag, and start first", names(&laggards)));
         for index in laggards.into_iter().chain([victim]) {
@@ -71,6 +76,14 @@ impl History {
 
         // A loss is looked for first, because the members that still have those writes may exit over it.
         self.check_ledger().await?;
+
+        if self.suspect.is_some() {
+            self.pass(REPAIR_TIME).await?;
+            self.suspect = None;
+            if !self.runs(victim) {
+                self.replace_disk(victim).await?;
+            }
+        }
         self.await_sound(PROMISE).await?;
         Ok(true)
     }

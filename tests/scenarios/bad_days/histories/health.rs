@@ -16,11 +16,11 @@ const PROMISE: &str = "health is true at every member";
 const NOTICED_WITHIN: Duration = Duration::from_secs(5);
 
 impl History {
-    /// Returns whether `health` finds no problem with one member as its endpoint. It then prints "N of N members up".
+    /// Returns whether `health --wait` succeeds with one member as its endpoint. It then prints "N of N members up".
     async fn is_healthy_at(&self, index: usize) -> bool {
         let (address, endpoints) = (self.cluster.address(index), self.addresses([index]));
-        let problems = raftctl::problems(&client_of(address), &endpoints).await;
-        problems.is_ok_and(|problems| problems.is_empty())
+        let is_settled = raftctl::is_settled(&client_of(address), &endpoints).await;
+        is_settled.unwrap_or(false)
     }
 
     /// Returns how many failures `health` says are tolerated, with one member as its endpoint.
