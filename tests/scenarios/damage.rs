@@ -5,8 +5,8 @@
 //! | an incomplete record at the end of the log | the record is removed, and the member continues |
 //! | elsewhere in the log | the member repairs its log |
 //! | the last copy of the vote | exit code 3; the message names the file |
-//! | missing entries after an orderly stop | exit code 3; the message names entry and directory |
-//! | missing entries after a kill | the leader detects it; exit code 3, also at further starts |
+//! | missing entries and no copy of the seal, after an orderly stop | exit code 3; the message names entry and directory |
+//! | the same after a kill | the leader detects it; exit code 3, also at further starts |
 //! | the snapshot of the memory store, or a RocksDB table | the member repairs its state, at the latest after a read |
 //! | the identity file | exit code 3; the message names the file |
 //!
@@ -215,13 +215,19 @@ async fn damage_log(member: &mut Damaged) {
     member.restart().await;
 }
 
+/// Cuts the log, and removes the file that would let the member repair it.
+fn lose_end_and_seal(data: &Path) {
+    Segment::last(data).cut();
+    fs::remove_file(data.join("snapshot/seal")).expect("copy of the seal");
+}
+
 /// The member itself detects missing entries after an orderly stop.
 async fn lose_log_after_stop(member: &mut Damaged) {
     member.stop(true).await;
     member
         .rejects(
             "missing entries after an orderly stop",
-            |data| Segment::last(data).cut(),
+            lose_end_and_seal,
             &["lacks entry", "replace the member", "wal"],
         )
         .await;
@@ -234,7 +240,7 @@ async fn lose_log_after_kill(member: &mut Damaged) {
     let leader = member.run.leader().await;
     let process = member.run.cluster.members()[leader].process_id();
     assert!(Segment::last(&member.data).len() > 10, "too few records");
-    Segment::last(&member.data).cut();
+    lose_end_and_seal(&member.data);
     let what = "missing entries after a kill";
     let stderr = member.refused(what).await;
     let by = format!("(says n{})", leader + 1);

@@ -31,7 +31,7 @@ mod tests;
 use std::{
     cell::Cell,
     collections::{BTreeMap, BTreeSet, VecDeque},
-    fs, io,
+    io,
     ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{Arc, OnceLock},
@@ -121,12 +121,8 @@ impl LogStore {
         on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
         file: SealFile,
     ) -> Result<Self, Failure> {
-        // Without syncs, nothing proves anything. And a log that is gone needs an operator, not a repair.
-        let is_gone = match fs::read_dir(&directory) {
-            Ok(mut files) => files.next().is_none(),
-            Err(error) => error.kind() == io::ErrorKind::NotFound,
-        };
-        if is_gone || !options.fsync {
+        // Without syncs, nothing proves anything.
+        if seal::is_void(&directory) || !options.fsync {
             file.remove().map_err(Failure::io("remove", &file.path))?;
         }
 

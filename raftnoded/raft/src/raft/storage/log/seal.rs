@@ -20,7 +20,7 @@ use std::{
     fs::{self, File},
     io,
     os::unix::fs::FileExt,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::Arc,
     thread::{self, JoinHandle},
     time::{Duration, Instant},
@@ -61,6 +61,15 @@ impl Seal {
         vote.is_some_and(|vote| {
             (vote.leader_id.term, last) >= (self.vote.leader_id.term, self.last)
         })
+    }
+}
+
+/// Returns whether the whole log in a directory is gone, so that the copy does not count. That needs an operator, and not a
+/// repair.
+pub(super) fn is_void(log: &Path) -> bool {
+    match fs::read_dir(log) {
+        Ok(mut files) => files.next().is_none(),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
     }
 }
 
@@ -106,6 +115,8 @@ impl SealFile {
 
     /// Replaces the copy durably. `opened` keeps the file for the next call, unless this one fails.
     fn write(&self, opened: &mut Option<File>, seal: Seal) -> io::Result<()> {
+        bug!(SkipSync, return Ok(()));
+
         let mut body = codec::encode(&(self.owner, WireVote::from(seal.vote), seal.last)).to_vec();
         body.resize(FILE_BYTES - size_of::<u64>(), 0);
         let bytes = [&hash_bytes(&body).to_le_bytes()[..], &body].concat();

@@ -23,7 +23,11 @@ use std::{collections::BTreeMap, io, path::Path, sync::Arc};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use parking_lot::Mutex;
 
-use super::{LogStore, marks::Mark, seal::Seal};
+use super::{
+    LogStore,
+    marks::Mark,
+    seal::{Seal, is_void},
+};
 use crate::{
     limits::BATCH_BYTES,
     raft::types::{
@@ -66,7 +70,7 @@ impl DamagedLog {
     ) -> Result<Self, OpenError> {
         let files = Salvage::open(directory)?;
         let mut outline = Outline::default();
-        let mut unreached = seal;
+        let mut unreached = seal.filter(|_| !is_void(directory));
         files.scan(&mut |found| {
             outline.add(found);
             unreached.take_if(|seal| seal.is_reached_by(outline.vote(), outline.last()));
