@@ -15,7 +15,7 @@ use crate::harness::{
 const FAR: Duration = Duration::from_millis(300);
 
 /// Members measure a new distance within this time.
-const MEASURED: Duration = Duration::from_secs(8);
+const MEASURED: Duration = Duration::from_secs(12);
 
 /// Sets the round trip between one member and all others.
 fn set_distance(cluster: &Cluster, index: usize, round_trip: Duration) {

@@ -63,8 +63,9 @@ impl Links {
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let checking = async {
             loop {
-                // Only a sync can show that a slow disk has recovered, and an idle cluster has none.
-                if self.consensus.timing().doubts_sync() {
+                // Only a sync can show that a slow disk has recovered, and an idle cluster has none. An election has
+                // its own syncs, and must not wait for another.
+                if self.consensus.timing().doubts_sync() && self.consensus.leader().is_some() {
                     self.consensus.log().probe_sync();
                 }
 
