@@ -64,7 +64,7 @@ pub(crate) enum Command {
     /// QUORUM, TOLERATES.
     #[command(allow_missing_positional = true)]
     Add {
-        /// Name that the node must have. It gets its name from `raftnoded --name`
+        /// Name that the node must have. It gets its name from --name of raftnoded
         #[arg(value_name = "NAME")]
         name: Option<String>,
         /// Address of the node, for clients or for members
@@ -401,7 +401,7 @@ impl Changes<'_> {
 
         let credentials = self.invocation.credentials.as_ref();
         let way = match credentials.and_then(Credentials::only) {
-            Some(_) => format!("run `raftctl --local` on another member, or log in at {addresses}"),
+            Some(_) => format!("use --local on another member, or log in at {addresses}"),
             None => format!("from now on, use: export RAFTCTL_ENDPOINTS={addresses}"),
         };
         let name = label(removed);
@@ -568,11 +568,16 @@ impl Changes<'_> {
             .output
             .progress(None, "{spinner} {msg}  {elapsed}");
         let deadline = Instant::now() + wait.unwrap_or(self.invocation.timeout);
-        let known = self.cluster.addresses();
+        let mut known = self.cluster.addresses();
         let after = loop {
             let progress = match self.invocation.look(&known).await {
                 Ok(cluster) if wait.is_none() || is_done(&cluster) => break cluster,
                 Ok(cluster) => {
+                    // The new member may soon be the only one.
+                    let mut new = cluster.addresses();
+                    new.retain(|address| !known.contains(address));
+                    known.extend(new);
+
                     let findings = cluster.findings().into_iter();
                     let mut findings = findings.filter(|finding| finding.member == Some(id));
                     let name = cluster

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use openraft::ChangeMembers;
 
 use super::{
-    admission::Admission,
+    admission::{Admission, admit},
     changes::{Changes, removal, set},
     invalid,
     notifier::Notifier,
@@ -383,7 +383,7 @@ impl Requests {
             target: wanted,
             key: node.key,
         };
-        let Admission { target, superseded } = situation.admission(&info, replaced)?;
+        let Admission { target, superseded } = admit(&situation, &info, replaced)?;
         (info.target, info.peer_address) = (target, address.to_owned());
         self.notifier.check_new_member(&info).await?;
 
