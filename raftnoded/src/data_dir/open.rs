@@ -79,6 +79,8 @@ pub(crate) fn advise_sole_member(failure: Failure, path: &Path) -> Failure {
         .flatten()
         .and_then(|it| it.membership)
     {
+        // Only others can have shown that its data differs, even if it does not know them.
+        Some(known) if known.differs => return failure,
         Some(known) if known.peers.len() == 1 || known.is_solitary() => {
             message.replace(REPLACE, &alone)
         }
@@ -120,7 +122,8 @@ pub(crate) fn open(
         Failure::new(
             DATA,
             format!(
-                "{failure}; use the directory of another member if there is one, or a backup. {advice}"
+                "{failure}. If another member survives, start both as usual, because it may repair this one even without \
+                 a majority. If that fails, use the directory of that member, or a backup. {advice}"
             ),
         )
     };

@@ -20,7 +20,7 @@ use super::{
     },
     print,
     source::SourceArguments,
-    survivors::{self, place},
+    survivors::{self, Comparison, place},
 };
 use crate::{
     config::{Config, Options, host_name, invalid, remembered},
@@ -448,8 +448,14 @@ pub(super) fn run_recover(
         print(&format!("{message}\n"));
         return Ok(());
     }
-    let last = recovery.salvaged.last;
-    print(&survivors::comparison(&name, last, &neighbours));
+    let members = recovery.salvaged.members.iter();
+    let comparison = Comparison {
+        name: &name,
+        last: recovery.salvaged.last,
+        voters: members.filter(|member| member.voter).count(),
+        found: &neighbours,
+    };
+    print(&comparison.text());
 
     match &arguments.confirm {
         Some(given) if *given == name => {}
@@ -475,9 +481,10 @@ pub(super) fn run_recover(
             let flag = arguments
                 .bump_revision
                 .map(|bump| format!(" --bump-revision {bump}"));
-            let purpose = match survivors::better_survivor(last, &neighbours) {
-                Some(_) => "to give those writes up anyway",
-                None => "to create the new cluster",
+            let purpose = if comparison.is_best() {
+                "to create the new cluster"
+            } else {
+                "to give those writes up anyway"
             };
             print(&format!(
                 "nothing was changed; {purpose}: raftnoded recover {}{} {}\n",

@@ -31,47 +31,79 @@ pub(super) fn objection(name: &str, found: &Neighbourhood) -> Option<String> {
     Some(format!(
         "nothing was changed, because {other} at {address} already continues the cluster, as {cluster:032x}. A second \
          recovery would be a second cluster. Keep this directory, which may have writes that {other} lacks: \
-         `raftnoded extract` prints its keys. Then start {name} with a new --data-dir and --join {address}. To give up \
-         the data of {other} instead, stop it first"
+         `raftnoded extract` prints its keys. Then start {name} with a new --data-dir and --join {address}, and with a \
+         --token if the cluster is secured. To give up the data of {other} instead, stop it first"
     ))
 }
 
-/// Compares the survivor `name`, whose log ends at `last`, with the others that run. Returns lines of text.
-pub(super) fn comparison(name: &str, last: Option<Position>, found: &Neighbourhood) -> String {
-    let mut text = String::new();
-    for survivor in &found.survivors {
-        let end = match survivor.last() {
-            Some(last) => format!("its last log entry is {}", place(Some(last))),
-            None => "it does not tell its last log entry".to_owned(),
-        };
-        text += &format!("{} runs at {}: {end}\n", survivor.name, survivor.address);
-    }
-
-    if let Some(best) = better_survivor(last, found) {
-        let best = &best.name;
-        text += &format!(
-            "warning: {best} has the most, and {name} lacks some of its writes. Stop {best}, and recover it instead\n"
-        );
-    } else if found
-        .survivors
-        .iter()
-        .any(|survivor| survivor.last().is_some())
-    {
-        text += &format!("{name} has the most of the survivors that tell their last log entry\n");
-    }
-
-    for stranger in &found.strangers {
-        text +=
-            &format!("warning: {stranger}; stop it, so that clients do not find two clusters\n");
-    }
-    text
+/// The survivor in the directory, beside the others that run.
+pub(super) struct Comparison<'a> {
+    pub(super) name: &'a str,
+    /// Its last log entry.
+    pub(super) last: Option<Position>,
+    /// The number of voters of its cluster.
+    pub(super) voters: usize,
+    pub(super) found: &'a Neighbourhood,
 }
 
-/// Returns the survivor with the most data, if it has more than a log that ends at `last`.
-pub(super) fn better_survivor(last: Option<Position>, found: &Neighbourhood) -> Option<&Relative> {
-    let best = found
-        .survivors
-        .iter()
-        .max_by_key(|survivor| survivor.last());
-    best.filter(|best| best.last() > last)
+impl Comparison<'_> {
+    /// Returns lines of text that describe the others, and advise on them.
+    pub(super) fn text(&self) -> String {
+        let (name, survivors) = (self.name, &self.found.survivors);
+        let mut text = String::new();
+        for survivor in survivors {
+            let end = match survivor.last() {
+                Some(last) => format!("its last log entry is {}", place(Some(last))),
+                None => "it does not tell its last log entry".to_owned(),
+            };
+            text += &format!("{} runs at {}: {end}\n", survivor.name, survivor.address);
+        }
+
+        if !survivors.is_empty() && survivors.len() + 1 > self.voters / 2 {
+            text += &format!(
+                "warning: {name} and those that run may be a majority, which needs no recovery. Try to start {name} as \
+                 usual first\n"
+            );
+        }
+
+        // A member in a repair tells nothing, and may have the most.
+        for Relative { name: other, .. } in self.silent() {
+            text += &format!(
+                "warning: {other} may have writes that {name} lacks. Stop {other}, and run this command there to compare\n"
+            );
+        }
+
+        if let Some(Relative { name: best, .. }) = self.better() {
+            text += &format!(
+                "warning: {best} has the most, and {name} lacks some of its writes. Stop {best}, and recover it instead\n"
+            );
+        } else if !survivors.is_empty() && self.is_best() {
+            text += &format!("{name} has the most of the survivors that run\n");
+        }
+
+        for stranger in &self.found.strangers {
+            text += &format!(
+                "warning: {stranger}; stop it, so that clients do not find two clusters\n"
+            );
+        }
+        text
+    }
+
+    /// Returns whether it is certain that no running survivor has more.
+    pub(super) fn is_best(&self) -> bool {
+        self.better().is_none() && self.silent().next().is_none()
+    }
+
+    /// Returns the survivors that do not tell their last log entry.
+    fn silent(&self) -> impl Iterator<Item = &Relative> {
+        let survivors = self.found.survivors.iter();
+        survivors.filter(|survivor| survivor.last().is_none())
+    }
+
+    /// Returns the survivor with the most data, if it has more than this one.
+    fn better(&self) -> Option<&Relative> {
+        let survivors = self.found.survivors.iter();
+        let best = survivors.max_by_key(|survivor| survivor.last());
+        best.filter(|best| best.last() > self.last)
+    }
 }

@@ -16,7 +16,7 @@ use crate::{
         open::{self, Opened},
     },
     engine::Engine,
-    process::failure::{DATA, Failure},
+    process::failure::{DATA, Failure, REJECTED},
     raft::{
         Timeouts,
         log::LogStore,
@@ -113,6 +113,16 @@ impl Recovery {
         );
         let mut opened = opened.map_err(in_original)?;
         let log = original.join("wal");
+
+        // The log of a new cluster gets its owner at the first start.
+        if opened.log.owner().is_none() && membership.alone && !membership.log_begun {
+            let message = format!(
+                "nothing was changed, because {} already has a new cluster of one, which has not run yet. Start {}",
+                original.display(),
+                identity.name
+            );
+            return Err(Failure::new(REJECTED, message));
+        }
         if opened.log.owner() != Some(membership.member_id(identity.incarnation)) {
             let message = format!(
                 "the log in {} is not this member's, or is gone; use another survivor, or a backup",
