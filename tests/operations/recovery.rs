@@ -12,8 +12,9 @@ use common::{
     types::{Consistency, ProblemCode, Put},
 };
 
-use crate::harness::cluster::{
-    Access, Cluster, Run, Terminal, contents, daemon, finish, wait_at_most, wait_for,
+use crate::harness::{
+    cluster::{Access, Cluster, Run, Terminal, contents, daemon, finish, wait_at_most, wait_for},
+    faults::disks::log::damage_entry,
 };
 
 fn recover(data: &Path, more: &[&str]) -> Run {
@@ -300,8 +301,17 @@ async fn two_survivors_make_one_cluster(access: Access) {
     // It refuses beside a recovery.
     cluster.member(1).kill();
     assert_eq!(recover(&better, &["--confirm", "n2"]).code, 0);
+    let repeated = recover(&better, &["--confirm", "n2"]);
+    assert!(repeated.stderr.contains("has not run yet"), "{repeated:?}");
     cluster.member(1).start();
     cluster.leader().await;
+    cluster.member(0).start();
+    wait_for("the other survivor knows the recovery", async || {
+        let alarms = cluster.status(0).await?.alarms.join("; ");
+        alarms.contains("a later recovery").then_some(())
+    })
+    .await;
+    cluster.member(0).kill();
     let refused = recover(&worse, &["--confirm", "n1"]);
     assert_eq!(refused.code, 5, "{refused:?}");
     assert!(refused.stderr.contains("already continues"), "{refused:?}");
@@ -393,4 +403,38 @@ async fn a_value_is_not_called_erased_while_a_recovery_keeps_it() {
     );
     fs::remove_dir_all(data.with_extension("before-recovery-1")).expect("old files");
     assert_eq!(purge("60s").code, 0);
+}
+
+#[tokio::test]
+async fn a_damaged_survivor_with_the_most_is_not_given_up() {
+    let mut cluster = Access::Open.start(5, &[]).await;
+    let space = cluster.client().await.namespace("default");
+    space.put("first", "early-order").await.expect("put");
+    cluster.settled().await;
+    cluster.member(1).kill();
+    space.put("second", "late-order").await.expect("put");
+    cluster.settled().await;
+    cluster.kill_all();
+    let [damaged, behind] = [0, 1].map(|index| cluster.members()[index].data().to_owned());
+    damage_entry(&damaged, "early-order");
+
+    let refused = recover(&damaged, &[]);
+    assert!(refused.stderr.contains("start both"), "{refused:?}");
+
+    cluster.member(0).start();
+    cluster.await_problem(0, ProblemCode::Repairing, true).await;
+    let advice = recover(&behind, &[]).text();
+    assert!(advice.contains("n1 may have writes"), "{advice}");
+
+    // The advice leads to a sound log.
+    cluster.member(1).start();
+    wait_for("the log is repaired", async || {
+        cluster.members()[0].events("log repaired").pop()
+    })
+    .await;
+    cluster.kill_all();
+    assert_eq!(recover(&damaged, &["--confirm", "n1"]).code, 0);
+    cluster.member(0).start();
+    cluster.leader().await;
+    assert_eq!(cluster.replica(0, "default").await.len(), 2);
 }

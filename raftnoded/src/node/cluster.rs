@@ -373,8 +373,8 @@ impl Node {
                 DATA,
                 format!(
                     "`raftnoded recover` has made this member a new cluster, but {name} at {address} was recovered, too, \
-                     and has no less data. A cluster needs only one recovery, and this one has no writes. Start this \
-                     node with a new --data-dir and --join {address}{token}"
+                     and has no less data. A cluster needs only one recovery, and this one has no writes. Keep this \
+                     directory, and start the node with a new --data-dir and --join {address}{token}"
                 ),
             ),
             StopReason::Copied {

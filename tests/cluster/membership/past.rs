@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use super::{members, operator, put, remove, wait_for_members};
 use crate::harness::{
-    cluster::{Access, Cluster, copy_directory, wait_for},
+    cluster::{Access, Cluster, copy_directory, free_port, wait_for},
     simulation::{self, change_link},
 };
 
@@ -89,6 +89,7 @@ fn an_old_image_stops(access: Access) {
         let stderr = cluster.members()[0].stderr();
         assert!(stderr.contains("is from an earlier time"), "{stderr}");
         assert_eq!(cluster.member(0).refused().await.0, Some(3));
+        assert!(!cluster.members()[0].stderr().contains("raftnoded restore"));
         put(&operator(&cluster).await, "default", "last").await;
     });
 }
@@ -101,6 +102,66 @@ fn an_old_image_of_an_open_cluster_stops() {
 #[test]
 fn an_old_image_of_a_closed_cluster_stops() {
     an_old_image_stops(Access::Closed);
+}
+
+#[test]
+fn two_old_images_do_not_stop_a_sound_majority() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(3, &[]).await;
+        cluster.settled().await;
+        let images = [("first", 0), ("second", 1)];
+        for (image, index) in images {
+            cluster.members()[index].copy_data(&cluster.directory().join(image));
+        }
+        for _ in 0..2 {
+            join(&mut cluster, 0);
+        }
+        wait_for_members(&cluster, &["n1", "n2", "n3", "n4", "n5"], &[]).await;
+        put(&operator(&cluster).await, "default", "later").await;
+        cluster.settled().await;
+        cluster.kill_all();
+
+        // The images are a majority of their own membership, and have the highest term.
+        for (image, index) in images {
+            put_back(&cluster, image, index);
+            cluster.member(index).start();
+        }
+        put(&operator(&cluster).await, "default", "forked").await;
+        cluster.start_all();
+
+        let client = cluster.client_of(3).await;
+        wait_for("the sound members serve", async || {
+            let leader = cluster.status(3).await?.leader.filter(|id| *id > 2);
+            leader.and(client.namespace("default").put("k", "v").await.ok())
+        })
+        .await;
+        let kept = client.namespace("default").get("later").await;
+        assert!(kept.expect("get").is_some());
+    });
+}
+
+#[test]
+fn a_member_that_has_moved_finds_a_voter_that_it_does_not_know() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(3, &[]).await;
+        cluster.settled().await;
+        cluster.member(2).kill();
+        let new = join(&mut cluster, 0);
+        wait_for_members(&cluster, &["n1", "n2", "n3", "n4"], &[]).await;
+        let removal = operator(&cluster).await.remove_member(remove(1)).await;
+        removal.expect("removal");
+        cluster.member(0).exited().await;
+        cluster.settled().await;
+        cluster.member(1).kill();
+
+        let [client, peer] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+        cluster.move_to(2, &client, &peer);
+        let hint = cluster.members()[new].peer().to_owned();
+        cluster.member(2).unset("--peers");
+        cluster.member(2).set(&["--join", &hint]);
+        cluster.member(2).start();
+        put(&operator(&cluster).await, "default", "after").await;
+    });
 }
 
 #[test]

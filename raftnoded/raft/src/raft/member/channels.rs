@@ -14,18 +14,21 @@ use common::{protocol::Feature, transport::Connection};
 use futures::{FutureExt, SinkExt, StreamExt, future::ready};
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 
-use crate::raft::{
-    core::{consensus::Consensus, contact::Contact, failover::Failover},
-    integrity::comparison::entry::LogCheck,
-    peer::{
-        leadership::LeaderTerm,
-        protocol::{ControlReply, ControlRequest},
+use crate::{
+    raft::{
+        core::{consensus::Consensus, contact::Contact, failover::Failover},
+        integrity::comparison::entry::LogCheck,
+        peer::{
+            leadership::LeaderTerm,
+            protocol::{ControlReply, ControlRequest},
+        },
+        timing::stretch,
+        types::{
+            Entry, TypeConfig, Vote,
+            codec::{Append, AppendReply, AppendResult},
+        },
     },
-    timing::stretch,
-    types::{
-        Entry, TypeConfig, Vote,
-        codec::{Append, AppendReply, AppendResult},
-    },
+    state_machine::Position,
 };
 
 /// Passes the requests of other members to openraft.
@@ -84,6 +87,7 @@ impl Channels {
         let has_refused = Arc::new(AtomicBool::new(false));
         let refused = Arc::clone(&has_refused);
         let channels = Arc::clone(self);
+        let consensus = Arc::clone(&self.consensus);
         let requests = requests
             .take_while(|request| {
                 if let Err(error) = request {
@@ -96,7 +100,8 @@ impl Channels {
                 let accepts = channels.accepts(request);
                 refused.store(!accepts, Ordering::Relaxed);
                 ready(accepts)
-            });
+            })
+            .map(move |request| with_proven_commit(request, consensus.log().last()));
         // openraft's stream panics when it is polled after its end.
         let mut results = Box::pin(self.consensus.raft().stream_append(requests).fuse());
         while let Some(result) = results.next().await {
@@ -248,6 +253,22 @@ fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
         next = index.checked_add(1);
     }
     false
+}
+
+/// Limits the commit index of a request to its own entries, until the log has an entry of that leader. `last` is the end
+/// of the log.
+///
+/// openraft remembers a commit index beyond the log, and applies it to the entries of any later leader. But a leader that
+/// runs from an old image counts the entries of another history, which this member will refuse.
+fn with_proven_commit(
+    mut request: AppendEntriesRequest<TypeConfig>,
+    last: Option<Position>,
+) -> AppendEntriesRequest<TypeConfig> {
+    if last.is_none_or(|last| last.term < request.vote.leader_id.term) {
+        let end = request.entries.last().map(|entry| entry.log_id);
+        request.leader_commit = request.leader_commit.min(end.or(request.prev_log_id));
+    }
+    request
 }
 
 #[cfg(test)]

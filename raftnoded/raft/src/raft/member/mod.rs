@@ -258,9 +258,17 @@ impl RaftMember {
 
     fn standing(&self) -> Standing {
         let membership = self.consensus.server_state().membership_config;
+
+        // The term is read last, so that it covers the commit.
+        let highest_id = self.consensus.applied_members().highest_id;
+        let term = self.consensus.own_term().map_or(u64::MAX, |own| own.term);
         Standing {
+            cluster: self.consensus.id().cluster,
+            highest_id,
+            term,
             last: self.consensus.log().last(),
             round_trips: self.consensus.timing().round_trips(membership.voter_ids()),
+            predecessor: self.predecessor.cluster(),
             recovered_at: self.predecessor.recovered_at(),
             is_unused: self.predecessor.is_unused(),
         }

@@ -241,7 +241,10 @@ impl PeerServer {
             }
             (Request::Open { from, to, channel }, Phase::Member(own)) => {
                 let peer = connection.get_ref().peer();
-                own.callers.note(from, peer.as_ref());
+                // A leader sends a snapshot only after it has tried entries.
+                if !matches!(channel, Channel::Snapshot) {
+                    own.callers.note(from, peer.as_ref());
+                }
                 let rejection = own
                     .callers
                     .rejection(from, peer.as_ref(), to, &self.node.name);

@@ -4,7 +4,11 @@
 //! nodes](crate::raft::peer::discovery) while it hears no leader. A member whose own addresses have changed tells the
 //! others until the membership has them.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use common::types::Member;
 use futures::future::join_all;
@@ -178,7 +182,7 @@ impl Lookout {
                     }
                 }
             }
-            if update_at <= Instant::now() && !self.update_own_addresses().await {
+            if update_at <= Instant::now() && !self.update_own_addresses(silent).await {
                 update_at = Instant::now() + REJECTED_PAUSE;
             }
         }
@@ -186,8 +190,14 @@ impl Lookout {
 
     /// Tells the others this member's addresses, if the membership has different ones. Returns
     /// false if the leader rejects them.
-    async fn update_own_addresses(&self) -> bool {
-        let members = self.consensus.effective_members();
+    async fn update_own_addresses(&self, is_silent: bool) -> bool {
+        // Without a leader, the own membership may be outdated. It may lack the leader, or even this member.
+        let mut members = BTreeMap::new();
+        if is_silent {
+            members.extend(self.named.lock().iter().cloned());
+        }
+        members.extend(self.consensus.effective_members());
+
         let client = &self.consensus.settings().client_address;
         let peer = &self.consensus.settings().peer_address;
         let id = self.consensus.node_id();
@@ -212,15 +222,19 @@ impl Lookout {
         let replies = if self.consensus.leads() {
             vec![Ok(self.requests.update_addresses(&update).await)]
         } else {
-            let others = members
-                .iter()
-                .filter(|(id, _)| **id != self.consensus.node_id());
-            join_all(others.map(|(_, info)| {
+            // A member of a closed cluster that has joined since can introduce itself only once it has the address.
+            let hints = self.consensus.settings().hints.iter().filter(|_| is_silent);
+            let mut others = BTreeMap::from_iter(hints.map(|hint| (hint, Expected::Certified)));
+            for (_, info) in members.iter().filter(|(other, _)| **other != id) {
+                others.insert(&info.peer_address, Expected::member(info));
+            }
+            others.remove(peer);
+
+            join_all(others.into_iter().map(|(address, expected)| {
                 let request = Request::UpdateAddresses(update.clone());
-                let expected = Expected::member(info);
                 protocol::ask(
                     self.consensus.keys(),
-                    &info.peer_address,
+                    address,
                     expected,
                     request,
                     2 * Timeouts::CALL + self.consensus.timeouts().change(),

@@ -10,6 +10,7 @@
 //! clusters may have data. Only a recovery without writes stops, and only for a cluster with no less data.
 
 use std::{
+    cmp::Ordering,
     collections::BTreeSet,
     sync::Arc,
     time::{Duration, Instant},
@@ -38,6 +39,9 @@ const LATER_EVERY: Duration = Duration::from_secs(60);
 /// The remedy if both clusters have the data from before a recovery.
 const KEEP_ONE: &str =
     "stop the clients, export what you need from one cluster, and stop its members";
+
+/// The remedy at a member of the cluster from before a recovery or a restore.
+const GIVE_UP_OLD: &str = "if that was intended, stop this member and keep its data directory; otherwise stop the new cluster";
 
 /// Looks for other clusters.
 pub(crate) struct Neighbours {
@@ -125,13 +129,17 @@ impl Neighbours {
             .retain(|stranger| own_addresses.contains(&stranger.address));
 
         // Act.
-        let recovered_at = self.predecessor.recovered_at();
+        let own = Origin {
+            cluster,
+            predecessor: self.predecessor.cluster(),
+            recovered_at: self.predecessor.recovered_at(),
+        };
         if self.predecessor.is_unused()
-            && let Some(reason) = reason_to_give_way(cluster, recovered_at, &found)
+            && let Some(reason) = reason_to_give_way(own, &found)
         {
             return self.consensus.request_stop(reason);
         }
-        *self.found.lock() = alarm(recovered_at, &found);
+        *self.found.lock() = alarm(own, &found);
         if let Some(majority) = found.old_majority {
             self.predecessor.drop_claim(majority).await;
         }
@@ -158,22 +166,35 @@ impl Neighbours {
     }
 }
 
-/// Returns why a recovered cluster without writes must stop. Its survivor had the log up to `recovered_at`.
-fn reason_to_give_way(
+/// Where this cluster comes from.
+#[derive(Clone, Copy)]
+struct Origin {
     cluster: u128,
+    /// The cluster that it was recovered from.
+    predecessor: Option<u128>,
+    /// The last log entry of the survivor.
     recovered_at: Option<Position>,
-    found: &Neighbourhood,
-) -> Option<StopReason> {
+}
+
+impl Origin {
+    /// Compares the survivor of another recovery with ours. Entries of different clusters cannot be compared.
+    fn compare(self, other: &Relative) -> Option<Ordering> {
+        let (theirs, own) = other.standing.recovered_at.zip(self.recovered_at)?;
+        (other.standing.predecessor == self.predecessor).then(|| theirs.cmp(&own))
+    }
+}
+
+/// Returns why a recovered cluster without writes must stop.
+fn reason_to_give_way(own: Origin, found: &Neighbourhood) -> Option<StopReason> {
     if let Some(majority) = found.old_majority.clone() {
         return Some(StopReason::NeedlessRecovery { majority });
     }
 
     // Two recoveries with equal data and no writes see each other, so their ids decide which one stays.
-    let own_rank = (recovered_at?, false, cluster);
-    let is_better = |other: &&Relative| {
-        let standing = &other.standing;
-        let rank = |at| (at, !standing.is_unused, other.cluster);
-        standing.recovered_at.is_some_and(|at| rank(at) > own_rank)
+    let is_better = |other: &&Relative| match own.compare(other) {
+        Some(Ordering::Greater) => true,
+        Some(Ordering::Equal) => !other.standing.is_unused || other.cluster > own.cluster,
+        Some(Ordering::Less) | None => false,
     };
     let better = found.successors.iter().find(is_better)?;
     Some(StopReason::SecondRecovery {
@@ -183,7 +204,7 @@ fn reason_to_give_way(
 }
 
 /// Returns the alarm for another cluster that may accept writes. A minority of the old cluster accepts none.
-fn alarm(recovered_at: Option<Position>, found: &Neighbourhood) -> Option<Problem> {
+fn alarm(own: Origin, found: &Neighbourhood) -> Option<Problem> {
     let problem = |what: String| {
         let message = format!("{what}: clients may write to both");
         Problem::new(ProblemCode::SecondCluster, message)
@@ -195,15 +216,22 @@ fn alarm(recovered_at: Option<Position>, found: &Neighbourhood) -> Option<Proble
     }
 
     if let Some(other @ Relative { name, address, .. }) = found.successors.first() {
-        let comparison = match recovered_at.zip(other.standing.recovered_at) {
-            Some((own, theirs)) if theirs > own => ", from a survivor with more data",
-            Some((own, theirs)) if theirs < own => ", from a survivor with less data",
-            _ => "",
+        let comparison = match own.compare(other) {
+            Some(Ordering::Greater) => ", from a survivor with more data",
+            Some(Ordering::Less) => ", from a survivor with less data",
+            Some(Ordering::Equal) | None => "",
         };
         let what = format!(
             "{name} at {address} also continues the cluster from before the recovery{comparison}"
         );
         return Some(problem(what).with_remedy(KEEP_ONE));
+    }
+
+    // The usual remedy would stop the cluster that the operator has just created.
+    let mut strangers = found.strangers.iter();
+    if let Some(successor) = strangers.find(|other| other.succeeds(own.cluster)) {
+        let what = format!("{successor}, a later recovery or restore of this data");
+        return Some(problem(what).with_remedy(GIVE_UP_OLD));
     }
 
     let stranger = found.strangers.first()?;
@@ -225,6 +253,7 @@ mod tests {
             address: "h:1".to_owned(),
             cluster,
             standing: Standing {
+                predecessor: Some(1),
                 recovered_at,
                 is_unused,
                 ..Standing::default()
@@ -238,6 +267,22 @@ mod tests {
 
     #[test]
     fn a_recovery_never_gives_way_to_one_with_less_data() {
+        let own = Origin {
+            cluster: 5,
+            predecessor: Some(1),
+            recovered_at: at(10),
+        };
+        let incomparable = [
+            Origin {
+                recovered_at: None,
+                ..own
+            },
+            Origin {
+                predecessor: Some(2),
+                ..own
+            },
+        ];
+
         for (other, gives_way) in [
             (beside(4, at(11), true), true),
             (beside(4, at(10), false), true),
@@ -246,10 +291,12 @@ mod tests {
             (beside(6, at(9), false), false),
             (beside(6, None, false), false),
         ] {
-            let reason = reason_to_give_way(5, at(10), &other);
+            let reason = reason_to_give_way(own, &other);
             assert_eq!(reason.is_some(), gives_way, "{other:?}");
-            assert_eq!(reason_to_give_way(5, None, &other), None);
-            assert!(alarm(at(10), &other).is_some(), "{other:?}");
+            assert!(alarm(own, &other).is_some(), "{other:?}");
+            for own in incomparable {
+                assert_eq!(reason_to_give_way(own, &other), None);
+            }
         }
     }
 }

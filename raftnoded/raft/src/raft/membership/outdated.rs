@@ -6,6 +6,9 @@
 //! A node learns its id only after its addition is committed, and a leader has all committed entries. So if a majority
 //! confirms a leader that lacks a member, that majority has forgotten the addition. A member that only lags, or a
 //! deposed leader, gets no such confirmation, and catches up as usual.
+//!
+//! Sound members refuse the entries of such a leader, so it may get no confirmation either. It then asks them. If one
+//! knows of the addition and has no later term, the leader's own election proves the same.
 
 use std::{
     sync::Arc,
@@ -13,12 +16,15 @@ use std::{
 };
 
 use common::types::{Problem, ProblemCode};
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::{sync::Notify, time::timeout};
 
 use super::recurring::Recurring;
 use crate::raft::{
     core::{consensus::Consensus, keyring::Keyring},
+    peer::protocol::{self, Expected},
+    timing::Timeouts,
     types::errors::StopReason,
 };
 
@@ -85,7 +91,8 @@ impl Outdated {
             if let Some((id, _)) = proven
                 && self.consensus.leads()
                 && self.is_unknown(id)
-                && self.consensus.confirm_leadership().await.is_ok()
+                && (self.consensus.confirm_leadership().await.is_ok()
+                    || self.was_added_before_own_term(id).await)
                 && self.is_unknown(id)
                 && self.is_trusted(id)
             {
@@ -94,6 +101,29 @@ impl Outdated {
                     .request_stop(StopReason::Outdated { lacks: id });
             }
         }
+    }
+
+    /// Returns whether a member has seen this id committed by the term in which this one leads.
+    async fn was_added_before_own_term(&self, id: u64) -> bool {
+        let own = self.consensus.server_state();
+        let applied = self.consensus.applied_members().membership;
+
+        // Entries that are not applied yet may add and remove that member.
+        let knows_all_ids = applied.log_id() == own.membership_config.log_id();
+        if own.current_leader != Some(self.consensus.node_id()) || !knows_all_ids {
+            return false;
+        }
+
+        let (keys, members) = (self.consensus.keys(), self.consensus.effective_members());
+        let asking = members.values().map(|info| {
+            let expected = Expected::member(info);
+            protocol::describe(keys, &info.peer_address, expected, Timeouts::CALL)
+        });
+        let mut standings = join_all(Vec::from_iter(asking)).await.into_iter().flatten();
+
+        let (cluster, term) = (self.consensus.id().cluster, own.vote.leader_id().term);
+        standings
+            .any(|other| other.cluster == cluster && other.highest_id >= id && other.term <= term)
     }
 
     /// Reports a caller that this member can neither accept nor rule out.

@@ -81,7 +81,7 @@ impl Predecessor {
         })
     }
 
-    pub(super) fn cluster(&self) -> Option<u128> {
+    pub(crate) fn cluster(&self) -> Option<u128> {
         self.cluster
     }
 

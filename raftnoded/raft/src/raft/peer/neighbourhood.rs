@@ -61,6 +61,20 @@ pub struct Stranger {
     known: Option<(String, u128)>,
 }
 
+impl Stranger {
+    /// Returns whether its cluster was recovered or restored from another one.
+    pub(crate) fn succeeds(&self, cluster: u128) -> bool {
+        let known = self.known.as_ref();
+        known.is_some_and(|(_, own)| descends_from(*own, cluster))
+    }
+}
+
+/// The id of a cluster shows its ancestry, unless an early release has created it.
+fn descends_from(cluster: u128, ancestor: u128) -> bool {
+    let lineage = |id: u128| Lineage::of(&format!("{id:x}"));
+    lineage(cluster).succeeds(lineage(ancestor))
+}
+
 impl fmt::Display for Stranger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = &self.address;
@@ -148,9 +162,7 @@ impl Viewpoint<'_> {
             return None;
         };
 
-        // The id of a cluster shows its ancestry, unless an early release has created it.
-        let lineage = |id: u128| Lineage::of(&format!("{id:x}"));
-        let succeeds = node.replaces == Some(old) || lineage(cluster).succeeds(lineage(old));
+        let succeeds = node.replaces == Some(old) || descends_from(cluster, old);
         if Some(cluster) == self.own || !(cluster == old || succeeds) {
             return None;
         }

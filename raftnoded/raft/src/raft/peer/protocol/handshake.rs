@@ -240,14 +240,21 @@ pub enum Reply {
 /// What others need to know of a member to choose a leader, or a survivor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
+    pub cluster: u128,
     /// Its last log entry.
     pub last: Option<Position>,
     /// Its round trips to the other voters.
     pub round_trips: BTreeMap<u64, Duration>,
+    /// The cluster that it was recovered from.
+    pub predecessor: Option<u128>,
     /// The last log entry of the survivor, if `raftnoded recover` has created this member and noted that.
     pub recovered_at: Option<Position>,
     /// Whether that recovery has no write and no second member yet.
     pub is_unused: bool,
+    /// The highest member id whose addition it knows to be committed.
+    pub highest_id: u64,
+    /// Its term. That addition was committed in this term or before.
+    pub term: u64,
 }
 
 /// Makes a node a member.
