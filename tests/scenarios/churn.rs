@@ -58,7 +58,12 @@ impl Churn {
     async fn replace(&mut self, index: usize) {
         self.run.note(format!("n{} loses its disk", index + 1));
         self.run.kill(index).await;
-        self.run.cluster.member(index).wipe();
+
+        // A node may have been killed before it created its directory.
+        let member = self.run.cluster.member(index);
+        if member.data().exists() {
+            member.wipe();
+        }
         self.join(index).await;
     }
 
