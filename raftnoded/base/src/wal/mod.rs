@@ -56,7 +56,7 @@
 //!
 //! # Caveats
 //!
-//! - The last block has the only proof of its own records, so damage to it looks like a torn write. A caller that keeps
+//! - No later block confirms the last one, so damage to it looks like a torn write. A caller that keeps
 //!   a proof elsewhere uses [`Wal::open_checked`].
 //! - The log does not notice if somebody removes the oldest segments, or all of them.
 //! - With `fsync: false`, nothing proves anything. After a power cut, the log ends at its first bad

@@ -37,7 +37,7 @@ pub(super) struct Image {
 }
 
 impl History {
-    /// Copies the disk of a running voter. No other thread runs meanwhile, so the copy is as after a kill.
+    /// Copies the disk of a running voter. No other thread runs meanwhile, so the copy is crash-consistent.
     pub(super) fn take_image(&mut self) {
         let running = self.running_voters().into_iter();
         let machine = running.choose(&mut self.rng).expect("a voter");
@@ -103,7 +103,7 @@ impl History {
         Ok(true)
     }
 
-    /// Returns whether a member with an old image becomes a normal follower. Fails if it stays a cluster of its own.
+    /// Returns whether a member with an old image becomes a normal follower. Fails if it remains a separate cluster.
     async fn comes_to_follow(&mut self, index: usize) -> Checked<bool> {
         let (began, address) = (Instant::now(), self.cluster.address(index).to_owned());
         loop {

@@ -37,7 +37,7 @@ impl Request {
             };
 
             if refusal != last_refusal {
-                tell(format_args!("the operator is told: {refusal}"));
+                tell(format_args!("the request is refused: {refusal}"));
                 last_refusal = refusal;
             }
             sleep(TICK).await;

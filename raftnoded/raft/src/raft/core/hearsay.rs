@@ -1,4 +1,4 @@
-//! What a member has heard about the keys of members that joined after its own membership.
+//! The keys of newer members, which this member has learned from others and not from its log.
 //!
 //! A member that was down must accept a leader that has joined since. It believes that leader's key if a member that it
 //! knows has named or endorsed it, perhaps through others:
@@ -200,7 +200,7 @@ mod tests {
         hearsay.hear_roster(keys[4], roster(&[1, 2, 3, 4, 8, 9], 4, &keys), &old);
         assert_eq!(trusted(&hearsay, &old), [1, 2, 3, 4, 8, 9]);
 
-        // The log tells of the removal.
+        // The removal arrives in the log.
         let new = roster(&[1, 2, 3], 4, &keys);
         assert_eq!(trusted(&hearsay, &new), [1, 2, 3]);
 

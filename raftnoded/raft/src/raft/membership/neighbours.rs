@@ -145,7 +145,7 @@ impl Neighbours {
         }
     }
 
-    /// Notes a member of another cluster that expects one of its own here.
+    /// Records a call from another cluster that lists this address as a member.
     pub(crate) fn note_caller(&self, caller: MemberId) {
         // The survivors of the old cluster keep calling until they give way.
         if Some(caller.cluster) != self.predecessor.cluster() {
@@ -166,7 +166,7 @@ impl Neighbours {
     }
 }
 
-/// Where this cluster comes from.
+/// The id of this cluster, and the recovery that created it.
 #[derive(Clone, Copy)]
 struct Origin {
     cluster: u128,

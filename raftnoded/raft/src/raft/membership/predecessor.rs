@@ -1,4 +1,4 @@
-//! What a recovered member remembers of the cluster that it was recovered from.
+//! The state that a recovered member keeps about its previous cluster.
 //!
 //! It *claims* to replace that cluster, and old members that hear this stop. But the recovery may be a mistake. So it
 //! claims nothing while it can still [give way](super::neighbours) without a loss, and never again once it has seen the

@@ -237,7 +237,7 @@ pub enum Reply {
     Endorsed(Vec<Endorsement>),
 }
 
-/// What others need to know of a member to choose a leader, or a survivor.
+/// The status of a member, used to choose a leader or a survivor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
     pub cluster: u128,

@@ -46,7 +46,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The size of the file. It never changes, so a sync writes no metadata. It is within one sector, so no write is torn.
 const FILE_BYTES: usize = 128;
 
-/// What a member has promised: its vote, and its entries up to `last`.
+/// The durable state of a member: its vote, and its entries up to `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal {
     pub(super) vote: Vote,
