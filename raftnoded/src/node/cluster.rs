@@ -358,10 +358,10 @@ impl Node {
                 );
                 Failure::new(DATA, message)
             }
-            StopReason::Outdated { lacks } => {
+            StopReason::Outdated { witness } => {
                 self.note(|membership| membership.differs = true);
                 let message = format!(
-                    "member {id} leads without knowing member {lacks}, which has joined the cluster. So {path} is \
+                    "member {id} leads, but member {witness} shows that the members have changed since. So {path} is \
                      from an earlier time, for example from an old image of the machine. It may have the only copy \
                      of the writes since this start: `raftnoded extract` prints them. The member must not come back \
                      under its old id, so {REPLACE}. If you want the whole cluster back at that time, stop all \

@@ -5,7 +5,7 @@ use std::{fs, time::Duration};
 use common::types::{ProblemCode, Role};
 use tokio::time::sleep;
 
-use super::{members, operator, put, remove, wait_for_members};
+use super::{members, operator, put, remove, set, wait_for_members};
 use crate::harness::{
     cluster::{Access, Cluster, copy_directory, free_port, wait_for},
     simulation::{self, change_link},
@@ -102,6 +102,43 @@ fn an_old_image_of_an_open_cluster_stops() {
 #[test]
 fn an_old_image_of_a_closed_cluster_stops() {
     an_old_image_stops(Access::Closed);
+}
+
+#[test]
+fn an_old_image_stops_whose_learners_have_become_voters() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(1, &[]).await;
+        let peer = cluster.members()[0].peer().to_owned();
+        for _ in 0..2 {
+            let learner = cluster.add(&["--join", &peer, "--learner"]);
+            cluster.member(learner).start();
+        }
+        wait_for_members(&cluster, &["n1"], &["n2", "n3"]).await;
+        cluster.members()[0].copy_data(&cluster.directory().join("image"));
+
+        for id in [2, 3] {
+            let mut promotion = set(id);
+            promotion.voter = Some(true);
+            let operator = operator(&cluster).await;
+            operator.set_member(promotion).await.expect("promotion");
+        }
+        wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
+        put(&operator(&cluster).await, "default", "later").await;
+        cluster.settled().await;
+
+        // No leader is left that knows what the first member has acknowledged.
+        cluster.kill_all();
+        put_back(&cluster, "image", 0);
+        cluster.member(0).start();
+        put(&operator(&cluster).await, "default", "forked").await;
+        cluster.start_all();
+
+        assert_eq!(cluster.member(0).exited().await.code(), Some(3));
+        let client = operator(&cluster).await;
+        put(&client, "default", "last").await;
+        let kept = client.namespace("default").get("later").await;
+        assert!(kept.expect("get").is_some());
+    });
 }
 
 #[test]

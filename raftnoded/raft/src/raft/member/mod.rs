@@ -117,7 +117,7 @@ impl RaftMember {
         let requests = Requests::new(&consensus, &keyring, &notifier, &changes);
         let placement = Placement::new(&consensus, &replication, &handover);
         let introductions = Introductions::new(&consensus, &keyring);
-        let outdated = Outdated::new(&consensus, &keyring);
+        let outdated = Outdated::new(&consensus, &keyring, &replication);
         let lookout = Lookout::new(&consensus, &keyring, &contact, &requests, &outdated);
         let predecessor = Predecessor::new(&consensus, server.node().replaces);
         let neighbours = Neighbours::new(&consensus, &predecessor);
@@ -190,7 +190,7 @@ impl RaftMember {
             self.changes.clone().reconcile_membership(),
         );
         essential("introductions", self.introductions.clone().run());
-        essential("later members", self.outdated.clone().watch());
+        essential("later memberships", self.outdated.clone().watch());
         essential(
             "the place of the leader",
             self.placement.clone().watch_distance(),
@@ -260,11 +260,11 @@ impl RaftMember {
         let membership = self.consensus.server_state().membership_config;
 
         // The term is read last, so that it covers the commit.
-        let highest_id = self.consensus.applied_members().highest_id;
+        let applied = self.consensus.applied_members().membership;
         let term = self.consensus.own_term().map_or(u64::MAX, |own| own.term);
         Standing {
             cluster: self.consensus.id().cluster,
-            highest_id,
+            membership: applied.log_id().map(|id| id.index()),
             term,
             last: self.consensus.log().last(),
             round_trips: self.consensus.timing().round_trips(membership.voter_ids()),

@@ -1,14 +1,14 @@
 //! Stops a leader whose cluster has moved on without it.
 //!
-//! A machine that is put back to an old image has an old membership. If it was alone in that, it leads again, and
-//! acknowledges writes that the cluster never gets. The members that have joined since then keep calling it.
+//! A machine that is put back to an old image has an old membership. If it was the only voter of that, it leads again,
+//! and acknowledges writes that the cluster never gets. It can learn of a later membership in two ways:
 //!
-//! A node learns its id only after its addition is committed, and a leader has all committed entries. So if a majority
-//! confirms a leader that lacks a member, that majority has forgotten the addition. A member that only lags, or a
-//! deposed leader, gets no such confirmation, and catches up as usual.
+//! - A member that has joined since calls it. A node learns its id only after its addition is committed.
+//! - A member that it knows refuses its entries. It asks that member for the membership that it has applied.
 //!
-//! Sound members refuse the entries of such a leader, so it may get no confirmation either. It then asks them. If one
-//! knows of the addition and has no later term, the leader's own election proves the same.
+//! Either shows a committed entry that this leader lacks. A deposed leader may lack one, too, and must not stop. But it
+//! gets no confirmation from a majority, and the entry is from a later term than its own. So a confirmation proves that
+//! this member has forgotten the entry, and so does a term that is not later.
 
 use std::{
     sync::Arc,
@@ -18,12 +18,15 @@ use std::{
 use common::types::{Problem, ProblemCode};
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::timeout};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 
-use super::recurring::Recurring;
+use super::{recurring::Recurring, situation};
 use crate::raft::{
-    core::{consensus::Consensus, keyring::Keyring},
-    peer::protocol::{self, Expected},
+    core::{consensus::Consensus, keyring::Keyring, replication::Replication},
+    peer::protocol::{self, Expected, Standing},
     timing::Timeouts,
     types::errors::StopReason,
 };
@@ -34,11 +37,12 @@ const MEMORY: Duration = Duration::from_secs(10);
 /// The longest pause between two checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Judges the members that this one hears of, and does not know.
+/// Finds out whether this member leads with a membership from the past.
 pub(crate) struct Outdated {
     consensus: Arc<Consensus>,
     keyring: Arc<Keyring>,
-    /// The id of the last one that has proven its membership, and when it was heard.
+    replication: Arc<Replication>,
+    /// The id of the last unknown member that has proven its membership, and when it was heard.
     proven: Mutex<Option<(u64, Instant)>>,
     wake: Notify,
     /// The ids that callers claim without proof.
@@ -46,10 +50,15 @@ pub(crate) struct Outdated {
 }
 
 impl Outdated {
-    pub(crate) fn new(consensus: &Arc<Consensus>, keyring: &Arc<Keyring>) -> Arc<Self> {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        keyring: &Arc<Keyring>,
+        replication: &Arc<Replication>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
+            replication: Arc::clone(replication),
             proven: Mutex::default(),
             wake: Notify::new(),
             claimed: Mutex::new(Recurring::new()),
@@ -83,6 +92,20 @@ impl Outdated {
 
     /// Stops this member as soon as it is certain to be outdated. Ends with consensus.
     pub(crate) async fn watch(self: Arc<Self>) {
+        // A member that does not answer must not delay the judgement of a caller.
+        let witness = tokio::select! {
+            witness = self.await_unknown_member() => witness,
+            witness = self.await_later_membership() => witness,
+        };
+
+        if let Some(witness) = witness {
+            self.consensus
+                .request_stop(StopReason::Outdated { witness });
+        }
+    }
+
+    /// Returns a member whose addition this leader has forgotten, or `None` when consensus ends.
+    async fn await_unknown_member(&self) -> Option<u64> {
         while self.consensus.is_running() {
             let _ = timeout(CHECK_EVERY, self.wake.notified()).await;
             let proven = self.proven.lock().filter(|(_, at)| at.elapsed() < MEMORY);
@@ -91,39 +114,64 @@ impl Outdated {
             if let Some((id, _)) = proven
                 && self.consensus.leads()
                 && self.is_unknown(id)
-                && (self.consensus.confirm_leadership().await.is_ok()
-                    || self.was_added_before_own_term(id).await)
+                && self.consensus.confirm_leadership().await.is_ok()
                 && self.is_unknown(id)
                 && self.is_trusted(id)
             {
-                return self
-                    .consensus
-                    .request_stop(StopReason::Outdated { lacks: id });
+                return Some(id);
             }
         }
+        None
     }
 
-    /// Returns whether a member has seen this id committed by the term in which this one leads.
-    async fn was_added_before_own_term(&self, id: u64) -> bool {
-        let own = self.consensus.server_state();
-        let applied = self.consensus.applied_members().membership;
+    /// Returns a member that has applied a membership which this leader has forgotten, or `None` when consensus ends.
+    async fn await_later_membership(&self) -> Option<u64> {
+        while self.consensus.is_running() {
+            sleep(CHECK_EVERY).await;
+            let own = self.consensus.server_state();
+            if own.current_leader != Some(self.consensus.node_id()) {
+                continue;
+            }
 
-        // Entries that are not applied yet may add and remove that member.
-        let knows_all_ids = applied.log_id() == own.membership_config.log_id();
-        if own.current_leader != Some(self.consensus.node_id()) || !knows_all_ids {
-            return false;
+            let own_term = own.vote.leader_id().term;
+            for (id, other) in self.ask_dissenters().await {
+                let is_lacking = || self.latest_membership() < other.membership;
+                if is_lacking()
+                    && (other.term <= own_term || self.consensus.confirm_leadership().await.is_ok())
+                    && is_lacking()
+                {
+                    return Some(id);
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns the index of the last membership in the log.
+    fn latest_membership(&self) -> Option<u64> {
+        let latest = self.consensus.server_state().membership_config;
+        latest.log_id().map(|id| id.index())
+    }
+
+    /// Returns the standing of each member that runs, and does not acknowledge the entries of this leader.
+    async fn ask_dissenters(&self) -> Vec<(u64, Standing)> {
+        let situation = situation::current(&self.consensus, &self.replication);
+        let mut dissenters = situation.members;
+        dissenters.retain(|id, _| *id != situation.me && !situation.acknowledging.contains(id));
+
+        let keys = self.consensus.keys();
+        let mut asking = Vec::new();
+        for (id, info) in &dissenters {
+            let expected = Expected::member(info);
+            let standing = protocol::describe(keys, &info.peer_address, expected, Timeouts::CALL);
+            asking.push(async move { Some((*id, standing.await?)) });
         }
 
-        let (keys, members) = (self.consensus.keys(), self.consensus.effective_members());
-        let asking = members.values().map(|info| {
-            let expected = Expected::member(info);
-            protocol::describe(keys, &info.peer_address, expected, Timeouts::CALL)
-        });
-        let mut standings = join_all(Vec::from_iter(asking)).await.into_iter().flatten();
-
-        let (cluster, term) = (self.consensus.id().cluster, own.vote.leader_id().term);
+        let cluster = self.consensus.id().cluster;
+        let standings = join_all(asking).await.into_iter().flatten();
         standings
-            .any(|other| other.cluster == cluster && other.highest_id >= id && other.term <= term)
+            .filter(|(_, other)| other.cluster == cluster)
+            .collect()
     }
 
     /// Reports a caller that this member can neither accept nor rule out.

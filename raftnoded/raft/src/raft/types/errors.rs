@@ -68,8 +68,8 @@ pub enum StopReason {
     NeedlessRecovery { majority: String },
     /// `raftnoded recover` created its cluster, but the member `name` runs another recovery that has no less data.
     SecondRecovery { name: String, address: String },
-    /// It leads, but lacks a member that has joined. So its files are from an earlier time.
-    Outdated { lacks: u64 },
+    /// It leads, but the member `witness` shows a later membership. So its files are from an earlier time.
+    Outdated { witness: u64 },
 }
 
 pub(crate) type StopSender = watch::Sender<Option<StopReason>>;

@@ -251,9 +251,9 @@ pub struct Standing {
     pub recovered_at: Option<Position>,
     /// Whether that recovery has no write and no second member yet.
     pub is_unused: bool,
-    /// The highest member id whose addition it knows to be committed.
-    pub highest_id: u64,
-    /// Its term. That addition was committed in this term or before.
+    /// The index of the last membership that it has applied.
+    pub membership: Option<u64>,
+    /// Its term. That membership was committed in this term or before.
     pub term: u64,
 }
 
