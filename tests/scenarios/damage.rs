@@ -317,6 +317,13 @@ async fn damage_identity(member: &mut Damaged) {
     }
     member
         .rejects(
+            "an identity file of garbage",
+            |data| fs::write(data.join("identity.toml"), [0xaa; 300]).expect("identity"),
+            &[&*name, "is damaged", "replace the member"],
+        )
+        .await;
+    member
+        .rejects(
             "a missing identity file",
             |data| fs::remove_file(data.join("identity.toml")).expect("identity"),
             &[&*name, "is missing", "replace the member"],

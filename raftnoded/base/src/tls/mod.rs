@@ -344,7 +344,7 @@ fn damaged(path: &Path, error: &str) -> Failure {
 }
 
 fn read(path: &Path) -> Result<Option<String>, Failure> {
-    match common::text::read_file(path) {
+    match pem::read_file(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(Failure::io("read", path)(error)),

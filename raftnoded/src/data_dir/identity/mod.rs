@@ -207,7 +207,7 @@ impl Identity {
     /// none.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, Failure> {
         let path = directory.join("identity.toml");
-        let text = match fs::read_to_string(&path) {
+        let bytes = match fs::read(&path) {
             // The log is created after the identity.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if !directory.join("wal").exists() {
@@ -219,7 +219,7 @@ impl Identity {
                 );
                 return Err(Failure::new(DATA, message));
             }
-            text => text.map_err(Failure::io("read", &path))?,
+            bytes => bytes.map_err(Failure::io("read", &path))?,
         };
         let damaged = |reason: &dyn std::fmt::Display| {
             let path = path.display();
@@ -227,6 +227,8 @@ impl Identity {
                 format!("{path} is damaged: {reason}. Put a copy of it back, or {REPLACE}");
             Failure::new(DATA, message)
         };
+        let text = String::from_utf8(bytes).map_err(|_| damaged(&"it is not text"))?;
+
         #[derive(Deserialize)]
         struct Format {
             format: u32,
