@@ -211,6 +211,27 @@ async fn a_node_that_fails_while_it_is_added_is_exit_code_7() {
 }
 
 #[tokio::test]
+async fn a_change_stops_waiting_for_a_member_that_is_removed() {
+    let mut cluster = Cluster::single(&[]).await;
+    let raftctl = cluster.raftctl(0);
+    let second = waiting(&mut cluster).await;
+    ok(&raftctl.run(&["members", "add", cluster.address(second), "--learner"]));
+    cluster.member(second).kill();
+
+    let other = cluster.raftctl(0);
+    let promotion = std::thread::spawn(move || other.run(&["members", "promote", "n2"]));
+    wait_for("it is to vote", async || {
+        (listed(&raftctl)[1].1 == "joining").then_some(())
+    })
+    .await;
+    ok(&raftctl.run(&["members", "remove", "n2"]));
+
+    let ended = promotion.join().expect("raftctl");
+    assert_eq!(ended.code, 7);
+    assert!(ended.stderr.contains("has removed n2 (id 2)"), "{ended:?}");
+}
+
+#[tokio::test]
 async fn a_membership_change_survives_a_leader_failure() {
     let mut cluster = Cluster::start(&[]).await;
     cluster.settled().await;

@@ -3,8 +3,9 @@
 //! A name may have several addresses, and a dead one may never answer. So the attempts overlap, and the first
 //! connection wins (RFC 8305).
 //!
-//! Members must also find each other while their name server is slow or down. Each connection looks its host up, so a new address counts at once. If the lookup fails or takes long, the connection
-//! uses the last known addresses, and the lookup continues in the background.
+//! Members must also find each other while their name server is slow or down. Each connection looks its host up, so a
+//! new address counts at once. If the lookup fails or takes long, the connection uses the last known addresses, and the
+//! lookup continues in the background.
 //!
 //! A member checks who answers, so an outdated address does no harm. A new client could not tell its cluster from another
 //! one. That is why only the runtime of a member [remembers](remember) addresses.

@@ -230,9 +230,19 @@ impl Survey {
                 "keep its data directory, which may have writes that the others lack, and replace it: `{replace}`"
             )),
             // Without a quorum, no member can be replaced.
-            ProblemCode::MemberUnreachable => self
-                .has_quorum()
-                .then(|| format!("start it again; if it is permanently lost, `{replace}`")),
+            ProblemCode::MemberUnreachable if !self.has_quorum() => None,
+            // The member that it was to replace has returned, so the cluster needs no other.
+            ProblemCode::MemberUnreachable
+                if self.original_of(seen).is_some_and(MemberReport::is_up) =>
+            {
+                let id = seen.member.id;
+                Some(format!(
+                    "start it again to complete the replacement, or cancel that: `raftctl members remove id:{id}`"
+                ))
+            }
+            ProblemCode::MemberUnreachable => Some(format!(
+                "start it again; if it is permanently lost, `{replace}`"
+            )),
             // It cannot reach the deletes in the log, so it needs a snapshot without the values.
             _ if lacks_memory_to_catch_up(seen) => Some(
                 "give it more memory; or delete keys, erase their history with \

@@ -447,13 +447,19 @@ impl Survey {
         }
     }
 
+    /// Returns the member that a replacement without a vote stands for.
+    pub(crate) fn original_of(&self, attempt: &MemberReport) -> Option<&MemberReport> {
+        let id = attempt.member.replaces.filter(|_| !attempt.member.voter)?;
+        self.member(id)
+    }
+
     /// Finds a member that is to be replaced. An earlier replacement may have the same name, and then stands for it.
     ///
     /// # Errors
     /// Those of [`find`](Self::find).
     pub(crate) fn find_replaced(&self, wanted: &str) -> Result<&MemberReport, Failure> {
-        let attempts = self.joining().filter(|seen| seen.member.name == wanted);
-        let mut originals = attempts.filter_map(|seen| self.member(seen.member.replaces?));
+        let attempts = self.membership().filter(|seen| seen.member.name == wanted);
+        let mut originals = attempts.filter_map(|seen| self.original_of(seen));
         match originals.find(|original| original.member.name == wanted) {
             Some(original) => Ok(original),
             None => self.find(wanted),

@@ -108,6 +108,27 @@ fn three_responding_members_are_healthy() {
 }
 
 #[test]
+fn a_dead_replacement_stands_for_its_original() {
+    let mut statuses = all_well();
+    for status in &mut statuses {
+        status.members.push(Member {
+            voter: false,
+            replaces: Some(3),
+            ..member(4)
+        });
+    }
+    let returned = survey(statuses, &[4]);
+
+    let advice = returned.problems().next().unwrap().problem.to_string();
+    assert!(
+        advice.ends_with("`raftctl members remove id:4`"),
+        "{advice}"
+    );
+    let again = effect::Change::Replace(returned.member(4).unwrap());
+    assert_eq!(effect::Effect::of(again, &returned).after.voters, 3);
+}
+
+#[test]
 fn a_change_in_progress_needs_the_next_voters_too() {
     let mut statuses = all_well();
     statuses.pop();

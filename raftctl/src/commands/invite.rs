@@ -54,7 +54,10 @@ pub(super) async fn run(
         if old.member.stays_learner {
             command += " --learner";
         }
-        if old.is_up() {
+
+        // The cluster refuses the node while any member with that name runs.
+        let mut namesakes = cluster.membership().filter(|it| label(&it.member) == name);
+        if namesakes.any(MemberReport::is_up) {
             output.note(&format!(
                 "{name} is up; stop it before you start the new node"
             ));

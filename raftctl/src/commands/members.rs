@@ -364,12 +364,7 @@ impl Changes<'_> {
             self.name_other_members(&seen.member);
         }
 
-        let local = self
-            .invocation
-            .credentials
-            .as_ref()
-            .and_then(|it| it.only());
-        if local == Some(&seen.member.client_address) {
+        if self.has_local_token_of(&seen.member) {
             // The removed member stops, and no other one accepts its local token.
             let effect = Effect::of(Change::Remove(seen), self.cluster);
             return self.report(&action, &seen.member, effect.after);
@@ -377,6 +372,11 @@ impl Changes<'_> {
         let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, |cluster| cluster.member(id).is_none())
             .await
+    }
+
+    fn has_local_token_of(&self, member: &Member) -> bool {
+        let credentials = self.invocation.credentials.as_ref();
+        credentials.and_then(Credentials::only) == Some(&member.client_address)
     }
 
     /// Returns whether no endpoint leads to another member than this one. A context follows the members by itself.
@@ -569,42 +569,46 @@ impl Changes<'_> {
             .progress(None, "{spinner} {msg}  {elapsed}");
         let deadline = Instant::now() + wait.unwrap_or(self.invocation.timeout);
         let mut known = self.cluster.addresses();
-        let after = loop {
+        let mut last_seen = self.cluster.member(id).map(|seen| seen.member.clone());
+
+        let outcome = loop {
             let progress = match self.invocation.look(&known).await {
-                Ok(cluster) if wait.is_none() || is_done(&cluster) => break cluster,
+                Ok(cluster) if wait.is_none() || is_done(&cluster) => break Ok(cluster),
                 Ok(cluster) => {
                     // The new member may soon be the only one.
                     let mut new = cluster.addresses();
                     new.retain(|address| !known.contains(address));
                     known.extend(new);
 
-                    let findings = cluster.findings().into_iter();
-                    let mut findings = findings.filter(|finding| finding.member == Some(id));
-                    let name = cluster
-                        .member(id)
-                        .map_or("the member", |seen| label(&seen.member));
-                    let first = findings.next().map(|finding| finding.problem.message);
-                    first.unwrap_or_else(|| format!("{name} is catching up"))
+                    // Another member than the leader may not know the new one yet.
+                    let is_current = cluster.leader_status().is_some() && cluster.has_quorum();
+                    match (cluster.member(id), &last_seen) {
+                        (Some(seen), _) => last_seen = Some(seen.member.clone()),
+                        (None, Some(gone)) if is_current => break Err(superseded(gone)),
+                        (None, _) => {}
+                    }
+                    progress_of(id, &cluster)
                 }
-                Err(error) => error.to_string(),
+                Err(error) => match action.replaced.filter(|old| self.has_local_token_of(old)) {
+                    Some(old) => break Err(out_of_sight(old)),
+                    None => error.to_string(),
+                },
             };
+
             if Instant::now() >= deadline {
-                bar.finish_and_clear();
-                let time = exact(wait.unwrap_or_default());
-                let message = format!(
-                    "the change was accepted, but is not complete after {time}: {progress}"
-                );
-                return Err(
-                    Failure::new(Exit::TIMEOUT, "incomplete", message).with_hint(
-                        "the cluster completes it; `raftctl members ls` shows the progress",
-                    ),
-                );
+                break Err(incomplete(wait.unwrap_or_default(), &progress));
             }
             bar.set_message(progress);
             bar.tick();
             tokio::time::sleep(PROGRESS).await;
         };
         bar.finish_and_clear();
+
+        let after = outcome?;
+        if !is_done(&after) {
+            let note = "the change is not complete yet; `raftctl members ls` shows the progress";
+            self.invocation.output.note(note);
+        }
         let seen = after.member(id).or_else(|| self.cluster.member(id));
         seen.map_or(Ok(()), |seen| {
             self.report(action, &seen.member, after.counts())
@@ -638,6 +642,45 @@ impl Changes<'_> {
         );
         self.invocation.output.done_as(&record, text)
     }
+}
+
+/// Says what the change of a member waits for.
+fn progress_of(id: u64, cluster: &Survey) -> String {
+    let mut findings = cluster.findings().into_iter();
+    if let Some(finding) = findings.find(|finding| finding.member == Some(id)) {
+        return finding.problem.message;
+    }
+
+    let seen = cluster.member(id);
+    let name = seen.map_or("the member", |seen| label(&seen.member));
+    format!("{name} is catching up")
+}
+
+fn incomplete(waited: Duration, progress: &str) -> Failure {
+    let time = exact(waited);
+    let message = format!("the change was accepted, but is not complete after {time}: {progress}");
+    Failure::new(Exit::TIMEOUT, "incomplete", message)
+        .with_hint("the cluster completes it; `raftctl members ls` shows the progress")
+}
+
+/// The failure of a change whose member was removed by another change.
+fn superseded(member: &Member) -> Failure {
+    let (name, id) = (label(member), member.id);
+    let message =
+        format!("another change has removed {name} (id {id}) before this one was complete");
+    Failure::new(Exit::TIMEOUT, "incomplete", message)
+        .with_hint("`raftctl members ls` shows the members")
+}
+
+/// The failure of a replacement that runs with the local token of the `old` member, which stops in the end.
+fn out_of_sight(old: &Member) -> Failure {
+    let name = label(old);
+    let message = format!(
+        "the change was accepted, but raftctl cannot see its end: only {name} takes this token, and no longer responds"
+    );
+    Failure::new(Exit::TIMEOUT, "incomplete", message).with_hint(
+        "a member stops once it is replaced; run `raftctl --local members ls` on another one",
+    )
 }
 
 fn unchanged(seen: &MemberReport) -> SetMemberRequest {

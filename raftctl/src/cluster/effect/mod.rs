@@ -52,6 +52,11 @@ pub(crate) struct Effect {
 
 impl Effect {
     pub(crate) fn of(change: Change<'_>, survey: &Survey) -> Self {
+        let change = match change {
+            Change::Replace(seen) => Change::Replace(survey.original_of(seen).unwrap_or(seen)),
+            other => other,
+        };
+
         let is_voter = |seen: &MemberReport| usize::from(seen.member.voter);
         let is_able =
             |seen: &MemberReport| usize::from(seen.member.voter && seen.can_acknowledge());
