@@ -26,6 +26,13 @@ fn put_back(cluster: &Cluster, image: &str, index: usize) {
     copy_directory(&cluster.directory().join(image), data);
 }
 
+/// Cuts or restores the links of the first member.
+fn cut_off_first(cluster: &Cluster, is_cut: bool) {
+    for other in &cluster.members()[1..] {
+        change_link(other, &cluster.members()[0], |link| link.is_cut = is_cut);
+    }
+}
+
 #[test]
 fn a_member_follows_a_leader_whose_sponsors_it_has_never_known() {
     simulation::run(async || {
@@ -72,18 +79,13 @@ fn an_old_image_stops(access: Access) {
 
         // It leads by itself before the others reach it.
         put_back(&cluster, "image", 0);
-        let set_cut = |cluster: &Cluster, is_cut| {
-            for other in &cluster.members()[1..] {
-                change_link(other, &cluster.members()[0], |link| link.is_cut = is_cut);
-            }
-        };
-        set_cut(&cluster, true);
+        cut_off_first(&cluster, true);
         cluster.member(0).start();
         wait_for("the old image leads", async || {
             (cluster.status(0).await?.role == Role::Leader).then_some(())
         })
         .await;
-        set_cut(&cluster, false);
+        cut_off_first(&cluster, false);
 
         assert_eq!(cluster.member(0).exited().await.code(), Some(3));
         let stderr = cluster.members()[0].stderr();
@@ -104,8 +106,8 @@ fn an_old_image_of_a_closed_cluster_stops() {
     an_old_image_stops(Access::Closed);
 }
 
-#[test]
-fn an_old_image_stops_whose_learners_have_become_voters() {
+/// The image leads until it meets the others. They have the higher term after a few `elections`.
+fn an_old_image_stops_whose_learners_have_become_voters(elections: usize) {
     simulation::run(async || {
         let mut cluster = Access::Closed.start(1, &[]).await;
         let peer = cluster.members()[0].peer().to_owned();
@@ -128,10 +130,23 @@ fn an_old_image_stops_whose_learners_have_become_voters() {
 
         // No leader is left that knows what the first member has acknowledged.
         cluster.kill_all();
+        for _ in 0..elections {
+            cluster.member(1).start();
+            cluster.member(2).start();
+            put(&operator(&cluster).await, "default", "later").await;
+            cluster.kill_all();
+        }
         put_back(&cluster, "image", 0);
         cluster.member(0).start();
         put(&operator(&cluster).await, "default", "forked").await;
+
+        // The others elect a leader before they reach it.
+        cut_off_first(&cluster, elections > 0);
         cluster.start_all();
+        if elections > 0 {
+            put(&cluster.client_of(1).await, "default", "meanwhile").await;
+            cut_off_first(&cluster, false);
+        }
 
         assert_eq!(cluster.member(0).exited().await.code(), Some(3));
         let client = operator(&cluster).await;
@@ -139,6 +154,16 @@ fn an_old_image_stops_whose_learners_have_become_voters() {
         let kept = client.namespace("default").get("later").await;
         assert!(kept.expect("get").is_some());
     });
+}
+
+#[test]
+fn an_old_image_with_learners_stops_as_a_leader() {
+    an_old_image_stops_whose_learners_have_become_voters(0);
+}
+
+#[test]
+fn an_old_image_with_learners_stops_as_a_follower() {
+    an_old_image_stops_whose_learners_have_become_voters(3);
 }
 
 #[test]

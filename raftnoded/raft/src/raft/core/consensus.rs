@@ -232,6 +232,12 @@ impl Consensus {
         is_change.then(|| next.iter().copied().collect())
     }
 
+    /// Returns the index of the last membership in the log.
+    pub(crate) fn membership_index(&self) -> Option<u64> {
+        let latest = self.server_state().membership_config;
+        latest.log_id().map(|id| id.index())
+    }
+
     /// Returns the highest member id in the log, even if that member is removed or not committed yet.
     pub(crate) fn highest_id(&self) -> u64 {
         let latest = self.server_state().membership_config;

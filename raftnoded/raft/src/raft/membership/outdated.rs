@@ -135,7 +135,7 @@ impl Outdated {
 
             let own_term = own.vote.leader_id().term;
             for (id, other) in self.ask_dissenters().await {
-                let is_lacking = || self.latest_membership() < other.membership;
+                let is_lacking = || self.consensus.membership_index() < other.membership;
                 if is_lacking()
                     && (other.term <= own_term || self.consensus.confirm_leadership().await.is_ok())
                     && is_lacking()
@@ -145,12 +145,6 @@ impl Outdated {
             }
         }
         None
-    }
-
-    /// Returns the index of the last membership in the log.
-    fn latest_membership(&self) -> Option<u64> {
-        let latest = self.consensus.server_state().membership_config;
-        latest.log_id().map(|id| id.index())
     }
 
     /// Returns the standing of each member that runs, and does not acknowledge the entries of this leader.

@@ -12,10 +12,10 @@ use tokio::{sync::watch, time::sleep};
 use super::verdicts::Verdicts;
 use crate::raft::{
     core::consensus::Consensus,
-    peer::protocol::{Answer, Question},
+    peer::protocol::{self, Answer, Expected, Question},
     storage::log::marks::{Contradiction, Mark, matches},
     timing::Timeouts,
-    types::Vote,
+    types::{MemberInfo, Vote},
 };
 
 /// The pause between two checks.
@@ -131,11 +131,16 @@ impl LogCheck {
         let mut content = vec![self.consensus.node_id()];
         let mut lacking = Vec::new();
         let mut opponents = BTreeSet::new();
+        let mut leader = None;
         for (id, answer) in self.verdicts.ask_all(&members, &question, timeout).await {
             match answer {
                 Answer::Holds | Answer::Purged | Answer::Unsupported => content.push(id),
                 Answer::Lacks { leads, applied } => {
                     lacking.push(id);
+                    if leads {
+                        leader = members.get(&id);
+                    }
+
                     // Any other member may only lag.
                     if leads || self.consensus.log().contradicts(applied).await {
                         opponents.insert(id);
@@ -155,10 +160,23 @@ impl LogCheck {
         if self.verdicts.set_entry_dispute(opponents.clone()) {
             tracing::error!(index, members = ?opponents, "members differ in their logs");
         }
-        if self.verdicts.are_majority(&lacking) {
+        if self.verdicts.are_majority(&lacking) || self.has_later_membership(leader).await {
             self.verdicts.condemn(vec![self.consensus.node_id()]).await;
         }
         false
+    }
+
+    /// Returns whether a confirmed leader has a later membership than this member. Its majority then counts, whoever
+    /// the voters were before.
+    async fn has_later_membership(&self, leader: Option<&MemberInfo>) -> bool {
+        let Some(leader) = leader else {
+            return false;
+        };
+
+        let (keys, expected) = (self.consensus.keys(), Expected::member(leader));
+        let standing = protocol::describe(keys, &leader.peer_address, expected, Timeouts::CALL);
+        let theirs = standing.await.and_then(|standing| standing.membership);
+        theirs > self.consensus.membership_index()
     }
 
     /// Returns whether a snapshot of the `leader` might destroy writes that only this member has.
