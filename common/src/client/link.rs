@@ -11,15 +11,15 @@ use std::{
 
 use tarpc::{ClientMessage, Response, client};
 
-use super::{dispatch::Dispatch, local::Line};
+use super::{dispatch::Dispatch, greeting::greet, local::Line};
 use crate::{
     error::{Error, format_duration},
     protocol::{ControlClient, DataClient, EmbeddedMember, Lineage},
     token::Token,
     transport::{
         self, AwaitLeader, Connection, Credentials, Hello, HelloReply, LATEST_PROTOCOL,
-        MAX_HANDSHAKE_BYTES, MAX_REPLY_BYTES, PROTOCOL_VERSION, Reload, Service, Welcome, Wire,
-        context_until, exchange, framed, reframe,
+        MAX_REPLY_BYTES, PROTOCOL_VERSION, Reload, Service, Welcome, Wire, context_until, names,
+        reframe,
     },
     types::{Leader, NodeId, Revision},
 };
@@ -294,20 +294,8 @@ where
     hello.protocol = LATEST_PROTOCOL;
     let opened = async {
         loop {
-            let began = Instant::now();
-            let connected =
-                tokio::time::timeout(timeout, transport::names::connect(address)).await?;
-            let greeting = async {
-                let socket = transport::secure(connected?, address, credentials).await?;
-                let mut connection: Connection<HelloReply, Hello> =
-                    framed(socket, MAX_HANDSHAKE_BYTES);
-                let reply = exchange(&mut connection, hello.clone()).await?;
-                io::Result::Ok((connection, reply))
-            };
-            // The handshake of TCP has measured a round trip. TLS and the hello take two more.
-            let limit = timeout.saturating_add(2 * began.elapsed());
-            let greeted = tokio::time::timeout(limit, greeting).await;
-            match greeted {
+            let targets = names::resolve(address);
+            match greet(address, targets, credentials, &hello, timeout).await {
                 // raftnode 0.1 accepts only its own version.
                 Ok(Ok((_, HelloReply::Refused { .. }))) if hello.protocol > PROTOCOL_VERSION => {
                     hello.protocol = PROTOCOL_VERSION;

@@ -23,6 +23,7 @@ mod coordination;
 mod diff;
 mod dispatch;
 mod etcd;
+mod greeting;
 mod history;
 mod link;
 mod local;

@@ -10,13 +10,7 @@
 //! A member checks who answers, so an outdated address does no harm. A new client could not tell its cluster from another
 //! one. That is why only the runtime of a member [remembers](remember) addresses.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::{
     FutureExt, StreamExt,
@@ -66,8 +60,6 @@ struct Host {
     has_lookup_failed: bool,
     /// When it accepted the last connection, unless it did not.
     reached: Option<Instant>,
-    /// The address that has last accepted a connection.
-    preferred: Option<IpAddr>,
 }
 
 struct Hosts {
@@ -109,13 +101,23 @@ pub fn refresh(address: &str) {
 }
 
 /// Opens a TCP connection to `HOST:PORT`.
+///
+/// Each connection starts with the first address of the name. An address that has accepted the last one may be an
+/// outdated record, so preferring it could hide the right one for good.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
-    let Some((name, port)) = split(address) else {
-        return TcpStream::connect(address).await;
-    };
-    let Some(hosts) = Hosts::current() else {
-        let addresses = Vec::from_iter(lookup_host(address).await?);
-        return race(addresses, TcpStream::connect).await;
+    let connected = race(resolve(address).await?, TcpStream::connect).await;
+    if let Some(((name, _), hosts)) = split(address).zip(Hosts::current()) {
+        hosts.update(name, |host| {
+            host.reached = connected.is_ok().then(Instant::now);
+        });
+    }
+    connected
+}
+
+/// Returns all addresses of `HOST:PORT`.
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    let Some(((name, port), hosts)) = split(address).zip(Hosts::current()) else {
+        return Ok(lookup_host(address).await?.collect());
     };
 
     let found = hosts.resolve(name).await;
@@ -123,24 +125,11 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     for address in &mut addresses {
         address.set_port(port);
     }
-
-    // Start with the address that has worked, so that a dead one delays only the first connection.
-    let preferred = hosts.update(name, |host| host.preferred);
-    addresses.sort_by_key(|address| Some(address.ip()) != preferred);
-
-    let connected = race(addresses, TcpStream::connect).await;
-    let reached = connected.as_ref().map(TcpStream::peer_addr);
-    hosts.update(name, |host| {
-        host.reached = reached.is_ok().then(Instant::now);
-        if let Ok(Ok(address)) = reached {
-            host.preferred = Some(address.ip());
-        }
-    });
-    connected
+    Ok(addresses)
 }
 
 /// Returns the first connection to any address. An attempt starts when another one fails, or after a head start.
-async fn race<T, F: Future<Output = io::Result<T>>>(
+pub(crate) async fn race<T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<SocketAddr>,
     connect: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {

@@ -20,7 +20,7 @@
 
 use std::{collections::BTreeMap, io, time::Duration};
 
-use common::token::KeyHash;
+use common::{token::KeyHash, transport::names};
 use tokio::sync::watch;
 
 use super::server::{PeerServer, Phase};
@@ -285,9 +285,11 @@ async fn ask_to_join(
     loop {
         let mut reasons = Vec::new();
         for member in members {
-            match ask_member(keys, &request, member).await {
-                Ok(reason) => reasons.push(reason),
-                Err(error) => return error,
+            for address in addresses_of(member).await {
+                match ask_member(keys, &request, &address).await {
+                    Ok(reason) => reasons.push(reason),
+                    Err(error) => return error,
+                }
             }
         }
         if log.is_due() {
@@ -295,6 +297,16 @@ async fn ask_to_join(
             tracing::info!(reasons, "waiting to join the cluster");
         }
         tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// Returns each address of a name that has several. It may stand for all members, and the first one may be this node.
+async fn addresses_of(name: &str) -> Vec<String> {
+    match tokio::time::timeout(Timeouts::CONNECT, names::resolve(name)).await {
+        Ok(Ok(addresses)) if addresses.len() > 1 => {
+            addresses.iter().map(ToString::to_string).collect()
+        }
+        _ => vec![name.to_owned()],
     }
 }
 
