@@ -149,6 +149,12 @@ fn better_leader(
     reports: &BTreeMap<u64, RoundTrips>,
     can_lead: impl Fn(u64) -> bool,
 ) -> Option<u64> {
+    // Without the report of a near voter, such as one of an earlier release, any leader would seem distant.
+    let mut measured = reports.values().flat_map(RoundTrips::keys);
+    if measured.any(|id| *id != leader && !reports.contains_key(id)) {
+        return None;
+    }
+
     let to_leader = |(id, trips): (&u64, &RoundTrips)| Some((*id, *trips.get(&leader)?));
     let from_leader: RoundTrips = reports.iter().map(to_leader).collect::<Option<_>>()?;
     let current = distance::to_majority(&from_leader, voters)?;
@@ -164,8 +170,8 @@ fn better_leader(
 mod tests {
     use super::*;
 
-    /// Returns the choice of leader 1. The members are at these places on a line, in milliseconds.
-    fn choice(places: &[u64], can_lead: impl Fn(u64) -> bool) -> Option<u64> {
+    /// Returns the reports to leader 1. The members are at these places on a line, in milliseconds.
+    fn reports(places: &[u64]) -> BTreeMap<u64, RoundTrips> {
         let members = || (1..).zip(places);
         let trips_from = |own: u64, here: u64| {
             let others = members().filter(|(id, _)| *id != own);
@@ -173,10 +179,21 @@ mod tests {
                 others.map(|(id, there)| (id, Duration::from_millis(here.abs_diff(*there))));
             trips.collect()
         };
-        let reports = members()
-            .skip(1)
-            .map(|(id, place)| (id, trips_from(id, *place)));
-        better_leader(1, places.len(), &reports.collect(), can_lead)
+        let others = members().skip(1);
+        others
+            .map(|(id, place)| (id, trips_from(id, *place)))
+            .collect()
+    }
+
+    fn choice(places: &[u64], can_lead: impl Fn(u64) -> bool) -> Option<u64> {
+        better_leader(1, places.len(), &reports(places), can_lead)
+    }
+
+    #[test]
+    fn a_leader_stays_while_a_voter_does_not_report() {
+        let mut reports = reports(&[0, 1, 2, 3, 300]);
+        reports.retain(|id, _| [2, 5].contains(id));
+        assert_eq!(better_leader(1, 5, &reports, |_| true), None);
     }
 
     #[test]
