@@ -126,6 +126,8 @@ fn a_dead_replacement_stands_for_its_original() {
     );
     let again = effect::Change::Replace(returned.member(4).unwrap());
     assert_eq!(effect::Effect::of(again, &returned).after.voters, 3);
+    let promotion = effect::Change::Promote(returned.member(4).unwrap());
+    assert_eq!(effect::Effect::of(promotion, &returned).after.voters, 3);
 }
 
 #[test]

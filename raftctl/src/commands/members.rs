@@ -121,7 +121,7 @@ pub(crate) enum Command {
     /// Replace a member, usually a dead one, with a new node
     ///
     /// Start the new node with `raftnoded --wait`. Once it has caught up, it becomes a voter and the
-    /// old member is removed, in one step.
+    /// old member is removed, in one step. The replacement of a learner stays a learner.
     ///
     /// In a secured cluster, the node also needs the --token that `raftctl members invite` prints.
     Replace {

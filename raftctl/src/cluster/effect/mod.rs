@@ -16,7 +16,7 @@ pub(crate) enum Change<'a> {
     },
     Remove(&'a MemberReport),
     Promote(&'a MemberReport),
-    /// A new voter takes the place of a member.
+    /// A new member takes the place and the role of another.
     Replace(&'a MemberReport),
 }
 
@@ -52,8 +52,11 @@ pub(crate) struct Effect {
 
 impl Effect {
     pub(crate) fn of(change: Change<'_>, survey: &Survey) -> Self {
+        // A replacement gets its vote in the place of its original, and so does a second attempt.
         let change = match change {
-            Change::Replace(seen) => Change::Replace(survey.original_of(seen).unwrap_or(seen)),
+            Change::Replace(seen) | Change::Promote(seen) => {
+                survey.original_of(seen).map_or(change, Change::Replace)
+            }
             other => other,
         };
 
@@ -69,6 +72,7 @@ impl Effect {
             Change::Promote(seen) if seen.member.voter => (voters, able),
             Change::Promote(_) => (voters + 1, able + 1),
             Change::Remove(seen) => (voters - is_voter(seen), able - is_able(seen)),
+            Change::Replace(seen) if seen.member.stays_learner => (voters, able),
             Change::Replace(seen) => (voters + 1 - is_voter(seen), able + 1 - is_able(seen)),
         };
         let mut effect = Self {

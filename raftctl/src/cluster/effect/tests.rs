@@ -50,6 +50,15 @@ fn a_fourth_voter_raises_the_quorum_and_tolerates_no_more() {
 }
 
 #[test]
+fn the_replacement_of_a_learner_adds_no_voter() {
+    let mut survey = cluster(3, 0);
+    let learner = &mut survey.members[2].member;
+    (learner.voter, learner.stays_learner) = (false, true);
+    let effect = effect(|all| Change::Replace(all.member(3).unwrap()), &survey);
+    assert_eq!(effect.before, effect.after);
+}
+
+#[test]
 fn a_fifth_voter_and_a_learner_need_no_warning() {
     let fifth = effect(adds, &cluster(4, 0));
     assert_eq!(
