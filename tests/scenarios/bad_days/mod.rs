@@ -59,8 +59,9 @@ async fn week(seed: u64, operations: usize) {
         promises::jobs_move_and_none_vanishes(&mut world, condition).await;
         promises::the_cluster_can_be_managed(&mut world, condition).await;
         promises::a_value_can_shrink(&mut world, condition).await;
-        refusals(&mut world, condition, operations).await;
+        // It takes a lock, so it comes before the random requests, which may use up the overdraft.
         promises::only_clients_that_wait_are_served(&mut world).await;
+        refusals(&mut world, condition, operations).await;
         green::green_means_working(&mut world, day).await;
         dates::a_date_is_a_date(&mut world).await;
         condition.end(&mut world).await;
