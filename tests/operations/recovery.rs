@@ -9,7 +9,7 @@ use std::{
 
 use common::{
     Error,
-    types::{Consistency, ProblemCode, Put},
+    types::{Consistency, Member, ProblemCode, Put},
 };
 
 use crate::harness::{
@@ -279,6 +279,37 @@ async fn a_recovery_never_ends_a_working_majority(access: Access) {
 }
 
 open_and_closed!(a_recovery_never_ends_a_working_majority);
+
+#[tokio::test]
+async fn a_recovery_gives_way_to_a_majority_that_the_survivor_has_never_known() {
+    let mut cluster = Access::Closed.start(3, &[]).await;
+    cluster.settled().await;
+    cluster.member(0).kill();
+    for old in [1, 2] {
+        let peer = cluster.members()[2].peer().to_owned();
+        let new = cluster.add(&["--join", &peer]);
+        cluster.member(new).start();
+        let is_voter = |member: &Member| member.id == new as u64 + 1 && member.voter;
+        wait_for("it votes", async || {
+            let members = cluster.status(2).await?.members;
+            members.iter().any(is_voter).then_some(())
+        })
+        .await;
+
+        let name = cluster.members()[old].name().to_owned();
+        let removed = cluster.raftctl(new).run(&["members", "rm", "--yes", &name]);
+        assert_eq!(removed.code, 0, "{removed:?}");
+    }
+    cluster.kill_all();
+
+    let data = cluster.members()[0].data().to_owned();
+    assert_eq!(recover(&data, &["--confirm", "n1"]).code, 0);
+    for index in [0, 3, 4] {
+        cluster.member(index).start();
+    }
+    assert_eq!(cluster.member(0).exited().await.code(), Some(3));
+    assert!(cluster.members()[0].stderr().contains("still a majority"));
+}
 
 async fn two_survivors_make_one_cluster(access: Access) {
     let mut cluster = access.start(5, &[]).await;

@@ -2,13 +2,14 @@
 
 use std::{fs, time::Duration};
 
-use common::types::{ProblemCode, Role};
+use common::types::{ProblemCode, Role, TransferLeaderRequest};
+use simulator::Crash;
 use tokio::time::sleep;
 
 use super::{members, operator, put, remove, set, wait_for_members};
 use crate::harness::{
     cluster::{Access, Cluster, copy_directory, free_port, wait_for},
-    simulation::{self, change_link},
+    simulation::{self, change_link, machine},
 };
 
 /// Starts a node that joins through a member, and returns its index.
@@ -164,6 +165,95 @@ fn an_old_image_with_learners_stops_as_a_leader() {
 #[test]
 fn an_old_image_with_learners_stops_as_a_follower() {
     an_old_image_stops_whose_learners_have_become_voters(3);
+}
+
+/// The image adds members, whose ids and log indexes the others have used, too.
+fn an_old_image_that_grows_stops_nobody(access: Access, newcomers: usize) {
+    simulation::run(async || {
+        let mut cluster = access.start(1, &[]).await;
+        put(&cluster.client().await, "default", "first").await;
+        cluster.members()[0].copy_data(&cluster.directory().join("image"));
+        for _ in 0..2 {
+            join(&mut cluster, 0);
+        }
+        wait_for_members(&cluster, &["n1", "n2", "n3"], &[]).await;
+        put(&operator(&cluster).await, "default", "later").await;
+        cluster.settled().await;
+
+        cluster.kill_all();
+        put_back(&cluster, "image", 0);
+        cluster.member(0).start();
+        for number in 0..20 {
+            put(&operator(&cluster).await, "default", &number.to_string()).await;
+        }
+        for _ in 0..newcomers {
+            join(&mut cluster, 0);
+        }
+        wait_for_members(&cluster, &["n1", "n4", "n5"][..=newcomers], &[]).await;
+
+        cluster.start_all();
+        cluster
+            .await_problem(0, ProblemCode::SecondCluster, true)
+            .await;
+        sleep(Duration::from_secs(10)).await;
+        let sound = cluster.client_of(1).await.namespace("default");
+        assert!(sound.get("later").await.expect("get").is_some());
+    });
+}
+
+#[test]
+fn an_old_image_that_grows_a_little_raises_an_alarm() {
+    an_old_image_that_grows_stops_nobody(Access::Open, 1);
+}
+
+#[test]
+fn an_old_image_that_reuses_all_ids_raises_an_alarm() {
+    an_old_image_that_grows_stops_nobody(Access::Closed, 2);
+}
+
+#[test]
+fn a_member_follows_the_leader_whose_id_it_had_given_to_another_node() {
+    simulation::run(async || {
+        let mut cluster = Access::Closed.start(3, &[]).await;
+        cluster.settled().await;
+        let first = cluster.leader().await;
+        let others = Vec::from_iter((0..3).filter(|index| *index != first));
+
+        // Only the leader stores the addition of n4 as member 4.
+        let stall = |cluster: &Cluster, is_stalled| {
+            for other in &others {
+                machine(&cluster.members()[*other]).stall_disk(is_stalled);
+            }
+        };
+        stall(&cluster, true);
+        join(&mut cluster, first);
+        sleep(Duration::from_secs(1)).await;
+        for member in cluster.members() {
+            let (survival, is_silent) = (0.0, true);
+            machine(member).crash(Crash {
+                survival,
+                is_silent,
+            });
+        }
+        cluster.kill_all();
+        stall(&cluster, false);
+
+        for other in &others {
+            cluster.member(*other).start();
+        }
+        let new = join(&mut cluster, others[0]);
+        wait_for_members(&cluster, &["n1", "n2", "n3", "n5"], &[]).await;
+        assert_eq!(cluster.status(new).await.expect("status").id, 4);
+        let request = TransferLeaderRequest { to: Some(4) };
+        let transfer = operator(&cluster).await.transfer_leader(request).await;
+        transfer.expect("transfer");
+
+        cluster.member(first).start();
+        wait_for("it follows", async || {
+            (cluster.status(first).await?.leader == Some(4)).then_some(())
+        })
+        .await;
+    });
 }
 
 #[test]

@@ -41,6 +41,8 @@ struct Heard {
 #[derive(Default)]
 pub(super) struct Hearsay {
     keys: BTreeMap<u64, Heard>,
+    /// The keys that this member has stored before its start.
+    stored: BTreeMap<u64, KeyHash>,
     /// The latest roster that each member has reported.
     rosters: BTreeMap<u64, Roster>,
 }
@@ -48,17 +50,25 @@ pub(super) struct Hearsay {
 impl Hearsay {
     /// Starts with the keys that this member has stored. They rest on nobody's word.
     pub(super) fn new(stored: &[(u64, KeyHash)]) -> Self {
-        let mut hearsay = Self::default();
-        for &(id, key) in stored {
-            let vouchers = Vec::new();
-            hearsay.keys.insert(id, Heard { key, vouchers });
+        Self {
+            stored: stored.iter().copied().collect(),
+            ..Self::default()
         }
-        hearsay
     }
 
     /// Returns the key of a member, unless that member or one of its vouchers was removed.
     pub(super) fn key_of(&self, id: u64, own: &Roster) -> Option<KeyHash> {
-        if let Some(Some(key)) = own.keys.get(&id) {
+        // An addition that is not applied may never be committed, and the next node then gets the same id.
+        let in_log = own.keys.get(&id).copied().flatten();
+        let stored = self.stored.get(&id).filter(|_| !self.is_removed(id, own));
+        self.committed_key_of(id, own)
+            .or(in_log)
+            .or(stored.copied())
+    }
+
+    /// The same for a member whose addition is known to be committed.
+    fn committed_key_of(&self, id: u64, own: &Roster) -> Option<KeyHash> {
+        if let Some(Some(key)) = own.keys.get(&id).filter(|_| id <= own.highest_id) {
             return Some(*key);
         }
 
@@ -70,8 +80,12 @@ impl Hearsay {
 
     /// Returns the member that has a key.
     pub(super) fn owner_of(&self, key: KeyHash, own: &Roster) -> Option<u64> {
-        let mut ids = own.keys.keys().chain(self.keys.keys()).copied();
-        ids.find(|id| self.key_of(*id, own) == Some(key))
+        let ids = own
+            .keys
+            .keys()
+            .chain(self.keys.keys())
+            .chain(self.stored.keys());
+        ids.copied().find(|id| self.key_of(*id, own) == Some(key))
     }
 
     fn is_removed(&self, id: u64, own: &Roster) -> bool {
@@ -89,14 +103,24 @@ impl Hearsay {
 
     /// Returns a member and its vouchers.
     fn way_to(&self, id: u64, own: &Roster) -> Vec<u64> {
-        let heard = self.keys.get(&id).filter(|_| !own.keys.contains_key(&id));
+        let heard = self.keys.get(&id).filter(|_| id > own.highest_id);
         let vouchers = heard.iter().flat_map(|heard| &heard.vouchers);
         vouchers.copied().chain([id]).collect()
     }
 
+    /// Returns whether a key would be the first of a member, or would correct one that is not known to be committed.
+    fn is_news(&self, id: u64, key: KeyHash, own: &Roster) -> bool {
+        match self.key_of(id, own) {
+            None => true,
+            Some(known) => {
+                known != key && id > own.highest_id && self.committed_key_of(id, own).is_none()
+            }
+        }
+    }
+
     /// Takes a key on the word of a trusted member, unless it is known or void.
     fn take(&mut self, id: u64, key: KeyHash, voucher: u64, own: &Roster) {
-        if self.key_of(id, own).is_none() && !self.is_removed(id, own) {
+        if self.is_news(id, key, own) && !self.is_removed(id, own) {
             let vouchers = self.way_to(voucher, own);
             self.keys.insert(id, Heard { key, vouchers });
         }
@@ -127,7 +151,7 @@ impl Hearsay {
         endorsements.sort_by_key(|endorsement| endorsement.member);
 
         for endorsement in endorsements {
-            if self.key_of(endorsement.member, own).is_none()
+            if self.is_news(endorsement.member, endorsement.key, own)
                 && let Some(signer) = self.owner_of(endorsement.signer(), own)
                 && endorsement.is_valid(cluster)
             {
@@ -188,6 +212,18 @@ mod tests {
         let mut hearsay = Hearsay::default();
         hearsay.hear_endorsements(CLUSTER, endorsements, &own);
         assert_eq!(trusted(&hearsay, &own), [1, 3, 4, 6]);
+    }
+
+    #[test]
+    fn an_endorsement_corrects_only_a_key_that_is_not_applied() {
+        let (endorse, keys) = signers();
+        for (highest_id, expected) in [(3, keys[4]), (4, keys[0])] {
+            let mut own = roster(&[1, 2, 3], highest_id, &keys);
+            own.keys.insert(4, Some(keys[0]));
+            let mut hearsay = Hearsay::new(&[(4, keys[0])]);
+            hearsay.hear_endorsements(CLUSTER, vec![endorse(CLUSTER, 1, 4)], &own);
+            assert_eq!(hearsay.key_of(4, &own), Some(expected));
+        }
     }
 
     #[test]

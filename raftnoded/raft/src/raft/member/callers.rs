@@ -60,8 +60,8 @@ impl Callers {
     }
 
     /// Notes a caller that takes this member for one of its cluster. It may show that there is a second cluster, or a
-    /// later membership.
-    pub(super) fn note(&self, from: MemberId, peer: Option<&Peer>) {
+    /// later membership. Only an introduction has its `address`.
+    pub(super) fn note(&self, from: MemberId, peer: Option<&Peer>, address: Option<String>) {
         let is_certified = || {
             let keys = self.consensus.keys().zip(peer);
             keys.is_none_or(|(keys, peer)| peer.is_certified_by(keys.ca()))
@@ -69,13 +69,28 @@ impl Callers {
 
         if from.cluster != self.consensus.id().cluster {
             if is_certified() {
-                self.neighbours.note_caller(from);
+                self.neighbours.note_caller(from, address);
+            }
+        } else if self.other_holder_of(from).is_some() {
+            if is_certified() {
+                self.outdated.note_rival(from.node);
             }
         } else if peer.is_none_or(|peer| self.keyring.has_key_of(peer, from.node)) {
-            self.outdated.note_member(from.node);
+            if let Some(address) = address {
+                self.outdated.note_member(from.node, address);
+            }
         } else if is_certified() {
             self.outdated.note_claim(from.node);
         }
+    }
+
+    /// Returns the name of the member that has the id of a caller, if that is another node.
+    ///
+    /// Only an applied membership counts. If an addition is never committed, the next node gets the same id.
+    fn other_holder_of(&self, caller: MemberId) -> Option<String> {
+        let applied = self.consensus.applied_members().membership;
+        let known = applied.get_node(&caller.node)?;
+        (known.incarnation != caller.incarnation).then(|| known.name.clone())
     }
 
     /// Returns why a caller may not open a channel to member `to`.
@@ -102,25 +117,20 @@ impl Callers {
                 "the caller expects member {to}, but this is member {}; correct the addresses",
                 own.node
             )
+        } else if let Some(name) = self.other_holder_of(from) {
+            format!(
+                "member {} ({name}) joined with another data directory; one that was emptied or \
+                 copied must not come back under the old id: replace the member",
+                from.node
+            )
+        } else if peer.is_some_and(|peer| !self.keyring.has_key_of(peer, from.node)) {
+            format!(
+                "this member does not know the key of member {}: it joined a moment ago, or it is \
+                 another node",
+                from.node
+            )
         } else {
-            match self
-                .consensus
-                .server_state()
-                .membership_config
-                .get_node(&from.node)
-            {
-                Some(known) if known.incarnation != from.incarnation => format!(
-                    "member {} ({}) joined with another data directory; one that was emptied or \
-                     copied must not come back under the old id: replace the member",
-                    from.node, known.name
-                ),
-                _ if peer.is_some_and(|peer| !self.keyring.has_key_of(peer, from.node)) => format!(
-                    "this member does not know the key of member {}: it joined a moment ago, or it is \
-                     another node",
-                    from.node
-                ),
-                _ => return None,
-            }
+            return None;
         };
         tracing::warn!(from = from.node, message, "refused a member");
         Some(Reply::Refused { message })

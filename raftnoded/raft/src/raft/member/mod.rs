@@ -258,14 +258,8 @@ impl RaftMember {
 
     fn standing(&self) -> Standing {
         let membership = self.consensus.server_state().membership_config;
-
-        // The term is read last, so that it covers the commit.
-        let applied = self.consensus.applied_members().membership;
-        let term = self.consensus.own_term().map_or(u64::MAX, |own| own.term);
         Standing {
             cluster: self.consensus.id().cluster,
-            membership: applied.log_id().map(|id| id.index()),
-            term,
             last: self.consensus.log().last(),
             round_trips: self.consensus.timing().round_trips(membership.voter_ids()),
             predecessor: self.predecessor.cluster(),

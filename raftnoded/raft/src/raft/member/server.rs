@@ -28,7 +28,10 @@ use crate::{
     },
     raft::{
         integrity::repair::OwnLog,
-        membership::upgrade::{self, nodes::RequiredLevel},
+        membership::{
+            succession,
+            upgrade::{self, nodes::RequiredLevel},
+        },
         peer::protocol::{self, Channel, Hello, JoinGrant, NodeInfo, NodeState, Reply, Request},
         types::{MemberId, errors::StopReason},
     },
@@ -243,7 +246,7 @@ impl PeerServer {
                 let peer = connection.get_ref().peer();
                 // A leader sends a snapshot only after it has tried entries.
                 if !matches!(channel, Channel::Snapshot) {
-                    own.callers.note(from, peer.as_ref());
+                    own.callers.note(from, peer.as_ref(), None);
                 }
                 let rejection = own
                     .callers
@@ -294,10 +297,21 @@ impl PeerServer {
                 let peer = connection.get_ref().peer();
                 own.introductions.endorse(member, peer.as_ref())
             }
-            (Request::Introduce { from, endorsements }, Phase::Member(own)) => {
+            (
+                Request::Introduce {
+                    from,
+                    peer_address,
+                    endorsements,
+                },
+                Phase::Member(own),
+            ) => {
                 own.keyring.learn_endorsed(endorsements);
-                own.callers.note(from, connection.get_ref().peer().as_ref());
+                let peer = connection.get_ref().peer();
+                own.callers.note(from, peer.as_ref(), Some(peer_address));
                 Reply::Done
+            }
+            (Request::Succeeds(theirs), Phase::Member(own)) => {
+                succession::answer(&own.consensus, theirs).await
             }
             (Request::Join(request), Phase::Member(own)) => own.requests.join(&request).await,
             (Request::UpdateAddresses(update), Phase::Member(own)) => {
@@ -410,6 +424,7 @@ impl PeerServer {
             Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
             Request::Identify
             | Request::Describe
+            | Request::Succeeds(_)
             | Request::Check { .. }
             | Request::Measure { .. } => keys.credentials().belongs(&peer),
             Request::Admit(_) => peer.is_certified_by(keys.ca()),

@@ -1,10 +1,11 @@
-//! Lets a member of a closed cluster prove that it has joined, to one that has missed that.
+//! Tells a member that has missed the addition of this one about it. In a closed cluster, that needs a proof.
 //!
-//! A new member asks the older ones to endorse its key, and stores their answers. Each answer also has the endorsements
+//! There, a new member asks the older ones to endorse its key, and stores their answers. Each answer also has the endorsements
 //! of its signer. So the chain reaches back to members that any older membership has, even if all of them are gone.
 //!
 //! If another member refuses it later, it sends those endorsements. The other member [checks](crate::raft::core::keyring)
-//! them, and accepts the next call.
+//! them, and accepts the next call. An introduction also has the address of the sender, so that the other member can ask
+//! whether it is [outdated](super::outdated).
 
 use std::{sync::Arc, time::Duration};
 
@@ -32,7 +33,7 @@ const MAX_ENDORSEMENTS: usize = 200;
 /// The pause before a member is asked again for its endorsement.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
-/// The pause between two looks for members that have refused this one.
+/// The pause between two looks for members that may not know this one.
 const INTRODUCE_EVERY: Duration = Duration::from_millis(200);
 
 /// Collects and presents the endorsements of this member.
@@ -71,15 +72,13 @@ impl Introductions {
 
     /// Collects endorsements, and presents them where they are needed. Ends with consensus.
     pub(crate) async fn run(self: Arc<Self>) {
-        if self.consensus.keys().is_some() {
-            tokio::join!(self.collect_regularly(), self.introduce_regularly());
-        }
+        tokio::join!(self.collect_regularly(), self.introduce_regularly());
     }
 
     /// Asks each older member until it has signed. One signer would not be enough: it may have joined under an earlier
     /// release, and have no endorsement itself.
     async fn collect_regularly(&self) {
-        while self.consensus.is_running() {
+        while self.consensus.keys().is_some() && self.consensus.is_running() {
             sleep(ASK_EVERY).await;
 
             let mut missing = self.consensus.effective_members();
@@ -148,10 +147,11 @@ impl Introductions {
         };
         let request = Request::Introduce {
             from: self.consensus.id(),
+            peer_address: self.consensus.settings().peer_address.clone(),
             endorsements: self.endorsements.lock().clone(),
         };
 
-        // The next refusal leads to another attempt.
+        // The next connection leads to another attempt.
         let keys = self.consensus.keys();
         let _ = protocol::ask(keys, &address, Expected::Certified, request, Timeouts::CALL).await;
     }

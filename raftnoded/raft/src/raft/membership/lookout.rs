@@ -167,12 +167,8 @@ impl Lookout {
                     }
 
                     self.keyring.learn_from(&node);
-                    let committed = theirs
-                        .iter()
-                        .map(|(id, _)| *id)
-                        .filter(|id| *id <= highest_id);
-                    if let Some(youngest) = committed.max() {
-                        self.outdated.note_member(youngest);
+                    self.outdated.note_member(id, address.clone());
+                    if theirs.iter().any(|(id, _)| *id <= highest_id) {
                         self.named.lock().clone_from(theirs);
                     }
 

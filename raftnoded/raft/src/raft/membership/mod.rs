@@ -32,6 +32,7 @@ pub(crate) mod proposals;
 mod recurring;
 pub(crate) mod requests;
 mod situation;
+pub(crate) mod succession;
 pub(crate) mod upgrade;
 
 use common::Error;

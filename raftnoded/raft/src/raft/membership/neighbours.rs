@@ -4,7 +4,7 @@
 //!
 //! - those of its members that answer wrongly,
 //! - those in its settings, while it is the only member,
-//! - those of the cluster that it was recovered from.
+//! - those of the cluster that it was recovered from, and of its last member that has called.
 //!
 //! It also notices the members of another cluster that keep calling it. A finding raises an alarm, because both
 //! clusters may have data. Only a recovery without writes stops, and only for a cluster with no less data.
@@ -51,6 +51,9 @@ pub(crate) struct Neighbours {
     found: Mutex<Option<Problem>>,
     /// The members of other clusters that expect one of theirs here.
     callers: Mutex<Recurring<MemberId>>,
+    /// The address of a member of the old cluster, and when it has called. It may have joined or moved while the survivor
+    /// was down.
+    old_caller: Mutex<Option<(String, Instant)>>,
 }
 
 impl Neighbours {
@@ -60,6 +63,7 @@ impl Neighbours {
             predecessor: Arc::clone(predecessor),
             found: Mutex::default(),
             callers: Mutex::new(Recurring::new()),
+            old_caller: Mutex::default(),
         })
     }
 
@@ -77,13 +81,20 @@ impl Neighbours {
         while self.consensus.is_running() {
             tokio::time::sleep(LOOK_EVERY).await;
 
-            let is_urgent = self.is_alone() || self.found.lock().is_some();
+            let is_urgent =
+                self.is_alone() || self.found.lock().is_some() || self.old_caller().is_some();
             let asks_old = is_urgent || asked_old.elapsed() >= LATER_EVERY;
             self.check(asks_old, Timeouts::CALL).await;
             if asks_old {
                 asked_old = Instant::now();
             }
         }
+    }
+
+    /// Returns the address of a member of the old cluster that has called lately.
+    fn old_caller(&self) -> Option<String> {
+        let (address, called) = self.old_caller.lock().clone()?;
+        (called.elapsed() < LATER_EVERY).then_some(address)
     }
 
     /// Returns whether the cluster has never had another member. One that has just joined knows no member at all.
@@ -116,6 +127,7 @@ impl Neighbours {
         let mut addresses = own_addresses.clone();
         if asks_old {
             addresses.extend(self.predecessor.addresses().iter().cloned());
+            addresses.extend(self.old_caller());
         }
         let cluster = self.consensus.id().cluster;
         let viewpoint = Viewpoint {
@@ -146,10 +158,14 @@ impl Neighbours {
     }
 
     /// Records a call from another cluster that lists this address as a member.
-    pub(crate) fn note_caller(&self, caller: MemberId) {
-        // The survivors of the old cluster keep calling until they give way.
+    pub(crate) fn note_caller(&self, caller: MemberId, address: Option<String>) {
         if Some(caller.cluster) != self.predecessor.cluster() {
-            self.callers.lock().note(caller, Instant::now());
+            return self.callers.lock().note(caller, Instant::now());
+        }
+
+        // A minority of the old cluster also keeps calling, until it gives way. The next look tells it from a majority.
+        if let Some(address) = address {
+            *self.old_caller.lock() = Some((address, Instant::now()));
         }
     }
 

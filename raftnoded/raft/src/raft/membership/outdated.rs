@@ -1,14 +1,14 @@
 //! Stops a leader whose cluster has moved on without it.
 //!
 //! A machine that is put back to an old image has an old membership. If it was the only voter of that, it leads again,
-//! and acknowledges writes that the cluster never gets. It can learn of a later membership in two ways:
+//! and acknowledges writes that the cluster never gets. So a leader [asks](super::succession) two kinds of witnesses:
+//! members that have introduced themselves and that it does not know, and members that do not acknowledge its entries.
 //!
-//! - A member that has joined since calls it. A node learns its id only after its addition is committed.
-//! - A member that it knows refuses its entries. It asks that member for the membership that it has applied.
+//! A witness may have a later membership, which is a committed entry that this leader lacks. A deposed leader may lack
+//! one, too, and must not stop. But it gets no confirmation from a majority, and the entry is from a later term than its
+//! own. So a confirmation proves that this member has forgotten the entry, and so does a term that is not later.
 //!
-//! Either shows a committed entry that this leader lacks. A deposed leader may lack one, too, and must not stop. But it
-//! gets no confirmation from a majority, and the entry is from a later term than its own. So a confirmation proves that
-//! this member has forgotten the entry, and so does a term that is not later.
+//! If the image has changed its members, too, neither history follows the other. Both keep running, and raise an alarm.
 
 use std::{
     sync::Arc,
@@ -23,15 +23,18 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{recurring::Recurring, situation};
+use super::{
+    recurring::Recurring,
+    situation,
+    succession::{self, Succession},
+};
 use crate::raft::{
     core::{consensus::Consensus, keyring::Keyring, replication::Replication},
-    peer::protocol::{self, Expected, Standing},
-    timing::Timeouts,
+    peer::protocol::Expected,
     types::errors::StopReason,
 };
 
-/// How long a call counts. This member may win an election after it, while the caller keeps its connection.
+/// How long an introduction counts. This member may win an election after it, while the caller keeps its connection.
 const MEMORY: Duration = Duration::from_secs(10);
 
 /// The longest pause between two checks.
@@ -42,11 +45,20 @@ pub(crate) struct Outdated {
     consensus: Arc<Consensus>,
     keyring: Arc<Keyring>,
     replication: Arc<Replication>,
-    /// The id of the last unknown member that has proven its membership, and when it was heard.
-    proven: Mutex<Option<(u64, Instant)>>,
+    /// The last unknown member that has introduced itself.
+    newcomer: Mutex<Option<Newcomer>>,
     wake: Notify,
     /// The ids that callers claim without proof.
     claimed: Mutex<Recurring<u64>>,
+    /// The ids of callers from another history of this cluster.
+    rivals: Mutex<Recurring<u64>>,
+}
+
+#[derive(Clone)]
+struct Newcomer {
+    id: u64,
+    address: String,
+    heard: Instant,
 }
 
 impl Outdated {
@@ -59,27 +71,37 @@ impl Outdated {
             consensus: Arc::clone(consensus),
             keyring: Arc::clone(keyring),
             replication: Arc::clone(replication),
-            proven: Mutex::default(),
+            newcomer: Mutex::default(),
             wake: Notify::new(),
             claimed: Mutex::new(Recurring::new()),
+            rivals: Mutex::new(Recurring::new()),
         })
     }
 
     fn is_unknown(&self, id: u64) -> bool {
-        id > self.consensus.highest_id()
+        id > self.consensus.applied_members().highest_id
     }
 
-    /// An open cluster believes everybody.
-    fn is_trusted(&self, id: u64) -> bool {
-        self.consensus.keys().is_none() || self.keyring.key_of(id).is_some()
+    /// Returns how to recognize a member, unless its key is not trusted. An open cluster believes everybody.
+    fn expected(&self, id: u64) -> Option<Expected> {
+        match self.consensus.keys() {
+            Some(_) => self.keyring.key_of(id).map(Expected::Key),
+            None => Some(Expected::Anyone),
+        }
     }
 
-    /// Notes that the cluster has a member with this id.
-    pub(crate) fn note_member(&self, id: u64) {
-        if self.is_unknown(id) {
-            *self.proven.lock() = Some((id, Instant::now()));
+    /// Notes that a member of the cluster listens at an address.
+    pub(crate) fn note_member(&self, id: u64, address: String) {
+        if self.is_unknown(id) && id != self.consensus.node_id() {
+            let heard = Instant::now();
+            *self.newcomer.lock() = Some(Newcomer { id, address, heard });
             self.wake.notify_one();
         }
+    }
+
+    /// Notes a caller from another history of this cluster.
+    pub(crate) fn note_rival(&self, id: u64) {
+        self.rivals.lock().note(id, Instant::now());
     }
 
     /// Notes a caller with a certificate of the cluster that cannot prove its id. It may be a removed member, so it
@@ -94,8 +116,8 @@ impl Outdated {
     pub(crate) async fn watch(self: Arc<Self>) {
         // A member that does not answer must not delay the judgement of a caller.
         let witness = tokio::select! {
-            witness = self.await_unknown_member() => witness,
-            witness = self.await_later_membership() => witness,
+            witness = self.watch_newcomers() => witness,
+            witness = self.watch_dissenters() => witness,
         };
 
         if let Some(witness) = witness {
@@ -104,42 +126,46 @@ impl Outdated {
         }
     }
 
-    /// Returns a member whose addition this leader has forgotten, or `None` when consensus ends.
-    async fn await_unknown_member(&self) -> Option<u64> {
+    /// Returns an unknown member that proves this leader outdated, or `None` when consensus ends.
+    async fn watch_newcomers(&self) -> Option<u64> {
         while self.consensus.is_running() {
             let _ = timeout(CHECK_EVERY, self.wake.notified()).await;
-            let proven = self.proven.lock().filter(|(_, at)| at.elapsed() < MEMORY);
+            let newcomer = self.newcomer.lock().clone();
+            let Some(Newcomer { id, address, heard }) = newcomer else {
+                continue;
+            };
+            if heard.elapsed() > MEMORY || !self.is_unknown(id) {
+                continue;
+            }
 
-            // The confirmation applies all that is committed, which may add that member or void its key.
-            if let Some((id, _)) = proven
-                && self.consensus.leads()
-                && self.is_unknown(id)
-                && self.consensus.confirm_leadership().await.is_ok()
-                && self.is_unknown(id)
-                && self.is_trusted(id)
-            {
-                return Some(id);
+            match self.ask(id, &address).await {
+                // The addition of that member is committed, but not after the membership of this one.
+                Some(Succession::Other) if self.is_unknown(id) => self.note_rival(id),
+                Some(later) if self.has_forgotten(id, later).await => return Some(id),
+                _ => {}
             }
         }
         None
     }
 
-    /// Returns a member that has applied a membership which this leader has forgotten, or `None` when consensus ends.
-    async fn await_later_membership(&self) -> Option<u64> {
+    /// Returns a known member that proves this leader outdated, or `None` when consensus ends.
+    async fn watch_dissenters(&self) -> Option<u64> {
         while self.consensus.is_running() {
             sleep(CHECK_EVERY).await;
-            let own = self.consensus.server_state();
-            if own.current_leader != Some(self.consensus.node_id()) {
+            if !self.consensus.leads() {
                 continue;
             }
 
-            let own_term = own.vote.leader_id().term;
-            for (id, other) in self.ask_dissenters().await {
-                let is_lacking = || self.consensus.membership_index() < other.membership;
-                if is_lacking()
-                    && (other.term <= own_term || self.consensus.confirm_leadership().await.is_ok())
-                    && is_lacking()
-                {
+            let situation = situation::current(&self.consensus, &self.replication);
+            let mut asking = Vec::new();
+            for (&id, info) in &situation.members {
+                if id != situation.me && !situation.acknowledging.contains(&id) {
+                    asking.push(async move { Some((id, self.ask(id, &info.peer_address).await?)) });
+                }
+            }
+
+            for (id, answer) in join_all(asking).await.into_iter().flatten() {
+                if self.has_forgotten(id, answer).await {
                     return Some(id);
                 }
             }
@@ -147,31 +173,43 @@ impl Outdated {
         None
     }
 
-    /// Returns the standing of each member that runs, and does not acknowledge the entries of this leader.
-    async fn ask_dissenters(&self) -> Vec<(u64, Standing)> {
-        let situation = situation::current(&self.consensus, &self.replication);
-        let mut dissenters = situation.members;
-        dissenters.retain(|id, _| *id != situation.me && !situation.acknowledging.contains(id));
-
-        let keys = self.consensus.keys();
-        let mut asking = Vec::new();
-        for (id, info) in &dissenters {
-            let expected = Expected::member(info);
-            let standing = protocol::describe(keys, &info.peer_address, expected, Timeouts::CALL);
-            asking.push(async move { Some((*id, standing.await?)) });
-        }
-
-        let cluster = self.consensus.id().cluster;
-        let standings = join_all(asking).await.into_iter().flatten();
-        standings
-            .filter(|(_, other)| other.cluster == cluster)
-            .collect()
+    async fn ask(&self, id: u64, address: &str) -> Option<Succession> {
+        succession::ask(&self.consensus, address, self.expected(id)?).await
     }
 
-    /// Reports a caller that this member can neither accept nor rule out.
+    /// Returns whether this member leads, although it lacks a membership that no later leader can have written.
+    async fn has_forgotten(&self, witness: u64, answer: Succession) -> bool {
+        let own = self.consensus.server_state();
+        let leads = own.current_leader == Some(self.consensus.node_id());
+        let Succession::Later { after, term } = answer else {
+            return false;
+        };
+        if !leads || self.consensus.membership_index() != Some(after) {
+            return false;
+        }
+
+        let is_current =
+            term <= own.vote.leader_id().term || self.consensus.confirm_leadership().await.is_ok();
+
+        // Meanwhile, this member may have received that membership, or the removal of the witness.
+        is_current
+            && self.consensus.membership_index() == Some(after)
+            && self.expected(witness).is_some()
+    }
+
+    /// Reports another history of this cluster, or a caller that this member can neither accept nor rule out.
     pub(crate) fn problem(&self) -> Option<Problem> {
-        let claimed = self.claimed.lock().get(Instant::now());
-        let id = claimed.filter(|id| self.is_unknown(*id) && !self.is_trusted(*id))?;
+        let now = Instant::now();
+        if let Some(id) = self.rivals.lock().get(now) {
+            let message = format!(
+                "a node calls as member {id} of this cluster, but has other members. One side has probably grown from \
+                 an old image of a machine: clients may write to both"
+            );
+            return Some(Problem::new(ProblemCode::SecondCluster, message));
+        }
+
+        let claimed = self.claimed.lock().get(now);
+        let id = claimed.filter(|id| self.is_unknown(*id) && self.expected(*id).is_none())?;
         let message = format!(
             "a node with a certificate of the cluster calls as member {id}, which this member does not know"
         );

@@ -143,6 +143,12 @@ impl Link {
         let peers = &self.context.peers;
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
+
+        // An older member may have missed or forgotten the addition of this one. One that refuses may have been recovered.
+        if self.id < self.context.id.node || matches!(reply, Reply::Refused { .. }) {
+            peers.request_introduction(self.id);
+        }
+
         let rejection = match reply {
             Reply::Welcome { incarnation, boot } if incarnation == self.info.incarnation => {
                 peers.catch_up(self.id, |it| it.answers(boot));
@@ -152,10 +158,7 @@ impl Link {
                 "{name} answers at {address} with a different data directory than the one that joined; if \
                  that directory is lost, replace the member"
             ),
-            Reply::Refused { message } => {
-                peers.request_introduction(self.id);
-                message
-            }
+            Reply::Refused { message } => message,
             Reply::Removed { by } => return Err(self.removed(by)),
             _ => {
                 return Err(io::Error::new(

@@ -63,7 +63,7 @@ struct Peer {
     checks: Checks,
     capacity: Option<Capacity>,
     rejections: LogLimit,
-    /// Whether the node at its address has not recognized this member, or had another key.
+    /// Whether the node at its address may not know this member.
     needs_introduction: bool,
 }
 

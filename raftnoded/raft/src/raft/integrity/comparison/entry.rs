@@ -12,7 +12,8 @@ use tokio::{sync::watch, time::sleep};
 use super::verdicts::Verdicts;
 use crate::raft::{
     core::consensus::Consensus,
-    peer::protocol::{self, Answer, Expected, Question},
+    membership::succession::{self, Succession},
+    peer::protocol::{Answer, Expected, Question},
     storage::log::marks::{Contradiction, Mark, matches},
     timing::Timeouts,
     types::{MemberInfo, Vote},
@@ -166,17 +167,24 @@ impl LogCheck {
         false
     }
 
-    /// Returns whether a confirmed leader has a later membership than this member. Its majority then counts, whoever
-    /// the voters were before.
+    /// Returns whether a confirmed leader has a membership that follows that of this member. Its majority then
+    /// counts, whoever the voters were before.
     async fn has_later_membership(&self, leader: Option<&MemberInfo>) -> bool {
         let Some(leader) = leader else {
             return false;
         };
 
-        let (keys, expected) = (self.consensus.keys(), Expected::member(leader));
-        let standing = protocol::describe(keys, &leader.peer_address, expected, Timeouts::CALL);
-        let theirs = standing.await.and_then(|standing| standing.membership);
-        theirs > self.consensus.membership_index()
+        let asked = succession::ask(
+            &self.consensus,
+            &leader.peer_address,
+            Expected::member(leader),
+        );
+        match asked.await {
+            Some(Succession::Later { after, .. }) => {
+                self.consensus.membership_index() == Some(after)
+            }
+            Some(Succession::Other) | None => false,
+        }
     }
 
     /// Returns whether a snapshot of the `leader` might destroy writes that only this member has.

@@ -14,7 +14,7 @@ use super::{Answer, Question};
 use crate::{
     raft::{
         space::capacity::Capacity,
-        storage::log::damaged::Hole,
+        storage::log::{damaged::Hole, marks::Mark},
         types::{MemberId, MemberInfo, codec::WireLogId},
     },
     state_machine::Position,
@@ -130,11 +130,15 @@ pub enum Request {
     Chosen { cluster: u128, term: u64 },
     /// Asks a member of a closed cluster to endorse the key of the sender.
     Endorse(MemberId),
-    /// Proves to a member with an older membership that the sender has joined since.
+    /// Tells a member with an older membership that the sender has joined since, and where it listens. In a closed
+    /// cluster, the endorsements prove that.
     Introduce {
         from: MemberId,
+        peer_address: String,
         endorsements: Vec<Endorsement>,
     },
+    /// Asks a member whether it has applied a membership that follows that of the sender.
+    Succeeds(Ancestry),
     /// Stands for any request of another protocol version.
     #[serde(skip)]
     Unknown,
@@ -144,7 +148,11 @@ impl Request {
     /// Returns the first protocol version that has this request.
     fn version(&self) -> u32 {
         match self {
-            Self::Describe | Self::Chosen { .. } | Self::Endorse(_) | Self::Introduce { .. } => 10,
+            Self::Describe
+            | Self::Chosen { .. }
+            | Self::Endorse(_)
+            | Self::Introduce { .. }
+            | Self::Succeeds(_) => 10,
             Self::Open {
                 channel: Channel::Entries(_),
                 ..
@@ -235,6 +243,10 @@ pub enum Reply {
     Described(Standing),
     /// The endorsement of the caller, after those that lead to its signer.
     Endorsed(Vec<Endorsement>),
+    /// The member has a later membership, which was committed in this term or before.
+    Succeeded {
+        term: u64,
+    },
 }
 
 /// The status of a member, used to choose a leader or a survivor.
@@ -251,10 +263,20 @@ pub struct Standing {
     pub recovered_at: Option<Position>,
     /// Whether that recovery has no write and no second member yet.
     pub is_unused: bool,
-    /// The index of the last membership that it has applied.
-    pub membership: Option<u64>,
-    /// Its term. That membership was committed in this term or before.
-    pub term: u64,
+}
+
+/// The last membership that a member has applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestry {
+    pub cluster: u128,
+    /// The index of that membership.
+    pub membership: u64,
+    /// Its log entry, or a later one.
+    pub entry: Option<Mark>,
+    /// The highest member id so far.
+    pub highest_id: u64,
+    /// The last index that the member has applied.
+    pub applied: u64,
 }
 
 /// Makes a node a member.

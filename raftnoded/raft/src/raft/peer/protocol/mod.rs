@@ -20,7 +20,9 @@ pub(crate) use calls::{
     Expected, Found, ask, call, connect, describe, identify, no_peer_port, open,
 };
 pub(crate) use comparison::{Answer, Question};
-pub(crate) use handshake::{AddressUpdate, Channel, Hello, LevelRequest, Reply, Request, Standing};
+pub(crate) use handshake::{
+    AddressUpdate, Ancestry, Channel, Hello, LevelRequest, Reply, Request, Standing,
+};
 pub use handshake::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{
     AppendConnection, ControlConnection, ControlReply, ControlRequest, SnapshotFrame, SnapshotReply,

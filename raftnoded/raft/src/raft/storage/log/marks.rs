@@ -19,7 +19,7 @@ use crate::{
 pub struct Mark {
     pub index: u64,
     pub term: u64,
-    /// The hash of its command, unless it has none or was purged.
+    /// The hash of its command or its members, unless it is blank or purged. Releases before 0.6 hash no members.
     pub hash: Option<u64>,
     /// A hash of how its term began, if that is known. It outlasts a purge.
     pub origin: Option<u64>,
@@ -58,7 +58,12 @@ impl LogStore {
             Some((at, EntryPayload::Normal(command))) => {
                 (Some(at), Some(state_machine::hash_bytes(&command.0)))
             }
-            Some((at, _)) => (Some(at), None),
+            Some((at, EntryPayload::Membership(membership))) => {
+                let incarnations = membership.nodes().map(|(_, info)| info.incarnation);
+                let bytes = Vec::from_iter(incarnations.flat_map(u64::to_le_bytes));
+                (Some(at), Some(state_machine::hash_bytes(&bytes)))
+            }
+            Some((at, EntryPayload::Blank)) => (Some(at), None),
             None => (self.purged(), None),
         };
         let term = found.filter(|it| it.index == index).map(|it| it.term);
