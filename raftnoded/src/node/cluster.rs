@@ -178,8 +178,8 @@ impl Node {
         };
         let message = format!(
             "this data directory holds its own cluster {cluster_id:032x}, but {stranger}, and clients \
-             must not find two clusters. If this directory has the data that you want, stop that node, and start \
-             again. If that cluster has it and works, keep this directory, and add this node: start it with a new \
+             must not find two clusters. If this directory has the data that you want, stop all nodes of that \
+             cluster, and start again. If that cluster has it and works, keep this directory, and add this node: start it with a new \
              --data-dir and --join {}{}. To start its own cluster anyway, omit --peers and --join",
             stranger.address,
             self.token_advice()
@@ -399,7 +399,8 @@ impl Node {
                     "this member belongs to cluster {cluster_id:032x}, which was replaced: {name} at \
                      {address} continues it as cluster {successor:032x}. To add this node to that \
                      cluster, start it with a new --data-dir and --join {address}{token}. Keep {path}, which may \
-                     have later writes. If the recovery was a mistake, stop {name}, and start this member again"
+                     have later writes. If the recovery was a mistake, stop {name} and all other members of its cluster, \
+                     and start this member again"
                 ),
             ),
             StopReason::NeedlessRecovery { majority } => Failure::new(

@@ -32,7 +32,7 @@ pub(super) fn objection(name: &str, found: &Neighbourhood) -> Option<String> {
         "nothing was changed, because {other} at {address} already continues the cluster, as {cluster:032x}. A second \
          recovery would be a second cluster. Keep this directory, which may have writes that {other} lacks: \
          `raftnoded extract` prints its keys. Then start {name} with a new --data-dir and --join {address}, and with a \
-         --token if the cluster is secured. To give up the data of {other} instead, stop it first"
+         --token if the cluster is secured. To give up the data of {other} instead, first stop all members of its cluster"
     ))
 }
 
@@ -83,7 +83,7 @@ impl Comparison<'_> {
 
         for stranger in &self.found.strangers {
             text += &format!(
-                "warning: {stranger}; stop it, so that clients do not find two clusters\n"
+                "warning: {stranger}; stop that cluster, so that clients do not find two clusters\n"
             );
         }
         text

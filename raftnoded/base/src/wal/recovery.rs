@@ -69,7 +69,16 @@ pub(super) fn recover(
                 .map_err(OpenError::io("sync", &segment.path))?;
         }
     }
+
+    // Other bytes may be from before the file was recycled.
     let last = &segments[active];
+    if Window::new(last).header(last.end())?.is_some() {
+        tracing::warn!(
+            path = %last.path.display(),
+            offset = last.end(),
+            "wal: truncating an incomplete record"
+        );
+    }
     last.truncate(last.end(), segment_bytes)
         .map_err(OpenError::io("truncate", &last.path))?;
     sync_dir(dir).map_err(OpenError::io("sync", dir))?;
@@ -235,14 +244,6 @@ fn classify_damage(
         if let Some(at) = find_synced_above(proof, PAGE, floor)? {
             return damaged(bad, offset, proof, at);
         }
-    }
-    // Other bytes may be from before the file was recycled.
-    if Window::new(segment).header(end)?.is_some() {
-        tracing::warn!(
-            path = %segment.path.display(),
-            offset = end,
-            "wal: truncating an incomplete record"
-        );
     }
     Ok(())
 }
