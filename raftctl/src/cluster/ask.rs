@@ -211,6 +211,23 @@ pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Surve
         }
         ours
     });
+
+    // A cluster that has grown from an old image has the same id. The first endpoint decides which one is meant.
+    let first = reports
+        .iter()
+        .find(|(_, status)| !status.members.is_empty());
+    let first = first.map(|(_, status)| status.clone());
+    let is_rival = |(_, other): &mut (String, MemberStatus)| {
+        first
+            .as_ref()
+            .is_some_and(|first| have_parted(first, other))
+    };
+    let rivals = Vec::from_iter(reports.extract_if(.., is_rival).map(|(address, _)| address));
+    for address in &rivals {
+        let reason = "a second cluster with the same id runs there".to_owned();
+        errors.push((address.clone(), Error::Unreachable { reason }));
+    }
+
     let best = reports
         .iter()
         .map(|(_, status)| status)
@@ -250,7 +267,11 @@ pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Surve
         members.push(other);
     }
     for (address, error) in errors {
-        remarks.push(format!("{address} did not respond: {}", reason(&error)));
+        let verb = match rivals.contains(&address) {
+            true => "is ignored",
+            false => "did not respond",
+        };
+        remarks.push(format!("{address} {verb}: {}", reason(&error)));
     }
     members.sort_by(|a, b| {
         (a.member.id, &a.member.client_address).cmp(&(b.member.id, &b.member.client_address))
@@ -264,6 +285,7 @@ pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Surve
         voters_up,
         members,
         remarks,
+        rivals,
         is_closed: false,
         relay: None,
         allowance,
@@ -429,6 +451,22 @@ fn seen(
 
 fn is_same(a: &MemberStatus, b: &MemberStatus) -> bool {
     a.cluster_id == b.cluster_id && a.id == b.id && (a.id != 0 || a.peer_address == b.peer_address)
+}
+
+/// Returns whether two reports give one id to different members.
+fn have_parted(one: &MemberStatus, other: &MemberStatus) -> bool {
+    // If an addition is never committed, the next node gets the same id.
+    let committed = |status: &MemberStatus| {
+        let mut members = status.members.clone();
+        members.retain(|member| member.voter || status.commit >= status.last_log);
+        members
+    };
+
+    let theirs = committed(other);
+    committed(one).iter().any(|own| {
+        let mut same_id = theirs.iter().filter(|member| member.id == own.id);
+        same_id.any(|member| member.name != own.name)
+    })
 }
 
 /// Returns the cluster of most reports; if several have as many, that of the first.

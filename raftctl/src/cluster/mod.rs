@@ -306,6 +306,8 @@ pub(crate) struct Survey {
     pub(crate) members: Vec<MemberReport>,
     /// Notes about the endpoints.
     pub(crate) remarks: Vec<String>,
+    /// The addresses at which a second cluster with the same id has responded.
+    pub(crate) rivals: Vec<String>,
     /// Whether new members need a token.
     pub(crate) is_closed: bool,
     /// The address of a member that relays connections to the others.

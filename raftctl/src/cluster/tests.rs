@@ -358,6 +358,25 @@ fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
 }
 
 #[test]
+fn a_cluster_that_has_grown_from_an_old_image_is_kept_apart() {
+    let mut statuses = all_well();
+    let image = &mut statuses[1];
+    (image.role, image.term) = (Role::Leader, 99);
+    image.members[2].name = "another".to_owned();
+
+    let parted = survey(statuses.clone(), &[]);
+    assert_eq!(parted.rivals, [member(1).client_address]);
+    assert_eq!(parted.leader.as_ref().unwrap().name, "n2");
+    assert!(parted.find("another").is_err());
+    assert!(parted.reasons()[0].contains("a second cluster"));
+
+    // An addition that is not committed proves nothing.
+    statuses[1].members[2].voter = false;
+    statuses[1].last_log += 1;
+    assert!(survey(statuses, &[]).rivals.is_empty());
+}
+
+#[test]
 fn a_restored_member_replaces_a_cluster_without_a_majority() {
     let restored = MemberStatus {
         cluster_id: format!("{:032x}", Lineage::descendant(0xc0ffee, 1 << 50)),

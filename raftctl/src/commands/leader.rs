@@ -59,6 +59,15 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             .json("term", term.map(Value::Id))
     };
     if to.is_some_and(|to| to.member.id == leader.id) {
+        // The leader then stays, even if another member is nearer to a majority. Scripts expect success even from a
+        // user who may not transfer.
+        let request = TransferLeaderRequest {
+            to: Some(leader.id),
+        };
+        if let Ok(client) = invocation.connect().await {
+            let _ = client.transfer_leader(request).await;
+        }
+
         let record = record(&leader.name, leader.id, Some(cluster.term), Duration::ZERO);
         return output.done_as(&record, format!("{from} already leads"));
     }

@@ -402,7 +402,10 @@ impl Changes<'_> {
         let credentials = self.invocation.credentials.as_ref();
         let way = match credentials.and_then(Credentials::only) {
             Some(_) => format!("use --local on another member, or log in at {addresses}"),
-            None => format!("from now on, use: export RAFTCTL_ENDPOINTS={addresses}"),
+            // A name or a load balancer may also lead to the others.
+            None => format!(
+                "if your endpoint leads to no other member, use: export RAFTCTL_ENDPOINTS={addresses}"
+            ),
         };
         let name = label(removed);
         output::warning(&format!(
@@ -538,6 +541,15 @@ impl Changes<'_> {
         &self,
         request: impl AsyncFn(&Client) -> Result<Member, Error>,
     ) -> Result<u64, Failure> {
+        // A change names its member by the id, which stands for another one in a second cluster.
+        let mut endpoints = self.invocation.endpoints.iter();
+        if let Some(rival) = endpoints.find(|endpoint| self.cluster.rivals.contains(endpoint)) {
+            let message =
+                format!("a second cluster with the same id runs at {rival}; nothing was changed");
+            let hint = "name only members of one cluster in --endpoints";
+            return Err(Failure::new(Exit::PRECONDITION, "second_cluster", message).with_hint(hint));
+        }
+
         let client = self.invocation.connect().await?;
         let mut reply = request(&client).await;
         if let Err(Error::OutcomeUnknown { .. }) = reply {
