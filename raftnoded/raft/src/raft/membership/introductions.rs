@@ -12,7 +12,7 @@ use std::{sync::Arc, time::Duration};
 use common::{token::KeyHash, transport::Peer};
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::{
     raft::{
@@ -79,7 +79,8 @@ impl Introductions {
     /// release, and have no endorsement itself.
     async fn collect_regularly(&self) {
         while self.consensus.keys().is_some() && self.consensus.is_running() {
-            sleep(ASK_EVERY).await;
+            // The promotion of this member shows that the others have applied its addition, and can sign.
+            let _ = timeout(ASK_EVERY, self.consensus.membership_changed()).await;
 
             let mut missing = self.consensus.effective_members();
             missing.retain(|id, info| {

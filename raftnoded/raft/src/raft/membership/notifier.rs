@@ -57,7 +57,8 @@ impl Notifier {
         asked.retain(|id, _| situation.members.contains_key(id));
         for (id, info) in &situation.members {
             let last = asked.get(id);
-            if situation.alive.contains(id) || last.is_some_and(|at| at.elapsed() < ADMIT_EVERY) {
+            let is_due = last.is_none_or(|at| at.elapsed() >= ADMIT_EVERY);
+            if situation.alive.contains(id) || !is_due || !self.is_committed(*id, info) {
                 continue;
             }
             asked.insert(*id, Instant::now());
@@ -68,8 +69,19 @@ impl Notifier {
         }
     }
 
-    /// Tells a waiting node that it is a member.
+    /// Returns whether the addition of a node is committed. Until then, another node may get its id.
+    fn is_committed(&self, id: u64, info: &MemberInfo) -> bool {
+        let applied = self.consensus.applied_members().membership;
+        let added = applied.get_node(&id);
+        added.is_some_and(|added| added.incarnation == info.incarnation)
+    }
+
+    /// Tells a waiting node that it is a member, once that is committed.
     pub(super) async fn admit(&self, id: u64, info: &MemberInfo) {
+        if !self.is_committed(id, info) {
+            return;
+        }
+
         let address = &info.peer_address;
         let keys = self.consensus.keys();
         let expected = Expected::member(info);
