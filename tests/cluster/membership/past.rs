@@ -226,8 +226,10 @@ fn a_member_follows_the_leader_whose_id_it_had_given_to_another_node() {
             }
         };
         stall(&cluster, true);
-        join(&mut cluster, first);
+        let early = join(&mut cluster, first);
         sleep(Duration::from_secs(1)).await;
+        let status = cluster.status(early).await.expect("status");
+        assert_eq!(status.id, 0, "the node learns no id that is not committed");
         for member in cluster.members() {
             let (survival, is_silent) = (0.0, true);
             machine(member).crash(Crash {

@@ -149,7 +149,17 @@ fn the_promises_hold_for_fixed_seeds() {
 
 #[test]
 fn the_promises_hold_for_fixed_histories() {
-    let seeds = [1016, 1035, 1046, 1105, 1147, 1166];
+    let seeds = [
+        1016,
+        1035,
+        1046,
+        1105,
+        1147,
+        1166,
+        2_449_277,
+        282_233_696,
+        282_234_145,
+    ];
     assert_seeds_pass(simulate, seeds.into_iter());
 }
 

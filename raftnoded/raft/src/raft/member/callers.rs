@@ -76,9 +76,7 @@ impl Callers {
                 self.outdated.note_rival(from.node);
             }
         } else if peer.is_none_or(|peer| self.keyring.has_key_of(peer, from.node)) {
-            if let Some(address) = address {
-                self.outdated.note_member(from.node, address);
-            }
+            self.outdated.note_member(from, address);
         } else if is_certified() {
             self.outdated.note_claim(from.node);
         }

@@ -24,7 +24,7 @@ use crate::{
             protocol::{self, AddressUpdate, Expected, NodeState, Reply, Request},
         },
         timing::Timeouts,
-        types::{MemberInfo, TargetRole, errors::StopReason},
+        types::{MemberId, MemberInfo, TargetRole, errors::StopReason},
     },
     tls::Keys,
 };
@@ -167,7 +167,12 @@ impl Lookout {
                     }
 
                     self.keyring.learn_from(&node);
-                    self.outdated.note_member(id, address.clone());
+                    let member = MemberId {
+                        cluster: cluster_id,
+                        node: id,
+                        incarnation: node.incarnation,
+                    };
+                    self.outdated.note_member(member, Some(address.clone()));
                     if theirs.iter().any(|(id, _)| *id <= highest_id) {
                         self.named.lock().clone_from(theirs);
                     }

@@ -2,7 +2,7 @@
 //!
 //! A machine that is put back to an old image has an old membership. If it was the only voter of that, it leads again,
 //! and acknowledges writes that the cluster never gets. So a leader [asks](super::succession) two kinds of witnesses:
-//! members that have introduced themselves and that it does not know, and members that do not acknowledge its entries.
+//! members that call it and that it does not know, and members that do not acknowledge its entries.
 //!
 //! A witness may have a later membership, which is a committed entry that this leader lacks. A deposed leader may lack
 //! one, too, and must not stop. But it gets no confirmation from a majority, and the entry is from a later term than its
@@ -30,11 +30,11 @@ use super::{
 };
 use crate::raft::{
     core::{consensus::Consensus, keyring::Keyring, replication::Replication},
-    peer::protocol::Expected,
-    types::errors::StopReason,
+    peer::protocol::{Ancestry, Expected},
+    types::{MemberId, errors::StopReason},
 };
 
-/// How long an introduction counts. This member may win an election after it, while the caller keeps its connection.
+/// How long a call counts. This member may win an election after it, while the caller keeps its connection.
 const MEMORY: Duration = Duration::from_secs(10);
 
 /// The longest pause between two checks.
@@ -45,7 +45,7 @@ pub(crate) struct Outdated {
     consensus: Arc<Consensus>,
     keyring: Arc<Keyring>,
     replication: Arc<Replication>,
-    /// The last unknown member that has introduced itself.
+    /// The unknown member that is being asked.
     newcomer: Mutex<Option<Newcomer>>,
     wake: Notify,
     /// The ids that callers claim without proof.
@@ -56,9 +56,13 @@ pub(crate) struct Outdated {
 
 #[derive(Clone)]
 struct Newcomer {
-    id: u64,
-    address: String,
+    member: MemberId,
+    /// It follows the first call, in an introduction.
+    address: Option<String>,
     heard: Instant,
+    /// The membership with which a majority has confirmed this leader after that call. The newcomer may depose it before
+    /// it has the address, and the proof must outlast that.
+    confirmed: Option<Ancestry>,
 }
 
 impl Outdated {
@@ -90,13 +94,32 @@ impl Outdated {
         }
     }
 
-    /// Notes that a member of the cluster listens at an address.
-    pub(crate) fn note_member(&self, id: u64, address: String) {
-        if self.is_unknown(id) && id != self.consensus.node_id() {
-            let heard = Instant::now();
-            *self.newcomer.lock() = Some(Newcomer { id, address, heard });
-            self.wake.notify_one();
+    /// Notes that the cluster has a member, and perhaps where it listens.
+    pub(crate) fn note_member(&self, member: MemberId, address: Option<String>) {
+        let is_unknown = self.is_unknown(member.node) && member != self.consensus.id();
+        let heard = Instant::now();
+
+        let mut newcomer = self.newcomer.lock();
+        newcomer.take_if(|last| last.heard.elapsed() > MEMORY);
+        match &mut *newcomer {
+            Some(same) if same.member == member => {
+                same.address = address.or(same.address.take());
+                if is_unknown {
+                    same.heard = heard;
+                }
+            }
+            Some(other) if other.confirmed.is_some() => return,
+            _ if !is_unknown => return,
+            _ => {
+                *newcomer = Some(Newcomer {
+                    member,
+                    address,
+                    heard,
+                    confirmed: None,
+                })
+            }
         }
+        self.wake.notify_one();
     }
 
     /// Notes a caller from another history of this cluster.
@@ -131,21 +154,55 @@ impl Outdated {
         while self.consensus.is_running() {
             let _ = timeout(CHECK_EVERY, self.wake.notified()).await;
             let newcomer = self.newcomer.lock().clone();
-            let Some(Newcomer { id, address, heard }) = newcomer else {
-                continue;
-            };
-            if heard.elapsed() > MEMORY || !self.is_unknown(id) {
-                continue;
-            }
-
-            match self.ask(id, &address).await {
-                // The addition of that member is committed, but not after the membership of this one.
-                Some(Succession::Other) if self.is_unknown(id) => self.note_rival(id),
-                Some(later) if self.has_forgotten(id, later).await => return Some(id),
-                _ => {}
+            if let Some(newcomer) = newcomer.filter(|last| last.heard.elapsed() <= MEMORY)
+                && let Some(witness) = self.judge(newcomer).await
+            {
+                return Some(witness);
             }
         }
         None
+    }
+
+    /// Returns the id of a newcomer if it proves this member outdated.
+    async fn judge(&self, mut newcomer: Newcomer) -> Option<u64> {
+        let id = newcomer.member.node;
+        if newcomer.confirmed.is_none() && self.is_unknown(id) && self.consensus.leads() {
+            newcomer.confirmed = self.confirm_without(id).await;
+            if let Some(noted) = &mut *self.newcomer.lock()
+                && noted.member == newcomer.member
+            {
+                noted.confirmed.clone_from(&newcomer.confirmed);
+            }
+        }
+
+        let is_confirmed = newcomer.confirmed.is_some();
+        if !is_confirmed && !self.is_unknown(id) {
+            return None;
+        }
+
+        let address = newcomer.address?;
+        let own = match newcomer.confirmed {
+            Some(confirmed) => confirmed,
+            None => succession::ancestry(&self.consensus).await?,
+        };
+        match succession::ask(&self.consensus, own, &address, self.expected(id)?).await? {
+            // The addition of that member is committed, but not after the membership of this one.
+            Succession::Other => {
+                if self.is_unknown(id) {
+                    self.note_rival(id);
+                }
+                None
+            }
+            later => (is_confirmed || self.has_forgotten(id, later).await).then_some(id),
+        }
+    }
+
+    /// Returns the membership of this leader if a majority confirms it, although it lacks a member.
+    async fn confirm_without(&self, id: u64) -> Option<Ancestry> {
+        // The confirmation applies all that is committed, which may add that member.
+        self.consensus.confirm_leadership().await.ok()?;
+        let own = succession::ancestry(&self.consensus).await?;
+        (id > self.consensus.highest_id()).then_some(own)
     }
 
     /// Returns a known member that proves this leader outdated, or `None` when consensus ends.
@@ -174,7 +231,8 @@ impl Outdated {
     }
 
     async fn ask(&self, id: u64, address: &str) -> Option<Succession> {
-        succession::ask(&self.consensus, address, self.expected(id)?).await
+        let own = succession::ancestry(&self.consensus).await?;
+        succession::ask(&self.consensus, own, address, self.expected(id)?).await
     }
 
     /// Returns whether this member leads, although it lacks a membership that no later leader can have written.

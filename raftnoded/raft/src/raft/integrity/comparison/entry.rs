@@ -170,15 +170,12 @@ impl LogCheck {
     /// Returns whether a confirmed leader has a membership that follows that of this member. Its majority then
     /// counts, whoever the voters were before.
     async fn has_later_membership(&self, leader: Option<&MemberInfo>) -> bool {
-        let Some(leader) = leader else {
+        let Some((leader, own)) = leader.zip(succession::ancestry(&self.consensus).await) else {
             return false;
         };
 
-        let asked = succession::ask(
-            &self.consensus,
-            &leader.peer_address,
-            Expected::member(leader),
-        );
+        let expected = Expected::member(leader);
+        let asked = succession::ask(&self.consensus, own, &leader.peer_address, expected);
         match asked.await {
             Some(Succession::Later { after, .. }) => {
                 self.consensus.membership_index() == Some(after)

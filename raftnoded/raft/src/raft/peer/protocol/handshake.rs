@@ -266,17 +266,23 @@ pub struct Standing {
 }
 
 /// The last membership that a member has applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ancestry {
-    pub cluster: u128,
+    pub asker: MemberId,
     /// The index of that membership.
     pub membership: u64,
     /// Its log entry, or a later one.
     pub entry: Option<Mark>,
     /// The highest member id so far.
     pub highest_id: u64,
-    /// The last index that the member has applied.
-    pub applied: u64,
+    pub seats: BTreeMap<u64, Seat>,
+}
+
+/// The node that has an id in a membership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seat {
+    pub incarnation: u64,
+    pub votes: bool,
 }
 
 /// Makes a node a member.

@@ -21,7 +21,7 @@ pub(crate) use calls::{
 };
 pub(crate) use comparison::{Answer, Question};
 pub(crate) use handshake::{
-    AddressUpdate, Ancestry, Channel, Hello, LevelRequest, Reply, Request, Standing,
+    AddressUpdate, Ancestry, Channel, Hello, LevelRequest, Reply, Request, Seat, Standing,
 };
 pub use handshake::{JoinGrant, JoinRequest, NodeInfo, NodeState, PEER_PROTOCOL};
 pub(crate) use messages::{
