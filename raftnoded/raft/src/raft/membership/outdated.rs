@@ -116,7 +116,7 @@ impl Outdated {
                     address,
                     heard,
                     confirmed: None,
-                })
+                });
             }
         }
         self.wake.notify_one();
@@ -175,13 +175,17 @@ impl Outdated {
             }
         }
 
-        let is_confirmed = newcomer.confirmed.is_some();
+        // The proof is void if the cluster has since given that id to another node, which may have that address.
+        let holder = self.consensus.effective_members().remove(&id);
+        let is_void = holder.is_some_and(|info| info.incarnation != newcomer.member.incarnation);
+        let confirmed = newcomer.confirmed.filter(|_| !is_void);
+        let is_confirmed = confirmed.is_some();
         if !is_confirmed && !self.is_unknown(id) {
             return None;
         }
 
         let address = newcomer.address?;
-        let own = match newcomer.confirmed {
+        let own = match confirmed {
             Some(confirmed) => confirmed,
             None => succession::ancestry(&self.consensus).await?,
         };
