@@ -592,7 +592,7 @@ impl Changes<'_> {
                     new.retain(|address| !known.contains(address));
                     known.extend(new);
 
-                    // Another member than the leader may not know the new one yet.
+                    // A follower may not know the new member yet, so only the list of the leader counts.
                     let is_current = cluster.leader_status().is_some() && cluster.has_quorum();
                     match (cluster.member(id), &last_seen) {
                         (Some(seen), _) => last_seen = Some(seen.member.clone()),

@@ -145,7 +145,7 @@ fn an_old_image_stops_whose_learners_have_become_voters(elections: usize) {
         cut_off_first(&cluster, elections > 0);
         cluster.start_all();
         if elections > 0 {
-            put(&cluster.client_of(1).await, "default", "meanwhile").await;
+            put(&cluster.client_of(1).await, "default", "cut-off").await;
             cut_off_first(&cluster, false);
         }
 

@@ -43,7 +43,7 @@ impl History {
         };
         let claims = join_all(running.iter().map(ask)).await;
 
-        // The check is valid only if the membership has not changed meanwhile.
+        // The check is valid only if the membership has not changed while it ran.
         let after = self.cluster.status(leader).await;
         let members = before.members;
         if after.is_none_or(|after| after.term != before.term || after.members != members) {

@@ -37,7 +37,7 @@ pub(super) struct Image {
 }
 
 impl History {
-    /// Copies the disk of a running voter. No other thread runs meanwhile, so the copy is crash-consistent.
+    /// Copies the disk of a running voter. No other thread runs during the copy, so it is crash-consistent.
     pub(super) fn take_image(&mut self) {
         let running = self.running_voters().into_iter();
         let machine = running.choose(&mut self.rng).expect("a voter");

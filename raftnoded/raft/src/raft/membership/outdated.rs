@@ -253,7 +253,7 @@ impl Outdated {
         let is_current =
             term <= own.vote.leader_id().term || self.consensus.confirm_leadership().await.is_ok();
 
-        // Meanwhile, this member may have received that membership, or the removal of the witness.
+        // During the confirmation, this member may have received that membership, or the removal of the witness.
         is_current
             && self.consensus.membership_index() == Some(after)
             && self.expected(witness).is_some()
