@@ -259,7 +259,6 @@ impl RaftMember {
     fn standing(&self) -> Standing {
         let membership = self.consensus.server_state().membership_config;
         Standing {
-            cluster: self.consensus.id().cluster,
             last: self.consensus.log().last(),
             round_trips: self.consensus.timing().round_trips(membership.voter_ids()),
             predecessor: self.predecessor.cluster(),

@@ -252,7 +252,6 @@ pub enum Reply {
 /// The status of a member, used to choose a leader or a survivor.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    pub cluster: u128,
     /// Its last log entry.
     pub last: Option<Position>,
     /// Its round trips to the other voters.
