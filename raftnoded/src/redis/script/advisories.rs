@@ -2,7 +2,7 @@
 
 use super::{
     limits::Exceeded,
-    sandbox::{Failure, Sandbox},
+    sandbox::Sandbox,
     tests::{error, run, run_in, value},
 };
 use crate::redis::reply::{Reply, Version};
@@ -58,11 +58,8 @@ fn cmsgpack_and_cjson_check_their_sizes() {
 /// CVE-2021-32626
 #[test]
 fn a_reply_has_a_limited_depth() {
-    match run("local t = {} for i = 1, 250 do t = {t} end return t") {
-        Ok(reply) => assert!(reply.ends_with("-ERR reached lua stack limit\r\n")),
-        // Without optimization, the stack may end before the limit of the depth.
-        Err(failure) => assert_eq!(failure, Failure::Exceeded(Exceeded::Stack)),
-    }
+    let reply = run("local t = {} for i = 1, 250 do t = {t} end return t").unwrap();
+    assert!(reply.ends_with("-ERR reached lua stack limit\r\n"));
 }
 
 /// CVE-2021-32672

@@ -4,7 +4,10 @@ use std::{cell::Cell, time::Instant};
 
 use mlua::Lua;
 
-use crate::{limits::ScriptLimits, state_machine::Halt};
+use crate::{
+    limits::{SCRIPT_STACK, ScriptLimits},
+    state_machine::Halt,
+};
 
 /// The memory that a script gets in any case. It may release a lock in a full cluster.
 const MIN_MEMORY: usize = 2 << 20;
@@ -12,10 +15,10 @@ const MIN_MEMORY: usize = 2 << 20;
 /// The process may need this many times the memory that Lua counts: growing a buffer copies it.
 const COPIES: u64 = 3;
 
-/// The stack that a script may use. Its thread has 2 MiB, and the rest is for the calls between two checks.
+/// The stack that a script may use. The rest is for the calls between two checks.
 ///
-/// A limit of the depth is not enough, because the size of a frame depends on the build.
-const MAX_STACK: usize = 3 << 19;
+/// The limits of the depth end each script far earlier. This one keeps the member alive if a recursion lacks its limit.
+const MAX_STACK: usize = SCRIPT_STACK - (1 << 20);
 
 /// A limit that a script has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

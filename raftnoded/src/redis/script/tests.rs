@@ -1,3 +1,5 @@
+use std::thread;
+
 use bytes::Bytes;
 use mlua::Lua;
 
@@ -7,12 +9,24 @@ use super::{
     values,
 };
 use crate::{
+    limits::SCRIPT_STACK,
     redis::reply::{Reply, Version},
     state_machine::script_id,
 };
 
+fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> T {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().stack_size(bytes);
+        thread.spawn_scoped(scope, work).unwrap().join().unwrap()
+    })
+}
+
 /// Runs a script whose commands return their arguments.
 pub(super) fn run_in(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
+    with_stack(SCRIPT_STACK, || run_on_this_thread(sandbox, text))
+}
+
+fn run_on_this_thread(sandbox: &mut Sandbox, text: &str) -> Result<String, Failure> {
     let id = script_id(text.as_bytes());
     sandbox.compile(id, text.as_bytes())?;
     let invocation = Invocation {
@@ -135,10 +149,43 @@ fn a_recursion_with_large_frames_ends_before_the_stack() {
         limits::spend(lua, 1)?;
         descend(lua).inspect(|()| _ = std::hint::black_box(&frame))
     }
-    let lua = Lua::new();
-    limits::reset(&lua);
-    let error = descend(&lua).unwrap_err().to_string();
+    let error = with_stack(SCRIPT_STACK, || {
+        let lua = Lua::new();
+        limits::reset(&lua);
+        descend(&lua).unwrap_err().to_string()
+    });
     assert!(error.contains("too deeply"), "{error}");
+}
+
+/// Each recursion of a library runs to its limit, below the most C calls that Lua nests.
+#[test]
+fn the_deepest_scripts_take_half_of_the_stack() {
+    for (call, message) in [
+        ("cjson.encode(array)", "excessive nesting"),
+        ("cjson.encode(map)", "excessive nesting"),
+        ("cjson.decode(('['):rep(2000))", "too many nested"),
+        (r#"cjson.decode(('{"a":'):rep(2000))"#, "too many nested"),
+        (r"cmsgpack.unpack(('\145'):rep(2000))", "Too many nested"),
+        (r"cmsgpack.unpack(('\129'):rep(2000))", "Too many nested"),
+        ("('a'):rep(999):find(('a?'):rep(999))", "too complex"),
+    ] {
+        let text = format!(
+            "local array, map = {{}}, {{}}
+            array[1], map.a = array, map
+            local function descend(levels)
+                if levels == 0 then return {call} end
+                table.sort({{1, 2}}, function() descend(levels - 1) end)
+            end
+            descend(190)"
+        );
+        let result = with_stack(SCRIPT_STACK / 2, || {
+            run_on_this_thread(&mut Sandbox::new().unwrap(), &text)
+        });
+        assert!(
+            format!("{result:?}").contains(message),
+            "{call}: {result:?}"
+        );
+    }
 }
 
 #[test]
@@ -176,10 +223,6 @@ fn what_would_hang_or_crash_lua_is_an_error() {
         ),
         ("\x1bLua", "Error compiling"),
     ] {
-        // Without optimization, frames are larger, so the stack may end before the limit of the depth.
-        if message.contains("nest") && run(text) == Err(Failure::Exceeded(Exceeded::Stack)) {
-            continue;
-        }
         assert!(error(text).contains(message), "{text}: {}", error(text));
     }
     assert_eq!(value("(''):rep(2^31 - 1)"), "");

@@ -21,6 +21,7 @@ pub(crate) mod keyring;
 pub(crate) mod links;
 pub(crate) mod reads;
 pub(crate) mod replication;
+mod script_thread;
 pub(crate) mod scripted;
 pub(crate) mod settings;
 pub(crate) mod term_proof;

@@ -9,12 +9,14 @@ use std::{
 };
 
 use common::Error;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
+use super::script_thread::ScriptThread;
 use crate::{
     engine::{Engine, EngineError, Reader},
     limits::Scale,
-    raft::types::{blocking::run_blocking, errors::ProposeError},
+    raft::types::errors::ProposeError,
     state_machine::{Interpreter, Refusal, Rehearsal},
 };
 
@@ -30,7 +32,7 @@ const BATCH_BYTES: usize = 2 << 20;
 /// After this time times its scale, a rehearsal is abandoned. It is longer than a transaction and its last script may take.
 const STUCK: Duration = Duration::from_secs(4);
 
-/// The maximum number of rehearsals. All but the latest one are abandoned.
+/// The maximum number of threads. All but the latest one are abandoned.
 const THREADS: usize = 2;
 
 /// A stamped log entry, with an interpreter if it needs a rehearsal.
@@ -43,6 +45,8 @@ type Rehearsed = Result<Vec<u8>, Refusal>;
 pub(crate) struct Rehearsals {
     engine: Arc<dyn Engine>,
     threads: Arc<Semaphore>,
+    /// The thread of the last rehearsal, if that has ended.
+    idle: Mutex<Option<ScriptThread>>,
 }
 
 impl Rehearsals {
@@ -50,39 +54,55 @@ impl Rehearsals {
         Self {
             engine,
             threads: Arc::new(Semaphore::new(THREADS)),
+            idle: Mutex::default(),
         }
     }
 
     /// Returns a result for each draft with an interpreter.
     pub(crate) async fn run(&self, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, ProposeError> {
-        // A retry of an applied write must not be reported as failed, so both errors are retryable.
-        let overloaded = |reason: &str| {
-            ProposeError::Rejected(Error::Overloaded {
-                reason: reason.to_owned(),
-                retry_after: STUCK,
-            })
-        };
-        let thread = Arc::clone(&self.threads).try_acquire_owned();
-        let thread = thread.map_err(|_| overloaded("earlier scripts have not ended"))?;
+        let thread = self.take_thread()?;
+
         let scales = drafts
             .iter()
             .filter_map(|(_, it)| Some(it.as_ref()?.scale()));
         let patience = STUCK * scales.max().unwrap_or_default().get() as u32;
         let state = self.engine.snapshot();
-        let running = run_blocking(move || {
-            let _thread = thread;
-            rehearse(&*state, drafts)
-        });
-        let failed = |message: String| ProposeError::Rejected(Error::Internal { message });
+        let running = thread.run(move || rehearse(&*state, drafts));
+
         match tokio::time::timeout(patience, running).await {
-            Ok(Ok(entries)) => entries.map_err(|error| ProposeError::Rejected(error.into())),
-            Ok(Err(error)) => Err(failed(format!("a script crashed: {error}"))),
+            Ok(Some(entries)) => {
+                *self.idle.lock() = Some(thread);
+                entries.map_err(|error| ProposeError::Rejected(error.into()))
+            }
+            Ok(None) => Err(ProposeError::Rejected(Error::Internal {
+                message: "a script crashed; the log of the leader has the cause".to_owned(),
+            })),
             Err(_) => {
                 tracing::warn!("a script does not stop, and is abandoned");
                 Err(overloaded("a script does not stop"))
             }
         }
     }
+
+    /// Returns the idle thread, or starts one.
+    fn take_thread(&self) -> Result<ScriptThread, ProposeError> {
+        if let Some(thread) = self.idle.lock().take() {
+            return Ok(thread);
+        }
+
+        let place = Arc::clone(&self.threads).try_acquire_owned();
+        let place = place.map_err(|_| overloaded("earlier scripts have not ended"))?;
+        ScriptThread::start(place)
+            .map_err(|error| overloaded(format!("no thread for scripts can start: {error}")))
+    }
+}
+
+/// Returns an error that asks for a retry. The write may be the retry of an applied one, so it must not seem to fail.
+fn overloaded(reason: impl Into<String>) -> ProposeError {
+    ProposeError::Rejected(Error::Overloaded {
+        reason: reason.into(),
+        retry_after: STUCK,
+    })
 }
 
 fn rehearse(state: &dyn Reader, drafts: Vec<Draft>) -> Result<Vec<Rehearsed>, EngineError> {
