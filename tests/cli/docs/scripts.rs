@@ -40,7 +40,7 @@ macro_rules! scripts {
         $(
             #[tokio::test]
             async fn $name() {
-                run(Path::new(FOLDER), stringify!($name), &[], &[]).await;
+                run(Path::new(FOLDER), stringify!($name)).await;
             }
         )*
     };
@@ -75,9 +75,8 @@ fn names(folder: &Path) -> Vec<String> {
         .collect()
 }
 
-/// Runs a script. It does not compare a result if one of its lines has a text of `outdated`. It ignores
-/// the lines of a result that start with a text of `added`.
-async fn run(folder: &Path, name: &str, outdated: &[&str], added: &[&str]) {
+/// Runs a script, and compares each result.
+async fn run(folder: &Path, name: &str) {
     let Some(&(_, access, count, settings)) = SCRIPTS.iter().find(|row| row.0 == name) else {
         panic!("add {name} to `scripts!`");
     };
@@ -105,13 +104,7 @@ async fn run(folder: &Path, name: &str, outdated: &[&str], added: &[&str]) {
     for step in &steps {
         let (place, command) = (&step.place, &step.command);
         // The comment names the place if the command never ends.
-        let mut result = shell.transcript(&format!("# {place}\n{command}"));
-        result.retain(|line| !added.iter().any(|it| line.starts_with(it)));
-        let is_outdated = |line: &String| outdated.iter().any(|it| line.contains(it));
-        if step.expected.iter().any(is_outdated) {
-            println!("SKIPPED: {place}: the result of `{command}` is outdated");
-            continue;
-        }
+        let result = shell.transcript(&format!("# {place}\n{command}"));
         let expected = shell.expand(&step.expected);
         assert!(
             matches(&expected, &result),
@@ -125,22 +118,16 @@ async fn run(folder: &Path, name: &str, outdated: &[&str], added: &[&str]) {
 mod on_request {
     use std::{env, path::PathBuf};
 
-    /// Texts in the results of the previous release that are no longer true. Give the reason for each.
-    const OUTDATED: [&str; 0] = [];
-
-    /// The starts of the remarks on stderr that the previous release lacks. Give the reason for each.
-    const ADDED: [&str; 0] = [];
-
     /// Each script gets the cluster of today's script with the same name.
     #[tokio::test]
-    #[ignore = "needs the previous release: make test-upgrade"]
-    async fn the_scripts_of_the_previous_release_pass() {
+    #[ignore = "needs the scripts of a release: make test-upgrade"]
+    async fn the_scripts_of_a_release_pass() {
         let folder = env::var_os("RAFTNODE_SCRIPTS").map(PathBuf::from);
         let folder = folder.expect("RAFTNODE_SCRIPTS is a folder of scripts");
         let names = super::names(&folder);
         assert!(!names.is_empty(), "no scripts in {}", folder.display());
         for name in names {
-            super::run(&folder, &name, &OUTDATED, &ADDED).await;
+            super::run(&folder, &name).await;
         }
     }
 }
