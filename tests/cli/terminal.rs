@@ -191,6 +191,12 @@ async fn ctrl_c_at_a_prompt_changes_nothing() {
     assert_eq!(cluster.status(0).await.expect("status").last_log, before);
 }
 
+/// Drops the notes and blank lines of an output. Notes depend on the machine, such as the speed of its disk.
+fn without_notes(text: &str) -> Vec<&str> {
+    let is_kept = |line: &&str| !line.is_empty() && !line.starts_with("note: ");
+    text.lines().filter(is_kept).collect()
+}
+
 #[tokio::test]
 async fn status_output_differs_from_a_pipe_only_in_symbols() {
     let (cluster, direct) = single().await;
@@ -206,7 +212,12 @@ async fn status_output_differs_from_a_pipe_only_in_symbols() {
     ] {
         let (shown, code) = run(&cluster, arguments);
         assert_eq!(code, 0, "{arguments:?}: {shown}");
-        assert_eq!(shown, raftctl.run(arguments).text(), "{arguments:?}");
+        let piped = raftctl.run(arguments).text();
+        assert_eq!(
+            without_notes(&shown),
+            without_notes(&piped),
+            "{arguments:?}"
+        );
     }
     // The other fields contain times and sizes that change.
     let stable = |text: String| text.split('\t').take(15).collect::<Vec<_>>().join("\t");
@@ -217,10 +228,8 @@ async fn status_output_differs_from_a_pipe_only_in_symbols() {
     let (shown, code) = run(&cluster, &["status"]);
     assert_eq!(code, 0);
     assert!(shown.contains("leader \u{2605} n1"), "{shown}");
-    assert!(
-        shown.lines().all(|line| line.chars().count() <= 100),
-        "{shown}"
-    );
+    let fits = |line: &str| line.chars().count() <= 100;
+    assert!(without_notes(&shown).into_iter().all(fits), "{shown}");
 }
 
 #[tokio::test]

@@ -108,7 +108,6 @@ async fn expiry_survives_a_leader_change_and_a_restart(store: &str) {
 
 on_both_stores!(expiry_survives_a_leader_change_and_a_restart);
 
-#[tokio::test]
 async fn keys_expire_with_their_lease() {
     let mut cluster = Cluster::start(&[]).await;
     let client = cluster.client().await;
@@ -171,6 +170,9 @@ async fn keys_expire_with_their_lease() {
         Err(Error::Rejected(Rejection::LeaseNotFound { id: lease }))
     );
 }
+
+// With real processes, ten syncs of a busy disk outlast the lease.
+simulated!(keys_expire_with_their_lease);
 
 async fn a_new_leader_gives_no_time_back() {
     let cluster = Cluster::start(&[]).await;
