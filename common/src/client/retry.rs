@@ -93,7 +93,6 @@ impl Retries {
     /// Passes an error on if another attempt is safe and may help. Otherwise it fails with the error of the request.
     fn check_retryable(&mut self, error: Error, outlook: Outlook) -> Result<Error, Error> {
         let was_locked = matches!(self.last, Some(Error::Locked { .. }));
-        let is_late_read = matches!(self.kind, Kind::Read(_)) && outlook.time_left.is_zero();
         match error {
             Error::OutcomeUnknown { .. } if self.kind != Kind::Write => {
                 self.doubt = Some(error.clone());
@@ -112,9 +111,7 @@ impl Retries {
                 let reason = format!("an attempt was interrupted, then: {error}");
                 Err(Error::OutcomeUnknown { reason })
             }
-            Error::DeadlineExceeded { .. } if self.kind == Kind::Write || is_late_read => {
-                Err(error)
-            }
+            Error::DeadlineExceeded { .. } if self.kind == Kind::Write => Err(error),
             _ if error.is_retryable() => Ok(error),
             _ => Err(error),
         }

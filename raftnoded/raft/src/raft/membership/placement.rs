@@ -76,9 +76,9 @@ impl Placement {
         Ok(leader)
     }
 
-    /// Notes that an operator has chosen this member as the leader of a term.
+    /// Notes that an operator has chosen this member as the leader of a term. The news of an earlier term may be late.
     pub(crate) fn note_choice(&self, term: u64) {
-        self.chosen_in.store(term, Relaxed);
+        self.chosen_in.fetch_max(term, Relaxed);
     }
 
     /// Looks for a better leader while this member leads. Ends with consensus.
