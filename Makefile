@@ -95,9 +95,10 @@ test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first ti
 
 test-all: test lint setup-all previous-release ## Run make test and make lint, and add slow tests, RocksDB, fault scenarios and real client libraries
 	@export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
+	cargo test --locked -p checks --features program
 	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST)
 	$(UPGRADE) compatibility::rolling::short
-	$(PREVIOUS_SCRIPTS)
+	$(RELEASED_SCRIPTS)
 
 # The second clippy sees the code without RocksDB and the simulation, as the benchmarks build it.
 lint: setup-rocksdb ## Run clippy, build the documentation, and check the scripts and the licenses
@@ -105,6 +106,7 @@ lint: setup-rocksdb ## Run clippy, build the documentation, and check the script
 	cargo fetch --quiet --locked
 	.ci/tool cargo-deny --offline --locked check bans licenses sources
 	$(CARGO_ROCKSDB) clippy $(FULL) --all-targets -- -D warnings
+	cargo clippy --locked -p checks --features program --all-targets -- -D warnings
 	cargo clippy --locked --workspace --exclude simulator $(NO_ROCKSDB) --lib --bins --test tests -- -D warnings
 	RUSTDOCFLAGS="-D warnings" $(CARGO_ROCKSDB) doc $(FULL) --no-deps --document-private-items
 
@@ -140,12 +142,13 @@ previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOU
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored
 
-# Runs the scripts of the previous release against the new programs.
-PREVIOUS_SCRIPTS := scripts/with-scripts-of $(PREVIOUS) $(TEST_FULL) --test tests -- --ignored scripts::on_request::
+# Runs the scripts of each release against the new programs. Releases before 0.4 have none.
+RELEASED_SCRIPTS := for release in 5c5e45cb b1d84ca5; do \
+  scripts/with-scripts-of $$release $(TEST_FULL) --test tests -- --ignored scripts::on_request::; done
 
-test-upgrade: previous-release ## Run the scripts of the previous release, upgrade its clusters under load, and go back (PREVIOUS=b1d84ca5)
+test-upgrade: previous-release ## Run the scripts of each release, upgrade clusters of the previous one under load, and go back (PREVIOUS=b1d84ca5)
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
-	$(PREVIOUS_SCRIPTS)
+	$(RELEASED_SCRIPTS)
 	$(UPGRADE) --nocapture compatibility::rolling::
 
 MINUTES ?= 10
@@ -158,6 +161,11 @@ simulate: setup ## Simulate clusters with new seeds on all cores (MINUTES=10), o
 simulate-bugs: setup ## Show that new seeds find each deliberate bug within five minutes (BUG=part_of_a_name)
 	@cargo build $(MINIMAL) --bins
 	$(BUG:%=SIMULATE_BUGS=%) cargo test --quiet $(MINIMAL) --test tests -- --ignored --nocapture on_request::each_bug
+
+REMOVE ?= 0
+
+simulate-checks: setup-all ## List the checks that new seeds never fire, and remove random ones (MINUTES=10, REMOVE=30, CHECKS=area_or_path)
+	@SIMULATE_MINUTES=$(MINUTES) SIMULATE_REMOVALS=$(REMOVE) SIMULATE_CHECKS="$(CHECKS)" scripts/simulate-checks $(CACHE)/checks
 
 FUZZ_MINUTES ?= 10
 

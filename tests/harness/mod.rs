@@ -27,6 +27,12 @@ pub(crate) use seed::{SEED, seed};
 pub(crate) use skip::skip;
 pub(crate) use variable::variable;
 
+/// In the copy that `tests/checks` makes, this variable names a file for the outcomes of all checks.
+pub(crate) const COUNT: &str = "RAFTNODE_COUNT";
+
+/// In that copy, this variable names the checks that are removed.
+pub(crate) const REMOVE: &str = "RAFTNODE_REMOVE";
+
 /// Fails a simulated test that is about to start a client program. Such a test could miss that the program reached
 /// no member.
 fn assert_not_simulated() {

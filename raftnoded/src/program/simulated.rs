@@ -7,7 +7,7 @@ use tokio::{runtime::Builder, sync::watch};
 
 use super::{
     Arguments,
-    offline::{self, Bump, Source},
+    offline::{self, Bump, Recovery, Source},
     source::SourceArguments,
 };
 use crate::{
@@ -47,6 +47,16 @@ pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String>
     let (source, bump) = (Source::from(backup), Bump::now(None));
     let restored = offline::restore(&source, data_dir, name, Store::Memory, u64::MAX, bump);
     restored.map(drop).map_err(|failure| failure.to_string())
+}
+
+/// Turns the data directory of a survivor into a new cluster, as if no other member could be asked.
+///
+/// # Errors
+/// The message of `raftnoded recover`.
+pub async fn recover(data_dir: &Path) -> Result<(), String> {
+    let examined = Recovery::examine(data_dir, None, None).await;
+    let created = examined.and_then(|recovery| recovery.create_cluster(Bump::now(None)));
+    created.map(drop).map_err(|failure| failure.to_string())
 }
 
 /// A summary of a state, with its histories.

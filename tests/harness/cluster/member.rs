@@ -392,7 +392,7 @@ pub(crate) fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-/// Returns `raftnoded` without settings, and without environment variables except `PATH`.
+/// Returns `raftnoded` without settings, and with only the environment variables that it needs.
 pub(crate) fn daemon() -> Command {
     bare(program(DAEMON))
 }
@@ -400,8 +400,8 @@ pub(crate) fn daemon() -> Command {
 fn bare(program: impl AsRef<Path>) -> Command {
     let mut command = Command::new(program.as_ref());
     command.env_clear().env("RUST_BACKTRACE", "1");
-    if let Some(path) = std::env::var_os("PATH") {
-        command.env("PATH", path);
+    for name in ["PATH", crate::harness::COUNT, crate::harness::REMOVE] {
+        command.envs(std::env::var_os(name).map(|value| (name, value)));
     }
     command
 }

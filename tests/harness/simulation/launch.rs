@@ -16,7 +16,7 @@ use crate::harness::{SEED, cluster::Slot, seed};
 pub(crate) const BUG: &str = "RAFTNODE_BUG";
 
 /// A run that takes this much real time hangs.
-const HANGS: Duration = Duration::from_secs(600);
+pub(crate) const HANGS: Duration = Duration::from_secs(600);
 
 /// These settings keep freed memory at hand. Only one thread runs at a time, so one arena is enough.
 const ALLOCATOR: [&str; 4] = [
@@ -77,17 +77,22 @@ pub(crate) fn run_many(test: impl AsyncFnOnce() + Send, launch: impl FnOnce(&Lau
 
 impl Launcher {
     pub(crate) fn run(&self, seed: u64) -> Outcome {
-        self.run_with(seed, None)
+        self.run_with(seed, &[], HANGS)
     }
 
-    /// Runs a seed, perhaps with a deliberate bug.
-    pub(crate) fn run_with(&self, seed: u64, bug: Option<&str>) -> Outcome {
+    /// Runs a seed with more variables in its environment, and ends it at a `limit` of real time.
+    pub(crate) fn run_with(
+        &self,
+        seed: u64,
+        variables: &[(&str, &str)],
+        limit: Duration,
+    ) -> Outcome {
         // The names of temporary files follow from the seed, so runs must not share a folder.
         let folder = tempfile::tempdir().expect("temporary directory");
         let (began, story) = (Instant::now(), folder.path().join("story"));
         let mut child = simulator::isolate(&self.test)
             .env(SEED, seed.to_string())
-            .envs(bug.map(|it| (BUG, it)))
+            .envs(variables.iter().copied())
             // Otherwise TLS mixes the instructions RDRAND and RDSEED of x86 into its random numbers.
             .env("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000")
             .env("GLIBC_TUNABLES", ALLOCATOR.join(":"))
@@ -99,7 +104,7 @@ impl Launcher {
             .expect("the test starts");
         let status = loop {
             match child.try_wait().expect("status") {
-                None if began.elapsed() < HANGS => thread::sleep(Duration::from_millis(10)),
+                None if began.elapsed() < limit => thread::sleep(Duration::from_millis(10)),
                 None => child.kill().expect("kill"),
                 Some(status) => break status,
             }

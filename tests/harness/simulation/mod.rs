@@ -22,10 +22,10 @@ mod trap;
 use std::fmt::Display;
 
 use super::{cluster::Member, seed};
-pub(crate) use launch::{BUG, Launcher, Outcome, run_many};
+pub(crate) use launch::{BUG, HANGS, Launcher, Outcome, run_many};
 pub(crate) use machine::{compact_often, machine, start};
 pub(crate) use simulator::end_cuts as heal;
-pub(crate) use trap::trap;
+pub(crate) use trap::{set_apply_time, trap};
 
 /// Runs a test in a new simulation.
 pub(crate) fn run(test: impl AsyncFnOnce() + Send) {

@@ -8,9 +8,10 @@ use std::{
 use daemon::program::simulated::Switch;
 
 use super::search::{on_all_cores, reason};
-use crate::harness::simulation::Launcher;
+use crate::harness::simulation::{BUG, HANGS, Launcher};
 
-const FOUND_WITHIN: Duration = Duration::from_secs(300);
+/// New seeds must find a bug within this time.
+pub(super) const FOUND_WITHIN: Duration = Duration::from_secs(300);
 
 /// Returns the names of all deliberate bugs.
 pub(super) fn all() -> impl Iterator<Item = &'static str> {
@@ -23,7 +24,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static str> {
 pub(super) fn is_found(launcher: &Launcher, bug: &str, first: u64) -> bool {
     let (began, found) = (Instant::now(), OnceLock::new());
     on_all_cores(first.., |seed| {
-        let outcome = launcher.run_with(seed, Some(bug));
+        let outcome = launcher.run_with(seed, &[(BUG, bug)], HANGS);
         let took = began.elapsed();
         if took > FOUND_WITHIN || found.get().is_some() {
             return false;

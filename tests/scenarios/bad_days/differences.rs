@@ -49,7 +49,7 @@ async fn put(cluster: &Cluster, value: &'static str) {
 }
 
 /// Kills a member, and changes a value in its state as a bug would: all checksums match.
-async fn falsify(cluster: &mut Cluster, index: usize) {
+pub(super) async fn falsify(cluster: &mut Cluster, index: usize) {
     put(cluster, RIGHT).await;
     cluster.settled().await;
     let client = cluster.client().await;

@@ -8,6 +8,7 @@
 mod backups;
 mod bugs;
 mod catch_up;
+mod checks;
 mod conditions;
 mod contenders;
 mod dates;
@@ -242,6 +243,15 @@ mod on_request {
     #[ignore = "runs for minutes: make simulate"]
     fn new_seeds() {
         assert_seeds_pass(simulate, seeds_for_a_while());
+    }
+
+    #[test]
+    #[ignore = "runs for minutes, in a copy: make simulate-checks"]
+    fn each_check_is_needed() {
+        simulation::run_many(
+            async || simulate(seed()).await,
+            |launcher| checks::measure(launcher, seeds_for_a_while()),
+        );
     }
 
     #[test]

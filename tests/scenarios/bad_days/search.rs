@@ -38,9 +38,9 @@ fn share_cores() -> Vec<CpuSet> {
 }
 
 /// Calls `run` with seeds on all cores, until it returns false.
-pub(super) fn on_all_cores(
-    seeds: impl Iterator<Item = u64> + Send,
-    run: impl Fn(u64) -> bool + Sync,
+pub(super) fn on_all_cores<Seed>(
+    seeds: impl Iterator<Item = Seed> + Send,
+    run: impl Fn(Seed) -> bool + Sync,
 ) {
     let seeds = Mutex::new(Some(seeds));
     let next = || seeds.lock().as_mut()?.next();
@@ -63,7 +63,7 @@ pub(super) fn search(launcher: &Launcher, seeds: impl Iterator<Item = u64> + Sen
         let outcome = launcher.run(seed);
         let mut findings = findings.lock();
         findings.add(seed, &outcome);
-        findings.failed.len() < MOST_FAILURES
+        findings.has_room()
     });
     findings.into_inner()
 }
@@ -77,7 +77,12 @@ pub(super) fn reason(outcome: &Outcome) -> &str {
 }
 
 impl Findings {
-    fn add(&mut self, seed: u64, outcome: &Outcome) {
+    /// Returns whether the search should go on.
+    pub(super) fn has_room(&self) -> bool {
+        self.failed.len() < MOST_FAILURES
+    }
+
+    pub(super) fn add(&mut self, seed: u64, outcome: &Outcome) {
         self.runs += 1;
         if outcome.has_passed {
             let simulated = outcome.simulated().unwrap_or(Duration::ZERO);

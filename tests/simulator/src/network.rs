@@ -47,6 +47,8 @@ impl Host {
 pub struct Link {
     /// Whether it holds back all bytes. New connections hang if either direction is cut.
     pub is_cut: bool,
+    /// The connections whose bytes it holds back, like a cut. They are divided into 32 groups, each with one bit.
+    pub hanging: u32,
     /// The time that bytes take, beyond a millisecond. A new connection, or its refusal, takes a round trip.
     pub delay: Duration,
     /// The most bytes per second on each connection.
@@ -179,12 +181,13 @@ impl Network {
         self.links.values_mut().for_each(|link| link.is_cut = false);
     }
 
-    /// Returns the links to a host and back, unless they carry nothing.
-    fn ways(&self, one: Host, other: Host) -> [Option<Link>; 2] {
+    /// Returns the links to a host and back, unless they carry nothing for the connection with this number.
+    fn ways(&self, one: Host, other: Host, number: usize) -> [Option<Link>; 2] {
         let is_off = self.off.contains(&one) || self.off.contains(&other);
         [(one, other), (other, one)].map(|hosts| {
             let link = self.links.get(&hosts).copied().unwrap_or_default();
-            (!link.is_cut && !is_off).then_some(link)
+            let hangs = link.hanging & 1 << (number % u32::BITS as usize) != 0;
+            (!link.is_cut && !hangs && !is_off).then_some(link)
         })
     }
 
@@ -218,7 +221,8 @@ impl Network {
         let (server, listener) = self.listeners.get(&to).cloned().ok_or_else(refused)?;
         let from = SocketAddr::from((Ipv4Addr::LOCALHOST, self.next_port()));
         let to_server = bound(&name(from)?)?;
-        let is_instant = round_trip(self.ways(host, server)) == Some(0);
+        let number = self.ports;
+        let is_instant = round_trip(self.ways(host, server, number)) == Some(0);
         if is_instant {
             to_server.connect(&listener)?;
         }
@@ -229,7 +233,6 @@ impl Network {
         socket.connect(&gate_name)?;
         let (to_client, _) = gate.accept()?;
         to_client.set_nonblocking(true)?;
-        let number = self.ports;
         self.events.add(&to_client, 2 * number);
         self.events.add(&to_server, 2 * number + 1);
         let connection = Connection {
@@ -246,7 +249,7 @@ impl Network {
     /// Returns a connection and its ways, unless it has ended.
     fn connection(&mut self, number: usize) -> Option<(&mut Connection, [Option<Link>; 2])> {
         let [client, server] = &self.connections.get(&number)?.ends;
-        let ways = self.ways(client.host, server.host);
+        let ways = self.ways(client.host, server.host, number);
         Some((self.connections.get_mut(&number)?, ways))
     }
 

@@ -96,6 +96,12 @@ impl Segment {
         (0..HEADER).chain(PAGE..self.end)
     }
 
+    /// Returns the offsets of the used part of the header page.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn header(&self) -> impl Iterator<Item = usize> {
+        0..HEADER
+    }
+
     /// Returns the number of records.
     pub(crate) fn len(&self) -> usize {
         self.records.len()

@@ -7,7 +7,7 @@ use common::{json::time, types::ScheduleChange};
 use super::{SCHEDULE, Storage, backup_after, change, first_plain_backup, load, schedule};
 use crate::harness::cluster::{Cluster, DEFAULT_TIMEOUT, wait_for};
 
-fn now() -> u64 {
+pub(super) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH);
     since.expect("date").as_millis() as u64
 }

@@ -16,7 +16,7 @@ use common::{
 use daemon::program::simulated::{self, State};
 use tempfile::TempDir;
 
-use crate::harness::cluster::wait_for;
+use crate::harness::{cluster::wait_for, faults::disks::state::files};
 pub(super) use replay::a_backup_with_its_log_has_the_live_state;
 
 const SCHEDULE: &str = "nightly";
@@ -59,6 +59,14 @@ impl Storage {
         self.root.path().join("hidden")
     }
 
+    /// Returns the files of the stored log, oldest first.
+    fn log_files(&self) -> Vec<PathBuf> {
+        let mut all = files(self.path.as_ref());
+        all.retain(|path| path.extension().is_some_and(|end| end == "log"));
+        all.sort();
+        all
+    }
+
     /// Returns the state that `--before` finds.
     fn before(&self, limit: &str) -> State {
         read(&[&self.path, "--before", limit])
@@ -67,10 +75,13 @@ impl Storage {
 
 /// Returns the state that `raftnoded restore` finds with these arguments.
 fn read(arguments: &[&str]) -> State {
+    try_read(arguments).unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
+}
+
+fn try_read(arguments: &[&str]) -> Result<State, String> {
     // The search starts its own runtime, so it needs another thread.
     let find = || thread::scope(|scope| scope.spawn(|| simulated::find(arguments)).join());
-    let found = simulator::outside(find).expect("the search does not panic");
-    found.unwrap_or_else(|error| panic!("{arguments:?}: {error}"))
+    simulator::outside(find).expect("the search does not panic")
 }
 
 async fn change(client: &Client, change: ScheduleChange) {

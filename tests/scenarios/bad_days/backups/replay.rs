@@ -3,9 +3,13 @@
 //! The live states come from the snapshots of the members, so no replay has a part in them. Only the latest feature
 //! level can keep a log. So the upgrade comes first, and the bases have the data and the histories of the level before.
 
-use std::time::Duration;
+use std::{fs, ops::Range, time::Duration};
 
-use common::{Client, types::ScheduleChange};
+use common::{
+    Client,
+    json::time,
+    types::{ProblemCode, ScheduleChange},
+};
 use daemon::program::simulated::State;
 use rand::{
     RngExt, SeedableRng,
@@ -15,14 +19,15 @@ use rand::{
 use tokio::time::sleep;
 
 use super::{
-    SCHEDULE, Storage, backup_after, change, first_plain_backup,
+    SCHEDULE, Storage, backup_after, change, dates, first_plain_backup,
     load::{Load, pause},
-    read,
+    read, try_read,
 };
 use crate::{
     compatibility::levels::{LATEST, found_at_level, join},
     harness::{
-        cluster::{Cluster, FAST_ELECTIONS, Member, wait_for},
+        cluster::{Cluster, FAST_ELECTIONS, wait_for},
+        faults::disks::state::flip,
         simulation::{cut, heal, tell},
     },
     scenarios::bad_days::search::BROKEN,
@@ -33,6 +38,12 @@ const MOST_LOST: Duration = Duration::from_secs(15);
 
 /// The leader tries an upload in this time.
 const UPLOAD_EVERY: Duration = Duration::from_secs(10);
+
+/// The date of the cluster is this close to that of the test.
+const DATE_ERROR: Duration = Duration::from_millis(200);
+
+/// The leader raises an alarm if the stored log is this far behind.
+const ALARM_AFTER: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
@@ -45,9 +56,15 @@ enum Event {
     Outage,
     /// The next leader must upload what the last one could not.
     FailoverInOutage,
+    /// The outage lasts until the leader raises an alarm.
+    LongOutage,
+    /// The schedule is paused for a while.
+    Pause,
+    /// The latest file of the log vanishes or becomes empty. The leader must upload it again.
+    LostFile,
 }
 
-const EVENTS: [Event; 7] = [
+const EVENTS: [Event; 10] = [
     Event::NewBase,
     Event::Failover,
     Event::Partition,
@@ -55,6 +72,9 @@ const EVENTS: [Event; 7] = [
     Event::RollingRestart,
     Event::Outage,
     Event::FailoverInOutage,
+    Event::LongOutage,
+    Event::Pause,
+    Event::LostFile,
 ];
 
 pub(in crate::scenarios::bad_days) async fn a_backup_with_its_log_has_the_live_state(seed: u64) {
@@ -75,12 +95,14 @@ pub(in crate::scenarios::bad_days) async fn a_backup_with_its_log_has_the_live_s
         rng,
         first_base: 0,
         states: Vec::new(),
+        moments: Vec::new(),
     };
     tokio::select! {
         () = loading => unreachable!("the load has no end"),
         () = day.pass(&load) => {}
     }
     day.compare();
+    day.compare_after_damage();
 }
 
 struct Day {
@@ -88,33 +110,33 @@ struct Day {
     client: Client,
     storage: Storage,
     rng: StdRng,
-    /// The first revision that can be restored.
+    /// The first revision from which on each state can be restored.
     first_base: u64,
     /// The states that members have had.
     states: Vec<State>,
+    /// The dates just before some writes, each with the revision of that write and of one just before the date.
+    moments: Vec<(u64, Range<u64>)>,
 }
 
 impl Day {
-    /// Upgrades the cluster, has each event once, and loses all members.
+    /// Upgrades the cluster, has most events once, and loses all members.
     async fn pass(&mut self, load: &Load) {
         self.upgrade().await;
         load.forget_undos();
         let mut events = EVENTS;
         events.shuffle(&mut self.rng);
-        for event in events {
+        for event in events.into_iter().take(7) {
             tell(format_args!("{event:?}"));
             self.suffer(event).await;
             self.cluster.settled().await;
             self.observe().await;
+            self.note_a_moment().await;
         }
         let has_restored = async || load.has_restored_lists().then_some(());
         wait_for("undos restore and merge lists", has_restored).await;
         self.observe().await;
         sleep(MOST_LOST).await;
         self.cluster.kill_all();
-        let mut logs = self.cluster.members().iter().map(Member::stderr);
-        let has_failed = logs.any(|it| it.contains("cannot upload the log"));
-        assert!(has_failed, "no outage has hit an upload");
     }
 
     /// Does what an operator does who upgrades, and then turns the log on for an existing schedule.
@@ -161,7 +183,42 @@ impl Day {
                 self.observe().await;
                 self.storage.recover();
             }
+            Event::LongOutage => {
+                self.storage.fail();
+                sleep(ALARM_AFTER).await;
+                self.await_alarm(true).await;
+                self.storage.recover();
+                self.await_alarm(false).await;
+            }
+            Event::Pause => {
+                change(&self.client, ScheduleChange::Pause).await;
+                pause(&mut self.rng, 8000).await;
+
+                // Nothing can be restored between the pause and the next base.
+                let paused = self.client.revision().await.expect("revision");
+                change(&self.client, ScheduleChange::Resume).await;
+                self.first_base = backup_after(&self.client, paused).await.revision;
+            }
+            Event::LostFile => {
+                // The leader does not look for files before the last base.
+                sleep(2 * UPLOAD_EVERY).await;
+                if let Some(file) = self.storage.log_files().pop() {
+                    match self.rng.random() {
+                        true => fs::remove_file(file).expect("file"),
+                        false => fs::write(file, "").expect("file"),
+                    }
+                }
+
+                // Only a new leader lists the files at once.
+                self.fail_over().await;
+                sleep(UPLOAD_EVERY).await;
+            }
         }
+    }
+
+    async fn await_alarm(&self, is_raised: bool) {
+        let (leader, code) = (self.cluster.leader().await, ProblemCode::BackupLogBehind);
+        self.cluster.await_problem(leader, code, is_raised).await;
     }
 
     async fn restart(&mut self, index: usize) {
@@ -205,6 +262,18 @@ impl Day {
         }
     }
 
+    /// Writes before and after a date.
+    async fn note_a_moment(&mut self) {
+        let space = self.client.namespace("default");
+        let put = async || space.put("moment", "").await.expect("put").revision;
+
+        let before = put().await;
+        sleep(DATE_ERROR).await;
+        let date = dates::now();
+        sleep(DATE_ERROR).await;
+        self.moments.push((date, before..put().await));
+    }
+
     /// Returns the state of a member, unless it is too old, or in the middle of a change that a replay would finish.
     async fn state_of(&self, index: usize) -> Option<State> {
         let (member, timeout) = (&self.cluster.members()[index], Duration::from_secs(2));
@@ -224,5 +293,35 @@ impl Day {
         }
         let revisions = Vec::from_iter(self.states.iter().map(|it| it.revision));
         tell(format_args!("the states are equal at {revisions:?}"));
+
+        for (date, revisions) in self.moments.sample(&mut rand::rng(), 3) {
+            let found = self.storage.before(&time::date(*date)).revision;
+            assert!(
+                revisions.contains(&found),
+                "{BROKEN}a replay ends at its date: {found} is not in {revisions:?}"
+            );
+        }
+    }
+
+    /// Removes or damages a file of the log. A replay may then fail, but must not claim a state that it lacks.
+    fn compare_after_damage(&mut self) {
+        let files = self.storage.log_files();
+        let file = files.choose(&mut self.rng).expect("a file");
+        let size = fs::metadata(file).expect("file").len() as usize;
+        tell(format_args!("{} is damaged", file.display()));
+        match size == 0 || self.rng.random() {
+            true => fs::remove_file(file).expect("file"),
+            false => flip(file, self.rng.random_range(0..size)),
+        }
+
+        for live in self.states.sample(&mut self.rng, 6) {
+            let limit = (live.revision + 1).to_string();
+            if let Ok(replayed) = try_read(&[&self.storage.path, "--before", &limit]) {
+                assert!(
+                    replayed == *live || replayed.revision < live.revision,
+                    "{BROKEN}a replay stops at damage: {replayed:?} is not {live:?}"
+                );
+            }
+        }
     }
 }

@@ -11,7 +11,7 @@ use tokio::{
 use super::{Checked, History, PATIENCE, TICK, names, operator::Request, quorum};
 use crate::harness::simulation::tell;
 
-const MOST_VOTERS: usize = 5;
+pub(super) const MOST_VOTERS: usize = 5;
 
 /// A change in progress. Its machines are the `newcomer` and the `leaving` one of the [`History`].
 pub(super) struct Change {
@@ -112,7 +112,7 @@ impl History {
         running.len() - usize::from(running.contains(&index))
     }
 
-    fn new_machine(&mut self) -> usize {
+    pub(super) fn new_machine(&mut self) -> usize {
         let index = self.cluster.add(&[]);
         self.plan.apply_conditions(&self.cluster);
         index
@@ -153,7 +153,7 @@ impl History {
     }
 
     /// Returns the id that the leader lists for a machine.
-    async fn id_of(&mut self, index: usize) -> Checked<u64> {
+    pub(super) async fn id_of(&mut self, index: usize) -> Checked<u64> {
         let began = Instant::now();
         while began.elapsed() < PATIENCE {
             if let Some((_, leader)) = self.leader().await {
@@ -188,7 +188,7 @@ impl History {
         change.request = request.map(|request| spawn_local(request.insist(endpoints)));
     }
 
-    fn start_empty(&mut self, index: usize, waits: bool, has_namesake: bool) {
+    pub(super) fn start_empty(&mut self, index: usize, waits: bool, has_namesake: bool) {
         let others = self.voters.iter().filter(|voter| **voter != index);
         let peers = others.map(|voter| self.cluster.members()[*voter].peer());
         let peers = Vec::from_iter(peers).join(",");

@@ -149,7 +149,7 @@ impl History {
     pub(super) async fn return_after_removal(&mut self) -> Checked<bool> {
         let machines = 0..self.cluster.members().len();
         let removed = machines.filter(|index| !self.voters.contains(index) && !self.runs(*index));
-        let removed = Vec::from_iter(removed);
+        let removed = Vec::from_iter(removed.filter(|index| !self.never_joined.contains(index)));
         let Some(&index) = removed.choose(&mut self.rng) else {
             return Ok(false);
         };

@@ -9,6 +9,9 @@
 //! | [`absences`] | Members are down across changes. Then a bare majority of the newest voters must elect. |
 //! | [`images`] | A machine returns with an old image of its disk, or after its removal. |
 //! | [`damage`] | A block in the log of one member is damaged, while others lag. |
+//! | [`upkeep`] | A member lives without a vote for a while, or moves to other addresses. |
+//! | [`mistakes`] | The operator or a node asks for something that the cluster must refuse. |
+//! | [`recovery`] | In the end, a survivor becomes a new cluster, and meets the old one. |
 //!
 //! After each step, the running voters must serve, the [`ledger`] must have each acknowledged write, and [`health`]
 //! must be true at every member. A history ends at its first broken promise.
@@ -21,9 +24,12 @@ mod images;
 mod interruptions;
 mod ledger;
 mod machines;
+mod mistakes;
 mod operator;
 mod plan;
 mod progress;
+mod recovery;
+mod upkeep;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -66,6 +72,8 @@ struct History {
     leaving: Option<usize>,
     /// The machine that runs from an old image. It may exit, and gets no checked writes.
     suspect: Option<usize>,
+    /// The machines of impostors. They do not return like removed members.
+    never_joined: BTreeSet<usize>,
     images: Vec<Image>,
 }
 
@@ -106,6 +114,7 @@ impl History {
             newcomer: None,
             leaving: None,
             suspect: None,
+            never_joined: BTreeSet::new(),
             images: Vec::new(),
             plan,
             rng,
@@ -129,6 +138,10 @@ impl History {
         self.wake_all().await?;
         self.check_ledger().await?;
         self.await_healthy().await?;
+
+        if self.plan.ends_in_recovery && self.voters.len() >= 3 {
+            self.recover_a_survivor().await?;
+        }
 
         match self.cluster.members().iter().find_map(panicked) {
             Some(panic) => Err(panic),
@@ -156,6 +169,9 @@ impl History {
                 Step::OldImage => self.return_from_image().await?,
                 Step::RemovedReturns => self.return_after_removal().await?,
                 Step::Damage => self.damage_a_block().await?,
+                Step::Learner => self.keep_a_learner().await?,
+                Step::Move => self.move_a_voter().await?,
+                Step::Mistake => self.make_mistakes().await?,
             };
             if was_possible {
                 return Ok(());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{
     Client, Error,
-    types::{AddMemberRequest, Member, RemoveMemberRequest},
+    types::{AddMemberRequest, Member, RemoveMemberRequest, SetMemberRequest},
 };
 use tokio::time::sleep;
 
@@ -19,8 +19,17 @@ pub(super) enum Request {
         address: String,
         replaces: Option<u64>,
     },
+    /// Adds the node that waits at a peer address, to stay without a vote.
+    AddLearner {
+        address: String,
+    },
     Remove {
         id: u64,
+    },
+    /// Promotes or demotes a member.
+    SetVote {
+        id: u64,
+        votes: bool,
     },
 }
 
@@ -44,12 +53,34 @@ impl Request {
         }
     }
 
-    async fn send(&self, client: &Client, endpoints: &[String]) -> Result<Member, Error> {
+    pub(super) async fn send(
+        &self,
+        client: &Client,
+        endpoints: &[String],
+    ) -> Result<Member, Error> {
         match self {
             Self::Remove { id } => {
                 let (id, force) = (*id, false);
                 let request = RemoveMemberRequest { id, force };
                 client.remove_member(request).await
+            }
+            Self::SetVote { id, votes } => {
+                let request = SetMemberRequest {
+                    id: *id,
+                    voter: Some(*votes),
+                    client_address: None,
+                    peer_address: None,
+                    force: false,
+                };
+                client.set_member(request).await
+            }
+            Self::AddLearner { address } => {
+                let request = AddMemberRequest {
+                    address: address.clone(),
+                    learner: true,
+                    replaces: None,
+                };
+                client.add_member(request).await
             }
             Self::Add { address, replaces } => {
                 // An earlier node at this address may have become a member before it lost its disk. If the member to

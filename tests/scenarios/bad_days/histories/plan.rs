@@ -22,6 +22,12 @@ pub(super) enum Step {
     OldImage,
     RemovedReturns,
     Damage,
+    /// A learner comes, and is promoted or goes. Or a voter is demoted for a while.
+    Learner,
+    /// A voter restarts with new addresses.
+    Move,
+    /// The operator or a node asks for something that would do harm.
+    Mistake,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,10 +36,12 @@ enum Trouble {
     Absences,
     Images,
     Damage,
+    Upkeep,
 }
 
 impl Trouble {
-    const ALL: [Self; 4] = [
+    const ALL: [Self; 5] = [
+        Self::Upkeep,
         Self::Interruptions,
         Self::Absences,
         Self::Images,
@@ -55,6 +63,7 @@ impl Trouble {
             ],
             Self::Images => &[OldImage, OldImage, OldImage, RemovedReturns],
             Self::Damage => &[Damage, Damage, Damage],
+            Self::Upkeep => &[Learner, Learner, Move, Move, Mistake, Mistake, Mistake],
         }
     }
 }
@@ -67,6 +76,7 @@ pub(super) struct Plan {
     /// Each step is drawn from these.
     pub(super) steps: Vec<Step>,
     pub(super) interrupts_changes: bool,
+    pub(super) ends_in_recovery: bool,
     pub(super) compacts: bool,
     pub(super) sync_time: Duration,
     pub(super) round_trip: Duration,
@@ -96,6 +106,7 @@ impl Plan {
             length: rng.random_range(4..=7),
             steps,
             interrupts_changes: troubles.contains(&Trouble::Interruptions),
+            ends_in_recovery: rng.random(),
             compacts,
             sync_time: Duration::from_millis(one_of(rng, &[0, 1, 5, 25])),
             round_trip: Duration::from_millis(one_of(rng, &[0, 0, 4, 20])),

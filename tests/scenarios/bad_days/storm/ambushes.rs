@@ -13,11 +13,11 @@ use tokio::time::{sleep, timeout};
 use super::{Storm, operator::BULK, plan::one_of};
 use crate::harness::{
     faults::list::Fault,
-    simulation::{tell, trap},
+    simulation::{set_apply_time, tell, trap},
 };
 
 /// The number in one storm.
-const AMBUSHES: usize = 3;
+const AMBUSHES: usize = 4;
 
 /// An ambush is given up after this time.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -86,29 +86,48 @@ impl Storm {
     pub(super) async fn lie_in_ambush(&mut self) {
         tell("faults strike at chosen moments");
         for _ in 0..AMBUSHES {
-            let moment = one_of(&mut self.rng, &Moment::ALL);
             self.await_sound().await;
             if self.has_failed {
                 return;
             }
-            if self.rng.random_ratio(1, 6) {
-                self.rot().await;
-                continue;
+
+            self.vary_apply_times();
+            match self.rng.random_range(0..12) {
+                0 => self.rot().await,
+                1 | 2 => self.decay().await,
+                3..6 => self.depose_the_leader().await,
+                _ => self.strike_at_a_moment().await,
             }
-            self.vary_weather();
-            // Disks of different speeds widen the time in which only some members have synced.
-            for member in 0..self.plan.members {
-                if self.rng.random() {
-                    self.begin(member, Fault::SlowDisk).await;
-                }
-            }
-            self.provoke(moment).await;
-            if let Some(member) = self.catch(moment).await {
-                self.strike(member, moment).await;
-            }
-            self.end(|_| true).await;
-            self.set_weather(self.weather.with_name_server());
         }
+
+        for member in 0..self.plan.members {
+            set_apply_time(self.machine(member), Duration::ZERO);
+        }
+    }
+
+    /// Lets some members apply entries slowly, so that their state lags behind what they know to be committed.
+    fn vary_apply_times(&mut self) {
+        for member in 0..self.plan.members {
+            let millis = one_of(&mut self.rng, &[0, 0, 0, 0, 10, 60]);
+            set_apply_time(self.machine(member), Duration::from_millis(millis));
+        }
+    }
+
+    async fn strike_at_a_moment(&mut self) {
+        let moment = one_of(&mut self.rng, &Moment::ALL);
+        self.vary_weather();
+        // Disks of different speeds widen the time in which only some members have synced.
+        for member in 0..self.plan.members {
+            if self.rng.random() {
+                self.begin(member, Fault::SlowDisk).await;
+            }
+        }
+        self.provoke(moment).await;
+        if let Some(member) = self.catch(moment).await {
+            self.strike(member, moment).await;
+        }
+        self.end(|_| true).await;
+        self.set_weather(self.weather.with_name_server());
     }
 
     async fn provoke(&mut self, moment: Moment) {
@@ -137,7 +156,7 @@ impl Storm {
     }
 
     /// Fills a segment of the log, and asks all members for a snapshot.
-    fn compact(&self) -> impl Future<Output = ()> + use<> {
+    pub(super) fn compact(&self) -> impl Future<Output = ()> + use<> {
         let (client, founders, patience) = (self.client(), self.founders(), self.stretch(PATIENCE));
         async move {
             fill_segment(&client).await;

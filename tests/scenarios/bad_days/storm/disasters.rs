@@ -1,16 +1,21 @@
-//! Accidents that lose acknowledged writes. The members must still agree afterwards.
+//! Accidents that lose or change acknowledged writes. The members must still agree afterwards.
 
 use std::{fs, time::Duration};
 
+use common::types::ProblemCode;
 use rand::{RngExt, seq::IteratorRandom};
 use simulator::Crash;
 use tokio::time::{Instant, sleep};
 
 use super::{Promise, Storm};
-use crate::harness::{
-    cluster::copy_directory,
-    run::state,
-    simulation::{machine, tell},
+use crate::{
+    harness::{
+        cluster::copy_directory,
+        faults::list::Fault,
+        run::state,
+        simulation::{machine, tell},
+    },
+    scenarios::bad_days::differences::falsify,
 };
 
 /// A difference must be found within this time after a start.
@@ -38,6 +43,9 @@ impl Storm {
         }
         self.cluster.start_all();
         self.write_some("abandoned").await;
+        if self.rng.random_ratio(1, 3) {
+            self.compact().await;
+        }
         self.cluster.kill_all();
         for index in chosen {
             tell(format_args!(
@@ -51,11 +59,55 @@ impl Storm {
         }
         if count > self.plan.members / 2 {
             self.write_some("current").await;
+
+            // A snapshot would overwrite the abandoned writes of a member that has missed the rollback.
+            if self.rng.random_ratio(1, 3) {
+                self.compact().await;
+            }
         }
         tell("the other members start");
         self.cluster.start_all();
         self.doubtful.extend(0..self.plan.members);
         self.assert_members_agree().await;
+    }
+
+    /// Changes a value in the state of one member, with valid checksums. Only that member may stop.
+    pub(super) async fn change_a_value(&mut self) {
+        let odd = self.rng.random_range(0..self.plan.members);
+        tell(format_args!("a value of n{} is changed", odd + 1));
+        falsify(&mut self.cluster, odd).await;
+        self.doubtful.insert(odd);
+
+        // Without a majority that agrees, nobody knows who is right.
+        if self.rng.random() {
+            let others = (0..self.plan.members).filter(|it| *it != odd);
+            for absent in others.sample(&mut self.rng, self.plan.members / 2) {
+                self.begin(absent, Fault::Killed).await;
+            }
+            self.await_dispute().await;
+            self.end(|_| true).await;
+        }
+        self.assert_members_agree().await;
+    }
+
+    async fn await_dispute(&mut self) {
+        let began = Instant::now();
+        while began.elapsed() < NOTICED_WITHIN {
+            self.pass(Duration::from_secs(1)).await;
+            for index in self.cluster.running() {
+                let problems = self.cluster.details(index).await.map(|it| it.problems);
+                if problems
+                    .iter()
+                    .flatten()
+                    .any(|it| it.code == ProblemCode::DataDisputed)
+                {
+                    return;
+                }
+            }
+        }
+
+        let what = format!("no member reports the dispute: {:?}", self.problems().await);
+        self.violated(Promise::SameData, None, what);
     }
 
     /// Cuts the power of all members.
@@ -95,7 +147,10 @@ impl Storm {
             self.tend().await;
             let _ = self.client().namespace("default").put("probe", "").await;
             match state::equal(&self.cluster, Duration::from_millis(200)).await {
-                Ok(_) => return,
+                Ok(_) => {
+                    self.settle_members().await;
+                    return self.doubtful.clear();
+                }
                 Err(_) if Instant::now() < deadline => {}
                 Err(difference) => {
                     let what = format!("{difference}; health says {:?}", self.problems().await);

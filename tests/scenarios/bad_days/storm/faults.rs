@@ -199,6 +199,7 @@ impl Storm {
                 let is_broken = has(one, BrokenLink) && other == (one + 1) % self.plan.members;
                 let link = Link {
                     is_cut: worst(Isolated) > 0 || has(one, Mute) || has(other, Deaf) || is_broken,
+                    hanging: self.partition.hanging(one, other),
                     delay: self.weather.delay(one, other) + DELAY * worst(Delayed),
                     rate: (8_u64 << 20).checked_div(worst(SlowLinks).pow(2).into()),
                 };
@@ -293,6 +294,9 @@ impl Storm {
                     tell(format_args!("n{} refuses its data", index + 1));
                     self.replace(index);
                     continue;
+                }
+                Some(Ending::Exited(0)) if self.decayed == Some(index) => {
+                    tell(format_args!("n{} restarts itself", index + 1));
                 }
                 Some(Ending::Exited(code)) if was_running => {
                     let log = self.cluster.members()[index].stderr();

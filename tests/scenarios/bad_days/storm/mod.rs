@@ -16,6 +16,8 @@ mod ambushes;
 mod blackout;
 mod bluff;
 mod clients;
+mod decay;
+mod deposed;
 mod disasters;
 mod faults;
 mod harm;
@@ -52,6 +54,7 @@ use crate::harness::{
     workload::Workloads,
 };
 use clients::{Clients, Kind};
+use deposed::Partition;
 use faults::Active;
 use plan::{Disaster, Focus, Plan, Task};
 use probes::Probes;
@@ -114,6 +117,9 @@ struct Storm {
     requests: JoinSet<()>,
     cluster: Cluster,
     active: Vec<Active>,
+    partition: Partition,
+    /// The member whose files were damaged while it ran. It restarts itself if it cannot read them.
+    decayed: Option<usize>,
     /// The members whose disk was damaged, replaced or rolled back.
     doubtful: BTreeSet<usize>,
     /// Whether a promise was broken.
@@ -210,6 +216,8 @@ impl Storm {
             requests: JoinSet::new(),
             cluster,
             active: Vec::new(),
+            partition: Partition::default(),
+            decayed: None,
             doubtful: BTreeSet::new(),
             has_failed: false,
             is_over: false,
@@ -240,12 +248,10 @@ impl Storm {
     }
 
     async fn phases(&mut self) {
-        if self.plan.disaster == Some(Disaster::Rollback) {
-            self.roll_back().await;
-            if !self.is_over {
-                self.settle_members().await;
-            }
-            self.doubtful.clear();
+        match self.plan.disaster {
+            Some(Disaster::Rollback) => self.roll_back().await,
+            Some(Disaster::WrongValue) => self.change_a_value().await,
+            Some(Disaster::Restore) | None => {}
         }
         if self.is_over {
             return;
@@ -262,7 +268,7 @@ impl Storm {
         if self.plan.disaster == Some(Disaster::Restore) {
             self.restore().await;
         }
-        self.probes = Probes::start(&self.founders());
+        self.probes = Probes::start(&self.founders(), &self.plan.topics);
         let (recorder, seed) = (Arc::new(Recorder::default()), self.rng.random());
         let mut workloads =
             Workloads::start_some(&self.cluster, &recorder, (0, seed), self.plan.load).await;
@@ -285,7 +291,7 @@ impl Storm {
         if !self.is_over {
             self.check_safety(workloads, &recorder).await;
         }
-        // Only a rollback and lost syncs make members differ.
+        // Only a disaster and lost syncs make members differ.
         let alarms = self.differences();
         if alarms.len() > explained && !self.plan.skips_syncs {
             let what = format!("a false alarm among {alarms:?}");

@@ -6,18 +6,20 @@ use std::fmt;
 
 use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 
-use super::{clients::Kind, faults::LONGEST_DETOUR, weather::Weather};
+use super::{clients::Kind, faults::LONGEST_DETOUR, probes::Topic, weather::Weather};
 use crate::harness::{
     cluster::{Access, FAST_ELECTIONS},
     faults::list::Fault,
 };
 
-/// An accident of the whole cluster, before the faults begin. It loses acknowledged writes.
+/// An accident before the faults begin. No protocol can prevent it, but the members must agree afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Disaster {
     Restore,
     /// Some disks are set back to an earlier state.
     Rollback,
+    /// A bug has changed a value of one member.
+    WrongValue,
 }
 
 /// The operator's task in the second phase, if no member stays sick.
@@ -52,11 +54,14 @@ pub(super) struct Plan {
     pub(super) compacts_often: bool,
     pub(super) snapshot_every: &'static str,
     pub(super) log_retain: &'static str,
+    pub(super) watch_history: &'static str,
     pub(super) faults: Vec<Fault>,
     pub(super) changes_members: bool,
     pub(super) disaster: Option<Disaster>,
     pub(super) task: Option<Task>,
     pub(super) clients: Vec<Kind>,
+    /// The probes that run beside those of each storm.
+    pub(super) topics: Vec<Topic>,
     /// Whether HTTP and etcd clients know only a load balancer.
     pub(super) has_balancer: bool,
     /// The share of the clients with checked histories that take part.
@@ -87,6 +92,15 @@ impl Plan {
             }
             _ => plan.add_ambushes(rng),
         }
+
+        plan.topics = some_of(rng, &Topic::GENERAL, 1);
+        // Watches then fall behind the memory of their member, and continue from the history of their namespace.
+        if plan.topics.contains(&Topic::Watches) && rng.random() {
+            plan.watch_history = "128KiB";
+        }
+        if plan.access == Access::Closed {
+            plan.topics.push(Topic::Rights);
+        }
         plan
     }
 
@@ -95,7 +109,7 @@ impl Plan {
         let fair_weather = Weather::fair(rng);
         Self {
             focus: Focus::Chaos,
-            members: one_of(rng, &[3, 3, 3, 3, 5]),
+            members: one_of(rng, &[3, 3, 3, 5]),
             access: one_of(
                 rng,
                 &[Access::Open, Access::Open, Access::Open, Access::Closed],
@@ -106,11 +120,13 @@ impl Plan {
             compacts_often: rng.random(),
             snapshot_every: one_of(rng, &["1MiB", "1MiB", "64MiB"]),
             log_retain: one_of(rng, &["0", "1MiB", "64MiB"]),
+            watch_history: "16MiB",
             faults: Vec::new(),
             changes_members: false,
             disaster: None,
             task: None,
             clients: Vec::new(),
+            topics: Vec::new(),
             has_balancer: false,
             load: 0.0,
             has_etcd_load: false,
@@ -147,8 +163,12 @@ impl Plan {
         self.log_retain = "0";
         self.clients = some_of(rng, &Kind::ALL, 1);
         self.load = one_of(rng, &[0.0, 0.0, 0.05, 0.1]);
-        if rng.random_ratio(1, 8) {
-            self.worsen_weather(rng);
+        match rng.random_range(0..16) {
+            0 | 1 => self.worsen_weather(rng),
+            2 | 3 => self.disaster = Some(Disaster::Rollback),
+            4 => self.disaster = Some(Disaster::WrongValue),
+            5 => self.disaster = Some(Disaster::Restore),
+            _ => {}
         }
     }
 
@@ -172,6 +192,7 @@ impl Plan {
             ["--log-retain", self.log_retain],
             ["--log-segment", "2MiB"],
             ["--fsync", fsync],
+            ["--watch-history", self.watch_history],
             FAST_ELECTIONS,
         ];
         settings.concat()
@@ -194,7 +215,7 @@ impl fmt::Display for Plan {
             f,
             "{:?} for {access} cluster of {}; host names: {}; a load balancer: {}; it compacts like {store}, with {}; \
              the clients: {:?}, and {:.0} % of the checked ones; \
-             the faults: {:?}; the task: {:?}",
+             the probes: {:?}; the faults: {:?}; the task: {:?}",
             self.focus,
             self.members,
             self.has_host_names,
@@ -202,6 +223,7 @@ impl fmt::Display for Plan {
             self.settings().join(" "),
             self.clients,
             100.0 * self.load,
+            self.topics,
             self.faults,
             self.task,
         )

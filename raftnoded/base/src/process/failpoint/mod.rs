@@ -70,8 +70,8 @@ mod enabled {
 
     static SETTINGS: OnceLock<Settings> = OnceLock::new();
 
-    /// Is called at each point, so that a simulation can aim its faults.
-    pub static OBSERVER: OnceLock<fn(Point)> = OnceLock::new();
+    /// Is called at each point, so that a simulation can aim its faults. It may return a delay.
+    pub static OBSERVER: OnceLock<fn(Point) -> Option<Duration>> = OnceLock::new();
 
     /// Arms the failpoints and switches that `text` names.
     pub fn arm(text: &str) -> Result<(), SettingsError> {
@@ -104,8 +104,8 @@ mod enabled {
     }
 
     fn delay(point: Point) -> io::Result<Option<Duration>> {
-        if let Some(observe) = OBSERVER.get() {
-            observe(point);
+        if let delay @ Some(_) = OBSERVER.get().and_then(|observe| observe(point)) {
+            return Ok(delay);
         }
         let Some(hit) = SETTINGS.get().and_then(|settings| settings.hit(point)) else {
             return Ok(None);
