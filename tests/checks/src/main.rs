@@ -91,6 +91,11 @@ fn with_probes(mut files: Files) -> Result<Files> {
     library.extend(b"\nextern crate self as common;\n#[doc(hidden)]\npub mod probe;\n");
     let probe = include_bytes!("probe.rs").to_vec();
     files.insert("common/src/probe.rs".to_owned(), probe);
+
+    // Each probe has parentheses, whether its place needs them or not.
+    let manifest = files.entry("Cargo.toml".to_owned()).or_default();
+    manifest.extend(b"\n[workspace.lints.rust.unused_parens]\nlevel = \"allow\"\n");
+
     files.insert(LIST.to_owned(), list.into());
     Ok(files)
 }
@@ -136,10 +141,9 @@ fn probe_file(
 
     // From the end, so that each offset is still right.
     insertions.sort_by_key(|(offset, _)| *offset);
-    let mut probed = format!("#![allow(unused_parens)] {source}");
-    let shift = probed.len() - source.len();
+    let mut probed = source.to_owned();
     for (offset, text) in insertions.into_iter().rev() {
-        probed.insert_str(shift + offset, &text);
+        probed.insert_str(offset, &text);
     }
     Ok(probed)
 }
