@@ -145,6 +145,8 @@ features! {
     protocol 13, level 5 {
         /// A follower that rejects entries tells the leader where its log ends.
         ConflictHints,
+        /// A leader sends how the term before its entries began, which tells histories with equal terms apart.
+        TermOrigins,
     }
 }
 

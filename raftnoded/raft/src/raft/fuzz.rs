@@ -173,17 +173,23 @@ fn entries() -> Vec<Entry> {
 
 #[test]
 fn append() {
-    let append = |entries: Vec<Entry>| {
-        Append(AppendEntriesRequest {
+    let append = |entries: Vec<Entry>, origin| Append {
+        origin,
+        request: AppendEntriesRequest {
             vote: Vote::new(3, 1),
             prev_log_id: Some(log_id(2, 11)),
             entries,
             leader_commit: Some(log_id(2, 10)),
-        })
+        },
     };
-    let samples = [bytes_of(&append(entries())), bytes_of(&append(Vec::new()))];
+    let samples = [
+        append(entries(), None),
+        append(Vec::new(), None),
+        append(entries(), Some(7)),
+    ];
+    let samples = samples.map(|it| bytes_of(&it));
     target("append").samples(samples).run(|bytes| {
-        let Append(request) = message(bytes)?;
+        let Append { request, .. } = message(bytes)?;
         Ok(format!("{} entries", request.entries.len()))
     });
 }

@@ -81,13 +81,18 @@ mod tests {
             bytes: 7,
         };
         assert_eq!(file.name(), name);
-        assert_eq!(LogFile::parse(name, 7), Some(file));
+        assert_eq!(LogFile::parse(name, 7), Some(file.clone()));
         for other in [
             "a.log".to_owned(),
             format!("{name}#1"),
             name.replace("from1100", "from1205"),
             name.replace(".log", "-copy.log"),
             name[1..].to_owned(),
+            LogFile {
+                last: u64::MAX,
+                ..file
+            }
+            .name(),
         ] {
             assert_eq!(LogFile::parse(&other, 7), None, "{other}");
         }

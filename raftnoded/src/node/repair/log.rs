@@ -143,3 +143,44 @@ fn check(
         format!("{damage}. {reason}. The files are unchanged: {REPLACE}"),
     ))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{raft::types::MemberInfo, state_machine::Position};
+
+    #[tokio::test]
+    async fn only_the_own_log_is_repaired_and_only_if_it_has_its_known_end() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("wal");
+        let options = wal::Options {
+            segment_bytes: 16 << 10,
+            fsync: true,
+        };
+        let own = MemberId {
+            cluster: 7,
+            node: 1,
+            incarnation: 1,
+        };
+        let at = |index| Position { term: 2, index };
+
+        let log = LogStore::open(path.clone(), options, Box::new(|_| {})).unwrap();
+        log.set_owner(own).await.unwrap();
+        log.begin_after(at(9), 1, MemberInfo::default())
+            .await
+            .unwrap();
+        log.close().unwrap();
+
+        let log = DamagedLog::read(&path, None, None).unwrap();
+        let is_repaired = |member, index| {
+            let membership = Membership {
+                must_hold: Some(at(index)),
+                ..Membership::default()
+            };
+            check(&log, member, &membership, "damage").is_ok()
+        };
+        assert!(is_repaired(own, 10));
+        assert!(!is_repaired(own, 11));
+        assert!(!is_repaired(MemberId { node: 2, ..own }, 10));
+    }
+}

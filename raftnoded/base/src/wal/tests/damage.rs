@@ -439,3 +439,45 @@ fn an_unreadable_end_is_a_gap_and_no_torn_write() {
         .expect("cut");
     assert!(ends_with_gap());
 }
+
+#[test]
+fn a_record_that_the_visitor_rejects_stops_the_opening() {
+    let dir = materialize(&sample().closed);
+    let opened = Wal::open(dir.path(), SMALL, ignore_failure(), &mut |_, _| {
+        ControlFlow::Break(())
+    });
+    assert!(
+        matches!(opened, Err(OpenError::Unwanted { .. })),
+        "{opened:?}"
+    );
+}
+
+#[test]
+fn damage_after_the_opening_is_noticed_by_each_read() {
+    let sample = sample();
+    let dir = materialize(&sample.closed);
+    let (wal, _) = open(dir.path(), SMALL);
+    let salvage = Salvage::open(dir.path()).expect("opened");
+    let (position, _) = sample.records[1];
+    assert!(wal.read(position).is_ok() && salvage.read(position).is_ok());
+
+    let name = name_of(position.segment());
+    let mut bytes = sample.closed[&name].clone();
+    bytes[position.offset() as usize + HEADER] ^= 1;
+    std::fs::write(dir.path().join(name), bytes).expect("written");
+    assert!(wal.read(position).is_err() && salvage.read(position).is_err());
+    assert!(wal.verify_after(0).is_err());
+}
+
+#[test]
+fn a_copy_in_the_place_of_an_open_segment_is_noticed() {
+    let dir = materialize(&sample().closed);
+    let (wal, _) = open(dir.path(), SMALL);
+    assert_eq!(wal.verify_after(0).expect("sound"), Some(1));
+
+    // Further writes would go to a file without a name.
+    let (segment, copy) = (dir.path().join(name_of(1)), dir.path().join("copy"));
+    std::fs::copy(&segment, &copy).expect("copied");
+    std::fs::rename(copy, segment).expect("renamed");
+    assert!(wal.verify_after(0).is_err());
+}

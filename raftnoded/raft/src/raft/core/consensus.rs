@@ -125,6 +125,8 @@ impl Consensus {
             leadership: Arc::clone(&leadership),
             progress: Arc::clone(&progress),
             engine: machine.engine(),
+            log: log.clone(),
+            sends_origins: false.into(),
             stop: stop.clone(),
             snapshot_slot: Semaphore::new(1),
         });
@@ -451,17 +453,12 @@ impl Consensus {
         if follower.cluster != self.id().cluster {
             return Err(ReadError::NotLeader);
         }
-        let is_majority = || {
-            is_majority(
-                &self.server_state().membership_config,
-                &[self.node_id(), follower.id],
-            )
-        };
+
         // The lease proves nothing here. It only is the way to get the commit index without a round.
-        if is_majority()
-            && let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
+        let witnesses = [self.node_id(), follower.id];
+        if let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
             && committed.committed_leader_id().term == follower.term
-            && is_majority()
+            && is_majority(&self.server_state().membership_config, &witnesses)
         {
             return Ok(committed.index());
         }

@@ -227,6 +227,43 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_a_member_has_vouched_for_is_not_replaced() {
+        let (endorse, keys) = signers();
+        let own = roster(&[1, 2, 3], 3, &keys);
+        let mut hearsay = Hearsay::default();
+        hearsay.hear_endorsements(CLUSTER, vec![endorse(CLUSTER, 1, 4)], &own);
+
+        let mut theirs = own.clone();
+        theirs.keys.insert(4, Some(keys[0]));
+        hearsay.hear_roster(keys[2], theirs, &own);
+        assert_eq!(hearsay.key_of(4, &own), Some(keys[4]));
+    }
+
+    #[test]
+    fn a_stored_key_counts_until_a_current_member_reports_its_removal() {
+        let (_, keys) = signers();
+        let own = roster(&[1, 2, 3], 3, &keys);
+        let mut hearsay = Hearsay::new(&[(4, keys[4])]);
+        hearsay.hear_roster(keys[2], roster(&[1, 2, 3], 4, &keys), &own);
+        assert_eq!(trusted(&hearsay, &own), [1, 2, 3]);
+
+        let without_the_reporter = roster(&[1, 3], 3, &keys);
+        assert_eq!(trusted(&hearsay, &without_the_reporter), [1, 3, 4]);
+    }
+
+    #[test]
+    fn a_member_in_the_log_no_longer_depends_on_its_voucher() {
+        let (endorse, keys) = signers();
+        let mut hearsay = Hearsay::default();
+        let old = roster(&[1, 2, 3], 3, &keys);
+        hearsay.hear_endorsements(CLUSTER, vec![endorse(CLUSTER, 1, 4)], &old);
+
+        let new = roster(&[2, 3, 4], 4, &keys);
+        hearsay.hear_endorsements(CLUSTER, vec![endorse(CLUSTER, 4, 5)], &new);
+        assert_eq!(trusted(&hearsay, &new), [2, 3, 4, 5]);
+    }
+
+    #[test]
     fn a_removal_voids_all_keys_that_the_member_has_vouched_for() {
         let (endorse, keys) = signers();
         let old = roster(&[1, 2, 3], 3, &keys);

@@ -55,13 +55,14 @@ impl Channels {
     }
 
     /// Returns whether openraft may see a request.
-    fn accepts(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    fn accepts(&self, append: &Append) -> bool {
+        let request = &append.request;
         if has_gap(request) {
             tracing::warn!("refused entries whose indexes are not consecutive");
             return false;
         }
         // The leader pauses as for a full disk, while the comparison finds out who differs.
-        if let Some(contradiction) = self.consensus.log().contradiction(request) {
+        if let Some(contradiction) = self.consensus.log().contradiction(append) {
             self.log_check.note_contradiction(contradiction);
             return false;
         }
@@ -95,13 +96,13 @@ impl Channels {
                 }
                 ready(request.is_ok())
             })
-            .filter_map(|request| ready(request.ok().map(|append| append.0)))
-            .take_while(move |request| {
-                let accepts = channels.accepts(request);
+            .filter_map(|request| ready(request.ok()))
+            .take_while(move |append| {
+                let accepts = channels.accepts(append);
                 refused.store(!accepts, Ordering::Relaxed);
                 ready(accepts)
             })
-            .map(move |request| with_proven_commit(request, consensus.log().last()));
+            .map(move |append| with_proven_commit(append.request, consensus.log().last()));
         // openraft's stream panics when it is polled after its end.
         let mut results = Box::pin(self.consensus.raft().stream_append(requests).fuse());
         while let Some(result) = results.next().await {

@@ -10,7 +10,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use common::{
     token::KeyHash,
-    transport::{self, Connection, MAX_HANDSHAKE_BYTES, Peer, framed},
+    transport::{self, Connection, MAX_HANDSHAKE_BYTES, framed},
 };
 use futures::{SinkExt, StreamExt};
 use parking_lot::RwLock;
@@ -62,9 +62,9 @@ pub struct Repairing {
 }
 
 impl Repairing {
-    fn admits(&self, from: MemberId, peer: Option<Peer>, to: u64) -> bool {
+    fn admits(&self, from: MemberId, key: Option<KeyHash>, to: u64) -> bool {
         (from.cluster, to) == (self.id.cluster, self.id.node)
-            && peer.is_none_or(|peer| self.member_keys.contains(&(from.node, peer.key())))
+            && key.is_none_or(|key| self.member_keys.contains(&(from.node, key)))
     }
 }
 
@@ -234,7 +234,7 @@ impl PeerServer {
                     channel: Channel::Entries(hole),
                 },
                 Phase::Damaged(own),
-            ) if own.admits(from, connection.get_ref().peer(), to) => {
+            ) if own.admits(from, connection.get_ref().peer().map(|it| it.key()), to) => {
                 connection.send(self.welcome()).await?;
                 return own
                     .log
@@ -467,5 +467,44 @@ impl PeerServer {
                 message: format!("{} is not waiting for this admission", self.node.name),
             },
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        raft::storage::log::LogStore,
+        tls::ca::{hash_of, new_key},
+        wal::Options,
+    };
+
+    #[test]
+    fn a_member_under_repair_serves_only_members_with_their_own_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = LogStore::open(
+            directory.path().join("wal"),
+            Options {
+                segment_bytes: 16 << 10,
+                fsync: false,
+            },
+            Box::new(|_| {}),
+        );
+        let id = |cluster, node| MemberId {
+            cluster,
+            node,
+            incarnation: node,
+        };
+        let [second, third] = [(); 2].map(|()| hash_of(&new_key().unwrap()));
+        let own = Repairing {
+            id: id(7, 1),
+            member_keys: vec![(2, second), (3, third)],
+            log: OwnLog::Sound(log.unwrap()),
+        };
+
+        assert!(own.admits(id(7, 2), Some(second), 1));
+        assert!(!own.admits(id(7, 2), Some(third), 1));
+        assert!(!own.admits(id(8, 2), Some(second), 1));
+        assert!(!own.admits(id(7, 2), Some(second), 3));
     }
 }

@@ -325,6 +325,34 @@ mod tests {
     }
 
     #[test]
+    fn after_an_interrupted_change_only_a_demoted_member_stays() {
+        for (target, stay) in [(TargetRole::Learner, true), (TargetRole::Voter, false)] {
+            let mut situation = three(target);
+            situation.configs.insert(0, [1, 2, 3, 4].into());
+            assert_eq!(situation.leaving(), [4].into());
+            assert_eq!(situation.next(), Some(MembershipStep::Finish { stay }));
+        }
+    }
+
+    #[test]
+    fn a_replacement_that_votes_already_need_not_catch_up_again() {
+        let mut situation = three(TargetRole::Replacement { of: 3 });
+        situation.configs[0].insert(4);
+        situation.caught_up.clear();
+        assert_eq!(steps(situation), [MembershipStep::Replace { of: 3, by: 4 }]);
+    }
+
+    #[test]
+    fn a_replacement_does_not_vote_beside_the_member_that_it_replaces() {
+        // Only the member that leaves would make a majority.
+        let mut situation = three(TargetRole::Replacement { of: 3 });
+        situation.configs = vec![[1, 3].into()];
+        situation.members.remove(&2);
+        situation.acknowledging = [1, 3].into();
+        assert_eq!(situation.next(), None);
+    }
+
+    #[test]
     fn a_replacement_takes_one_step() {
         let mut situation = three(TargetRole::Replacement { of: 3 });
         situation.alive.remove(&3);

@@ -166,5 +166,8 @@ mod tests {
             "a missed promotion"
         );
         assert_eq!(verdict(&[first, new]), None, "it does not know the asker");
+
+        let only_removed = has_grown_from(&theirs, &members(&[third]), 3);
+        assert_eq!(only_removed, None, "the asker may have added that member");
     }
 }

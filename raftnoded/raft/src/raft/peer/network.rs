@@ -4,9 +4,20 @@
 //! transfers share another one, and a snapshot opens its own. Append requests are pipelined: some
 //! may be sent before the first is answered.
 
-use std::{future::Future, io, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
-use common::transport::{Connection, Wire, exchange};
+use common::{
+    protocol::Feature,
+    transport::{Connection, Wire, exchange},
+};
 use futures::{Stream, StreamExt, stream};
 use openraft::{
     base::{BoxFuture, BoxStream},
@@ -33,14 +44,18 @@ use super::{
 use crate::{
     engine::Engine,
     raft::{
-        storage::machine::{Progress, SnapshotData},
+        storage::{
+            log::LogStore,
+            machine::{Progress, SnapshotData},
+        },
         timing::{Timeouts, Timing},
         types::{
-            LogId, MemberId, MemberInfo, TypeConfig, Vote,
+            LogId, MemberId, MemberInfo, NOBODY, TypeConfig, Vote,
             codec::{AppendReply, AppendResult},
             errors::{StopReason, StopSender},
         },
     },
+    state_machine,
     tls::Keys,
 };
 
@@ -60,9 +75,25 @@ pub struct Context {
     pub leadership: Arc<Leadership>,
     pub progress: Arc<Progress>,
     pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) log: LogStore,
+    /// Whether the state is known to have [`Feature::TermOrigins`].
+    pub(crate) sends_origins: AtomicBool,
     pub stop: StopSender,
     /// Lets one snapshot be sent at a time.
     pub(crate) snapshot_slot: Semaphore,
+}
+
+impl Context {
+    /// Returns how the term of an entry began, if this member knows that and all members understand it.
+    pub(super) fn origin_of(&self, entry: Option<LogId>) -> Option<u64> {
+        if !self.sends_origins.load(Relaxed) {
+            let level = state_machine::level(&*self.engine).ok();
+            level.filter(|it| Feature::TermOrigins.at_level(*it))?;
+            self.sends_origins.store(true, Relaxed);
+        }
+
+        self.log.origin_of(entry?)
+    }
 }
 
 /// Creates the clients of openraft.
@@ -208,7 +239,10 @@ impl Link {
                 let hint = ConflictHint::new(ends.into_iter().map(Into::into).collect());
                 Err(self.conflict(term, entry.into(), Some(hint))?)
             }
-            AppendResult::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
+            AppendResult::HigherVote(vote) => {
+                let vote = deposing(vote.into(), term, self.context.id.node);
+                Err(AppendError::HigherVote(vote))
+            }
             // openraft waits before it tries an unreachable member again.
             AppendResult::DiskFull => {
                 return Err(unreachable(&io::Error::new(
@@ -331,6 +365,18 @@ impl Link {
             }
             _ => Err(broken(&io::ErrorKind::InvalidData.into())),
         }
+    }
+}
+
+/// Returns the vote that a follower has replied to the leader of a `term`, in a form that makes that leader step down.
+///
+/// If disks were rolled back, the follower may know a later term of this very leader. openraft would take that vote for
+/// its own, and go on leading the earlier term.
+pub(super) fn deposing(vote: Vote, term: u64, own_id: u64) -> Vote {
+    let is_forgotten = vote.leader_id.term > term && vote.leader_id.voted_for == own_id;
+    match is_forgotten {
+        true => Vote::new(vote.leader_id.term, NOBODY),
+        false => vote,
     }
 }
 
@@ -476,5 +522,20 @@ impl RaftNetworkV2<TypeConfig> for Network {
         // A refused connection costs little, and a member that returns is noticed soon.
         let pauses = [20, 50, 100].into_iter().chain(std::iter::repeat(200));
         Some(Backoff::new(pauses.map(Duration::from_millis)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_term_of_the_leader_itself_deposes_it() {
+        let forgotten = Vote::new_committed(4, 1);
+        assert_eq!(deposing(forgotten, 3, 1), Vote::new(4, NOBODY));
+
+        for vote in [Vote::new_committed(3, 1), Vote::new_committed(4, 2)] {
+            assert_eq!(deposing(vote, 3, 1), vote);
+        }
     }
 }

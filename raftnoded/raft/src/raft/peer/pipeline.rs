@@ -219,7 +219,8 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
                 request.leader_commit = None;
             }
             self.link.context.progress.announce(request.leader_commit);
-            connection.feed(Append(request)).await?;
+            let origin = self.link.context.origin_of(request.prev_log_id);
+            connection.feed(Append { request, origin }).await?;
             // On a slow link, the caller has allowed time for only one request.
             next = if self.has_room() && !self.patience.is_link_slow {
                 self.requests.next().now_or_never().flatten()

@@ -70,9 +70,12 @@ fn append_requests_keep_their_bytes() {
         entries: entries(),
         leader_commit: Some(log_id(2, 10)),
     };
-    let bytes = encode(Append(request.clone()));
+    let bytes = encode(Append {
+        request: request.clone(),
+        origin: None,
+    });
     check_one("bytes/peer-append.txt", &bytes);
-    let Append(read) = Append::read(&bytes).unwrap();
+    let read = Append::read(&bytes).unwrap().request;
     let [read, request] =
         [read, request].map(|it| (it.vote, it.prev_log_id, it.entries, it.leader_commit));
     assert_eq!(read, request);

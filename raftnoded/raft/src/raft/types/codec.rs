@@ -206,11 +206,16 @@ struct AppendHead {
 }
 
 /// An [`AppendEntriesRequest`] between members.
-pub(crate) struct Append(pub AppendEntriesRequest<TypeConfig>);
+pub(crate) struct Append {
+    pub(crate) request: AppendEntriesRequest<TypeConfig>,
+    /// The [origin](crate::raft::storage::log::marks::Mark::origin) of the previous entry. It follows the entries, and needs
+    /// [`Feature::TermOrigins`](common::protocol::Feature::TermOrigins).
+    pub(crate) origin: Option<u64>,
+}
 
 impl Wire for Append {
     fn write(&self, buffer: &mut BytesMut) -> io::Result<()> {
-        let request = &self.0;
+        let request = &self.request;
         let head = AppendHead {
             vote: request.vote.into(),
             prev: request.prev_log_id.map(Into::into),
@@ -227,6 +232,9 @@ impl Wire for Append {
             buffer.put_u64_le(entry.log_id.index());
             buffer.put_u32_le(length);
             buffer.put_slice(&payload);
+        }
+        if let Some(origin) = self.origin {
+            buffer.put_u64_le(origin);
         }
         Ok(())
     }
@@ -250,15 +258,17 @@ impl Wire for Append {
             }
             entries.push(entry_from(kind, term, index, rest.split_to(length))?);
         }
+        let origin = rest.try_get_u64_le().ok();
         if !rest.is_empty() {
             return Err(invalid("an append request with trailing bytes"));
         }
-        Ok(Self(AppendEntriesRequest {
+        let request = AppendEntriesRequest {
             vote: head.vote.into(),
             prev_log_id: head.prev.map(Into::into),
             entries,
             leader_commit: head.commit.map(Into::into),
-        }))
+        };
+        Ok(Self { request, origin })
     }
 }
 
@@ -355,8 +365,8 @@ mod tests {
                 leader_commit: None,
             };
             let mut bytes = BytesMut::new();
-            Append(request).write(&mut bytes).unwrap();
-            let back = Append::read(&bytes).unwrap().0;
+            Append { request, origin: None }.write(&mut bytes).unwrap();
+            let back = Append::read(&bytes).unwrap().request;
             prop_assert_eq!(back.vote, vote);
             prop_assert_eq!(back.prev_log_id, entries.first().map(|entry| entry.log_id));
             prop_assert_eq!(format!("{:?}", back.entries), format!("{:?}", &entries));

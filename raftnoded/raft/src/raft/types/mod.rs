@@ -47,6 +47,9 @@ impl fmt::Display for Proposal {
 /// The result of applying an entry; `None` for entries without a command.
 pub type Reply = Option<state_machine::Reply>;
 
+/// No member has this id, because ids begin at 1. A vote for it raises a term, and helps no candidate.
+pub(crate) const NOBODY: u64 = 0;
+
 /// Identifies a member by its cluster, its id and its data directory. Every handshake between
 /// members compares it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -66,3 +66,28 @@ async fn only_the_watchers_of_a_large_change_miss_its_many_events() {
     );
     assert_eq!(revisions(&hub, "b", now()).await, Ok((vec![2], 4)));
 }
+
+#[test]
+fn a_search_in_pieces_neither_repeats_nor_skips_an_event_after_a_large_change() {
+    let (hub, mut source) = (Hub::new(1 << 20, 0), Source::new());
+    let large = LargeChangeEvents {
+        started: vec![(1, "n".to_owned(), WatchTarget::Prefix("a/".into()))],
+        events: source.put_all("n", &["a/1", "a/2"]),
+        completed: Vec::new(),
+    };
+    hub.publish(2, source.put_all("n", &["b1", "b2", "b3"]), large);
+
+    // The events of the large change move those that the search has counted.
+    let selection = prefix("b");
+    let mut search = Search::new(&selection, Cursor::at(1), ALL);
+    let look = |search: &mut Search<'_>, piece| hub.state().history.look(search, piece).unwrap();
+    assert!(matches!(look(&mut search, 1), Progress::More));
+    complete(&hub);
+    look(&mut search, usize::MAX);
+
+    let first = search.found();
+    let mut search = Search::new(&selection, first.next, ALL);
+    look(&mut search, usize::MAX);
+    let found = [summary(&first), summary(&search.found())].concat();
+    assert_eq!(found, ["b1", "b2", "b3"].map(|key| (2, key.to_owned())));
+}

@@ -173,6 +173,22 @@ fn the_parts_of_the_data_cover_each_record_once_on_every_engine() {
 }
 
 #[test]
+fn a_part_of_the_data_does_not_end_between_long_similar_keys() {
+    use crate::state_machine::snapshot::digest::digest_up_to;
+
+    let mut store = Store::new(TestEngine::memory());
+    let keys = [b'1', b'2'].map(|last| [vec![b'k'; 20_000], vec![last]].concat());
+    store.apply(&keys.map(|key| put("default", &key, b"")));
+
+    // The start of a part must fit in a handshake.
+    let mut next = Some(Vec::new());
+    while let Some(start) = next {
+        assert!(start.len() < 100);
+        next = digest_up_to(&**store.engine(), &start, 1).unwrap().next;
+    }
+}
+
+#[test]
 fn replies_with_entries_have_a_limit() {
     let mut store = Store::new(TestEngine::memory());
     let large = vec![0; 3 << 20];

@@ -101,6 +101,14 @@ fn a_reply_from_level_0_survives_the_upgrade() {
 }
 
 #[test]
+fn the_replies_of_level_0_have_a_limit() {
+    let mut store = Store::new(TestEngine::memory());
+    store.apply(&[put("default", b"large", &[1; 1 << 20])]);
+    let mut replies = (0..10).map(|id| send(&mut store, &once(0, 0, id, large_reply(true))));
+    assert!(replies.any(|reply| reply == Err(Rejection::SessionRequired.into())));
+}
+
+#[test]
 fn ids_in_one_bucket_are_all_kept() {
     let mut store = upgraded(TestEngine::memory());
     // Another reply of 4 KiB fills the bucket of the id.

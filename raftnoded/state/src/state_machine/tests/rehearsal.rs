@@ -47,21 +47,36 @@ fn start() -> Store {
     store
 }
 
-fn rehearse(store: &Store, tag: u128, counter: &mut Counter) -> Vec<u8> {
-    let script = Script {
+fn script() -> Step {
+    Step::Script(Script {
         namespace: "default".to_owned(),
         request: Vec::new(),
         version: 2,
-    };
-    let command = Command::Run(Run {
-        steps: vec![Step::Script(script)],
+    })
+}
+
+fn rehearse(store: &Store, tag: u128, counter: &mut Counter) -> Vec<u8> {
+    let run = Run {
+        steps: vec![script()],
         ..Run::default()
-    });
+    };
+    rehearse_run(store, tag, run, counter, true)
+}
+
+/// `has_time` decides whether more than the first script runs.
+fn rehearse_run(
+    store: &Store,
+    tag: u128,
+    run: Run,
+    counter: &mut Counter,
+    has_time: bool,
+) -> Vec<u8> {
+    let command = Command::Run(run);
     let policy = Request::new(0, reclaim(0)).policy();
     let entry = encode(&command, Some(Tag::Once(tag)), policy, Author::default());
     let rehearsal = Rehearsal::new(&**store.engine()).unwrap();
     rehearsal
-        .rehearse(&entry, counter, |_| true)
+        .rehearse(&entry, counter, |_| has_time)
         .unwrap()
         .unwrap()
 }
@@ -101,6 +116,21 @@ fn effects_at_another_index_change_nothing_and_keep_the_tag_free() {
     let again = rehearse(&store, 1, &mut counter);
     apply(&mut store, &again).unwrap();
     assert_eq!(elements(&store, "list"), [Element::Plain("2".into())]);
+}
+
+#[test]
+fn scripts_that_get_no_time_are_left_out_and_take_a_transaction_with_them() {
+    for (all_or_none, pushed) in [(false, 1), (true, 0)] {
+        let mut store = start();
+        let run = Run {
+            steps: vec![script(), script()],
+            all_or_none,
+            ..Run::default()
+        };
+        let entry = rehearse_run(&store, 1, run, &mut Counter::default(), false);
+        let _ = apply(&mut store, &entry);
+        assert_eq!(elements(&store, "list").len(), pushed);
+    }
 }
 
 #[test]

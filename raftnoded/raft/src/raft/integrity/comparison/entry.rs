@@ -16,7 +16,7 @@ use crate::raft::{
     peer::protocol::{Answer, Expected, Question},
     storage::log::marks::{Contradiction, Mark, matches},
     timing::Timeouts,
-    types::{MemberInfo, Vote},
+    types::{MemberInfo, NOBODY, Vote},
 };
 
 /// The pause between two checks.
@@ -24,9 +24,6 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 /// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(4);
-
-/// No member has this id, because ids begin at 1.
-const NOBODY: u64 = 0;
 
 /// Compares the log of this member with those of the others.
 pub struct LogCheck {
@@ -92,7 +89,7 @@ impl LogCheck {
     /// If this fails, that request is a contradiction again, which leads to another attempt.
     async fn leave_term(&self, term: u64) {
         if self.consensus.server_state().state.is_learner() {
-            // A learner cannot run for leader. A vote for nobody raises its term, and helps no candidate.
+            // A learner cannot run for leader.
             let last = self
                 .consensus
                 .raft()
@@ -120,6 +117,7 @@ impl LogCheck {
         let index = match contradiction {
             None => applied.min(self.started_with),
             Some(Contradiction::Entries) => applied,
+            Some(Contradiction::Content { index }) => index,
             Some(Contradiction::SecondLeader { last, .. }) => last,
         };
         let Ok(Some(mark)) = self.consensus.log().mark(index).await else {
@@ -201,11 +199,9 @@ impl LogCheck {
                 self.note_contradiction(Contradiction::Entries);
                 true
             }
-            // The leader cannot tell, but another member may have.
-            _ => self
-                .verdicts
-                .disputing()
-                .contains(&self.consensus.node_id()),
+            // The leader cannot tell, but another member may have. A verdict ends the dispute, and stops the leader
+            // while its snapshot is on the way.
+            _ => self.is_in_dispute() || self.verdicts.differing().contains(&leader),
         }
     }
 
@@ -218,6 +214,10 @@ impl LogCheck {
             };
             match self.consensus.log().mark(mark.index).await? {
                 Some(own) if matches(own, mark) => return Ok(Answer::Holds),
+                // Only a member itself finds that it differs, and this one may have ended its checks long ago.
+                Some(own) if own.term == mark.term && self.contradiction.borrow().is_none() => {
+                    self.note_contradiction(Contradiction::Content { index: mark.index });
+                }
                 None if self
                     .consensus
                     .log()
@@ -234,7 +234,12 @@ impl LogCheck {
                     leads = true;
                 }
                 _ => {
-                    let applied = self.consensus.log().mark(applied).await?;
+                    // After a restart, this member may not know yet that the entry in dispute is committed.
+                    let evidence = match *self.contradiction.borrow() {
+                        Some(Contradiction::Content { index }) => index.min(mark.index),
+                        _ => applied,
+                    };
+                    let applied = self.consensus.log().mark(evidence).await?;
                     return Ok(Answer::Lacks { leads, applied });
                 }
             }
@@ -243,7 +248,13 @@ impl LogCheck {
 
     /// Returns whether this member may have applied entries that the leader lacks.
     pub fn is_contradicted(&self) -> bool {
-        self.contradiction.borrow().is_some()
+        self.contradiction.borrow().is_some() || self.is_in_dispute()
+    }
+
+    fn is_in_dispute(&self) -> bool {
+        self.verdicts
+            .disputing()
+            .contains(&self.consensus.node_id())
     }
 
     /// Starts a check of the log.

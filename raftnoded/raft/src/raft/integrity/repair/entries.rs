@@ -88,3 +88,25 @@ impl OwnLog {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::storage::log::races::{interrupted_log, replace_entries};
+
+    #[test]
+    fn no_entries_are_sent_if_their_anchor_is_replaced_during_the_read() {
+        let anchor = Position { term: 1, index: 4 };
+        let hole = Hole {
+            first: 2,
+            last: 3,
+            anchor,
+        };
+
+        let directory = tempfile::tempdir().unwrap();
+        let log = interrupted_log(&directory.path().join("quiet"), |_| Ok(()));
+        assert_eq!(OwnLog::Sound(log).read(hole).unwrap().len(), 2);
+        let log = interrupted_log(&directory.path().join("replaced"), replace_entries);
+        assert_eq!(OwnLog::Sound(log).read(hole).unwrap().len(), 0);
+    }
+}

@@ -22,7 +22,7 @@ pub enum Answer {
     Lacks {
         /// Whether a majority has confirmed that the member leads. Then it has all committed entries.
         leads: bool,
-        /// Its last applied entry, but no later one than that in question.
+        /// Its last applied entry, or one that the leader contradicts, but no later one than that in question.
         applied: Option<Mark>,
     },
     /// The log no longer knows anything of the entry.

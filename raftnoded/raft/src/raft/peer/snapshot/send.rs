@@ -15,7 +15,7 @@ use crate::{
     raft::{
         peer::{
             catch_up::{CatchUp, Obstacle},
-            network::{Link, RaftSnapshot},
+            network::{Link, RaftSnapshot, deposing},
             protocol::{Channel, SnapshotFrame, SnapshotReply},
         },
         storage::machine::SnapshotData,
@@ -75,7 +75,7 @@ impl Link {
                     context.peers.acknowledged(self.id, term, covered);
                     self.catch_up(|it| it.installed(Instant::now()));
                 }
-                return Ok(answer);
+                return Ok(deposing(answer, vote.leader_id.term, context.id.node));
             }
             Ok(SnapshotReply::Refused { code, message }) => (
                 self.catch_up(|it| it.refusal(code)),

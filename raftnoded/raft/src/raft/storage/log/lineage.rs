@@ -74,6 +74,20 @@ impl Lineage {
         Some((span.term, span.is_whole.then_some(origin)))
     }
 
+    /// Returns the hash of how the term of an entry began, if that is known.
+    pub(super) fn origin_of(&self, entry: LogId) -> Option<u64> {
+        let (term, origin) = self.find(entry.index())?;
+        origin.filter(|_| term == position(entry).term)
+    }
+
+    /// Returns the hash of an entry, if it is the first command that is known of its term.
+    pub(super) fn first_command(&self, entry: LogId) -> Option<u64> {
+        let at = position(entry);
+        let latest = self.0.iter().rev().find(|span| span.term <= at.term)?;
+        let (index, hash) = latest.command?;
+        ((latest.term, index) == (at.term, at.index)).then_some(hash)
+    }
+
     /// Returns the payload for the record of a purge. Releases before 0.4 ignore it, and write an empty one.
     pub(super) fn encode(&self) -> Bytes {
         match self.0.is_empty() {
@@ -87,5 +101,55 @@ impl Lineage {
         if let Ok(spans) = codec::decode(payload) {
             self.0 = spans;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::log_id;
+
+    /// Each entry is its term, its index, and its command unless that is empty.
+    fn lineage(mut previous: Option<LogId>, entries: &[(u64, u64, &str)]) -> Lineage {
+        let mut lineage = Lineage::default();
+        for &(term, index, command) in entries {
+            let command = Some(command.as_bytes()).filter(|it| !it.is_empty());
+            lineage.push(previous, log_id(term, index), command);
+            previous = Some(log_id(term, index));
+        }
+        lineage
+    }
+
+    #[test]
+    fn the_origin_of_an_entry_has_the_first_command_up_to_it() {
+        let start = Some(log_id(1, 4));
+        let [one, other] = ["a", "b"].map(|first| {
+            lineage(
+                start,
+                &[(2, 5, ""), (2, 6, first), (2, 7, "c"), (3, 8, "d")],
+            )
+        });
+        let is_equal = |index| one.find(index).unwrap() == other.find(index).unwrap();
+        assert_eq!([5, 6, 7, 8].map(is_equal), [true, false, false, true]);
+
+        assert!(one.origin_of(log_id(2, 7)).is_some());
+        assert_eq!(one.origin_of(log_id(2, 8)), None);
+        let commands = [(2, 6), (2, 7), (3, 6)].map(|it| one.first_command(log_id(it.0, it.1)));
+        assert_eq!(commands, [Some(hash_bytes(b"a")), None, None]);
+    }
+
+    #[test]
+    fn a_term_has_no_origin_if_its_first_entry_is_unknown() {
+        // The log begins after a snapshot.
+        for previous in [None, Some(log_id(2, 4)), Some(log_id(1, 3))] {
+            assert_eq!(lineage(previous, &[(2, 5, "a")]).find(5), Some((2, None)));
+        }
+
+        // A snapshot has replaced some entries of the term.
+        let interrupted = lineage(Some(log_id(1, 4)), &[(2, 5, ""), (2, 9, "a")]);
+        assert_eq!(
+            [7, 9].map(|it| interrupted.find(it)),
+            [None, Some((2, None))]
+        );
     }
 }

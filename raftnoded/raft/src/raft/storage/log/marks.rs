@@ -5,12 +5,12 @@
 
 use std::io;
 
-use openraft::{EntryPayload, raft::AppendEntriesRequest};
+use openraft::EntryPayload;
 use serde::{Deserialize, Serialize};
 
-use super::LogStore;
+use super::{LogStore, lineage::Lineage};
 use crate::{
-    raft::types::{TypeConfig, position},
+    raft::types::{LogId, codec::Append, position},
     state_machine,
 };
 
@@ -30,6 +30,9 @@ pub struct Mark {
 pub(crate) enum Contradiction {
     /// The leader has other entries in the place of committed ones. openraft would take them for equal.
     Entries,
+    /// The leader has another entry with the term and the `index` of one in this log. openraft would continue one history
+    /// with the other.
+    Content { index: u64 },
     /// This member has followed another leader in the same term, so openraft would reject this one forever. The first
     /// leader may have acknowledged the log up to its `last` index.
     SecondLeader { term: u64, last: u64 },
@@ -83,11 +86,14 @@ impl LogStore {
         self.state().index.lineage.find(index)
     }
 
+    /// Returns a hash of how the term of an entry began, if this log has or remembers that entry.
+    pub(crate) fn origin_of(&self, entry: LogId) -> Option<u64> {
+        self.state().index.lineage.origin_of(entry)
+    }
+
     /// Returns how the request of a current leader contradicts this log, if it does.
-    pub(crate) fn contradiction(
-        &self,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Option<Contradiction> {
+    pub(crate) fn contradiction(&self, append: &Append) -> Option<Contradiction> {
+        let request = &append.request;
         let (index, term) = (&self.state().index, request.vote.leader_id.term);
         if let Some(own) = index.vote {
             if term < own.leader_id.term {
@@ -98,11 +104,167 @@ impl LogStore {
                 return Some(Contradiction::SecondLeader { term, last });
             }
         }
+
+        if let Some(other) = first_with_other_content(&index.lineage, append) {
+            return Some(Contradiction::Content {
+                index: other.index(),
+            });
+        }
+
         let committed = index.committed.max(index.purged)?;
         let entries = request.entries.iter().map(|entry| entry.log_id);
         let ids = request.prev_log_id.into_iter().chain(entries);
         ids.take_while(|id| id.index() <= committed.index())
             .any(|id| id > committed || index.id(id.index()).is_some_and(|own| own != id))
             .then_some(Contradiction::Entries)
+    }
+}
+
+/// Returns an entry of a request whose term and index stand for another entry in a log.
+///
+/// Two histories with the same term differ in its first command. The origin covers that if it comes before the entries.
+fn first_with_other_content(own: &Lineage, append: &Append) -> Option<LogId> {
+    if let Some((previous, theirs)) = append.request.prev_log_id.zip(append.origin)
+        && own.origin_of(previous).is_some_and(|own| own != theirs)
+    {
+        return Some(previous);
+    }
+
+    append.request.entries.iter().find_map(|entry| {
+        let EntryPayload::Normal(command) = &entry.payload else {
+            return None;
+        };
+        let first = own.first_command(entry.log_id)?;
+        (first != state_machine::hash_bytes(&command.0)).then_some(entry.log_id)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::{
+        raft::AppendEntriesRequest,
+        storage::{IOFlushed, RaftLogStorage},
+    };
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::{
+        raft::types::{Entry, Payload, Proposal, Vote, log_id},
+        wal::Options,
+    };
+
+    fn entry(term: u64, index: u64, command: &'static str) -> Entry {
+        Entry {
+            log_id: log_id(term, index),
+            payload: Payload::Normal(Proposal(command.into())),
+        }
+    }
+
+    /// Returns a log that follows member 1 in term 3. Its entries 0 to 2 are committed, and entry 3 is not.
+    async fn follower() -> (TempDir, LogStore) {
+        let directory = TempDir::new().unwrap();
+        let options = Options {
+            segment_bytes: 16 << 10,
+            fsync: false,
+        };
+        let opened = LogStore::open(directory.path().join("wal"), options, Box::new(|_| {}));
+        let mut log = opened.unwrap();
+
+        let entries =
+            [(1, 0), (1, 1), (3, 2), (3, 3)].map(|(term, index)| entry(term, index, "own"));
+        log.save_vote(&Vote::new_committed(3, 1)).await.unwrap();
+        log.append(entries, IOFlushed::noop()).await.unwrap();
+        log.save_committed(Some(log_id(3, 2))).await.unwrap();
+        (directory, log)
+    }
+
+    /// Returns a request of a leader, which is a term and a member.
+    fn append(leader: (u64, u64), previous: (u64, u64), entries: Vec<Entry>) -> Append {
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(leader.0, leader.1),
+            prev_log_id: Some(log_id(previous.0, previous.1)),
+            entries,
+            leader_commit: None,
+        };
+        Append {
+            request,
+            origin: None,
+        }
+    }
+
+    #[test]
+    fn marks_match_unless_a_part_that_both_know_differs() {
+        let mark = |term, hash, origin| Mark {
+            index: 1,
+            term,
+            hash,
+            origin,
+        };
+        let own = mark(2, Some(3), Some(4));
+        assert!(matches(own, own) && matches(own, mark(2, None, None)));
+
+        for other in [
+            mark(9, None, None),
+            mark(2, Some(9), None),
+            mark(2, None, Some(9)),
+        ] {
+            assert!(!matches(own, other), "{other:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn only_an_entry_in_the_log_or_its_memory_has_a_mark() {
+        let (_directory, mut log) = follower().await;
+        assert_eq!(log.mark(0).await.unwrap(), None);
+        assert!(log.mark(1).await.unwrap().is_some());
+
+        log.purge(log_id(5, 9)).await.unwrap();
+        assert_eq!(log.mark(8).await.unwrap(), None);
+        assert_eq!(log.mark(9).await.unwrap().map(|it| it.term), Some(5));
+    }
+
+    #[tokio::test]
+    async fn a_leader_may_replace_only_entries_that_are_not_committed() {
+        let (_directory, log) = follower().await;
+        let finds = |previous, entries| log.contradiction(&append((4, 2), previous, entries));
+        assert_eq!(finds((3, 2), vec![entry(4, 3, "new")]), None);
+
+        let replaced = Some(Contradiction::Entries);
+        assert_eq!(finds((1, 1), vec![entry(4, 2, "new")]), replaced);
+        assert_eq!(finds((2, 2), Vec::new()), replaced);
+
+        // openraft itself rejects a former leader.
+        assert_eq!(log.contradiction(&append((2, 2), (2, 2), Vec::new())), None);
+    }
+
+    #[tokio::test]
+    async fn a_term_has_one_leader() {
+        let (_directory, mut log) = follower().await;
+        let heartbeat = |leader| append(leader, (3, 3), Vec::new());
+        let second = Contradiction::SecondLeader { term: 3, last: 3 };
+        assert_eq!(log.contradiction(&heartbeat((3, 1))), None);
+        assert_eq!(log.contradiction(&heartbeat((3, 2))), Some(second));
+
+        // Its candidate has lost.
+        log.save_vote(&Vote::new(4, 1)).await.unwrap();
+        assert_eq!(log.contradiction(&heartbeat((4, 2))), None);
+    }
+
+    #[tokio::test]
+    async fn equal_terms_and_indexes_do_not_hide_other_commands() {
+        let (_directory, log) = follower().await;
+        let resent = |command| append((4, 2), (1, 1), vec![entry(3, 2, command)]);
+        let other = |index| Some(Contradiction::Content { index });
+        assert_eq!(log.contradiction(&resent("own")), None);
+        assert_eq!(log.contradiction(&resent("other")), other(2));
+
+        let own = log.origin_of(log_id(3, 3)).unwrap();
+        for (origin, expected) in [(own, None), (!own, other(3))] {
+            let heartbeat = Append {
+                origin: Some(origin),
+                ..append((4, 2), (3, 3), Vec::new())
+            };
+            assert_eq!(log.contradiction(&heartbeat), expected);
+        }
     }
 }

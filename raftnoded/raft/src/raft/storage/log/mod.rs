@@ -22,6 +22,8 @@ mod fuzz;
 pub(crate) mod index;
 mod lineage;
 pub(crate) mod marks;
+#[cfg(test)]
+pub(crate) mod races;
 mod raw;
 mod read;
 pub mod seal;

@@ -144,10 +144,16 @@ impl LogStore {
                 .min(BATCH_BYTES);
             let before = wanted;
             let records = self.shared.journal.read_range(from, bytes);
-            // A purge may have released the segment during the read.
-            if records.is_err() && self.state().index.position(wanted) == Some(from) {
+
+            // A purge may have released the segment during the read, or another leader has replaced the entry.
+            let has_moved = || self.state().index.position(before) != Some(from);
+            if records.is_err() {
+                if has_moved() {
+                    continue;
+                }
                 self.damage_flag().send_replace(true);
             }
+
             for (position, found) in records? {
                 let expected = self.state().index.position(wanted);
                 if wanted >= end || expected != Some(position) {
@@ -163,7 +169,7 @@ impl LogStore {
                 entries.push(entry);
                 wanted += 1;
             }
-            if wanted == before {
+            if wanted == before && !has_moved() {
                 return Err(io::Error::other(format!(
                     "entry {wanted} is not at its position"
                 )));

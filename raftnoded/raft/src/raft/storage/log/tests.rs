@@ -225,3 +225,29 @@ async fn the_lineage_outlasts_its_entries_but_not_a_snapshot() {
     }
     assert!(origins[0] == origins[1] && origins[0] != origins[2]);
 }
+
+#[tokio::test]
+async fn a_log_is_complete_only_with_its_first_entry() {
+    let directory = TempDir::new().unwrap();
+    let mut log = open(directory.path(), 16 << 10);
+    assert!(log.is_pristine() && !log.is_complete());
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
+    assert!(!log.is_pristine());
+
+    for index in 0..3 {
+        append(&mut log, index, 1).await;
+    }
+    assert!(log.is_complete());
+    log.purge(log_id(1, 0)).await.unwrap();
+    assert!(!log.is_complete());
+}
+
+#[tokio::test]
+async fn a_truncation_of_all_entries_survives_a_restart() {
+    let directory = TempDir::new().unwrap();
+    let mut log = open(directory.path(), 16 << 10);
+    append(&mut log, 0, 1).await;
+    log.truncate_after(None).await.unwrap();
+    log.close().unwrap();
+    assert!(!open(directory.path(), 16 << 10).has_entries());
+}

@@ -277,6 +277,28 @@ mod tests {
     use crate::engine::{Batch, Memory, Reader};
     use crate::state_machine::{Applier, Author, Policy, Position, Proposal};
 
+    #[test]
+    fn a_verdict_of_another_cluster_does_not_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = SnapshotFiles::open(directory.path().join("snapshot")).unwrap();
+        files.set_differing(7, &[2].into()).unwrap();
+        assert_eq!(
+            [7, 8].map(|it| files.differing(it)),
+            [[2].into(), [].into()]
+        );
+    }
+
+    #[test]
+    fn a_snapshot_that_cannot_be_opened_is_not_taken_for_none() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = SnapshotFiles::open(directory.path().join("snapshot")).unwrap();
+        assert!(files.load(&Memory::new(), 7).is_ok());
+
+        // Unlike missing permissions, a loop also stops root.
+        std::os::unix::fs::symlink(files.path(), files.path()).unwrap();
+        assert!(files.load(&Memory::new(), 7).is_err());
+    }
+
     /// An engine that has applied one put at an index.
     fn applied(index: u64) -> Memory {
         with_values(index, 1, index.to_string())

@@ -265,3 +265,65 @@ impl Outline {
         sizes.sum()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(term: u64, index: u64) -> Position {
+        Position { term, index }
+    }
+
+    /// Returns the outline of entries whose payloads are lost.
+    fn outline(entries: &[(u64, u64)]) -> Outline {
+        let mut outline = Outline::default();
+        for &(term, index) in entries {
+            let kind = kind::BLANK;
+            outline.add(Found::Header { kind, term, index });
+        }
+        outline
+    }
+
+    #[test]
+    fn a_log_seems_whole_only_with_its_end_and_its_vote() {
+        assert!(outline(&[]).seems_whole());
+        let mut log = outline(&[(1, 0)]);
+        assert!(!log.seems_whole());
+
+        log.vote = Some(Vote::new(1, 1));
+        assert!(log.seems_whole());
+        log.add_gap();
+        log.vote = Some(Vote::new(1, 1));
+        assert!(!log.seems_whole());
+    }
+
+    #[test]
+    fn a_seal_with_a_later_vote_does_not_shorten_the_log() {
+        let mut log = outline(&[(1, 0), (1, 1), (1, 2)]);
+        let (vote, last) = (Vote::new(2, 1), Some(at(1, 1)));
+        log.add_lost_end(Seal { vote, last });
+        assert_eq!((log.vote(), log.last()), (Some(vote), Some(at(1, 2))));
+    }
+
+    #[test]
+    fn the_last_purged_entry_keeps_its_term() {
+        let mut log = outline(&[(3, 6)]);
+        log.purged = Some(at(2, 5));
+        assert_eq!([4, 5].map(|index| log.term_at(index)), [None, Some(2)]);
+    }
+
+    #[test]
+    fn an_entry_fits_only_between_the_terms_of_its_neighbours() {
+        let fits = |term| outline(&[(2, 0), (4, 2)]).fill(at(term, 1));
+        assert_eq!([1, 2, 3, 4, 5].map(fits), [false, true, true, true, false]);
+    }
+
+    #[test]
+    fn the_last_entry_of_the_state_is_needed_unless_the_log_is_known_to_continue_it() {
+        let mut log = outline(&[(1, 0), (3, 4)]);
+        let first = |log: &Outline| log.holes(Some(at(2, 2)))[0].first;
+        assert_eq!(first(&log), 2);
+        log.committed = Some(at(3, 4));
+        assert_eq!(first(&log), 3);
+    }
+}

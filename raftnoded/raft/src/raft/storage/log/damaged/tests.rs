@@ -244,14 +244,66 @@ async fn a_lost_end_is_damage_and_takes_the_entries_that_follow() {
         log.fill(hole, entries.clone());
 
         // The member may have acknowledged the first of these, but not that of a later term.
-        let blank = |(term, index)| Entry {
-            log_id: log_id(term, index),
-            payload: Payload::Blank,
-        };
-        log.extend([(1, 12), (2, 13)].map(blank).into());
-        entries.push(blank((1, 12)));
+        log.extend(vec![blank(1, 12), blank(2, 13)]);
+        entries.push(blank(1, 12));
         assert!(rewritten(log).await == (Some(Vote::new_committed(1, 1)), entries));
     }
+}
+
+/// Returns a log whose last block is lost, after a state with this last entry.
+async fn with_lost_end(applied: Option<Position>) -> (Sealed, DamagedLog) {
+    let (sealed, _) = Sealed::new().await;
+    sealed.lose_from("<1:11>");
+    let log = DamagedLog::read(&sealed.wal(), applied, sealed.file().read()).unwrap();
+    (sealed, log)
+}
+
+fn blank(term: u64, index: u64) -> Entry {
+    Entry {
+        log_id: log_id(term, index),
+        payload: Payload::Blank,
+    }
+}
+
+#[tokio::test]
+async fn only_the_next_entry_extends_a_log_whose_end_is_in_doubt() {
+    let (_files, log) = with_lost_end(None).await;
+    log.extend(vec![blank(1, 13)]);
+    assert!(log.has_reached(at(1, 11)) && !log.has_reached(at(1, 12)));
+
+    let (_files, behind_its_state) = with_lost_end(Some(at(1, 20))).await;
+    assert_eq!(behind_its_state.beyond_end(), None);
+    assert_eq!(Sample::new().await.read(None).beyond_end(), None);
+}
+
+#[tokio::test]
+async fn an_entry_of_another_term_fills_no_hole() {
+    let sample = Sample::new().await;
+    sample.damage_entry("<5:28>");
+    let log = sample.read(None);
+    assert!(!log.fill(log.holes()[0], vec![blank(4, 28)]));
+
+    // The next readable entry must not stand for the lost one.
+    assert_eq!(log.mark(at(5, 28)).hash, None);
+    assert!(log.mark(at(5, 29)).hash.is_some());
+}
+
+#[tokio::test]
+async fn a_state_helps_only_if_it_covers_the_holes_and_the_own_state() {
+    let sample = Sample::new().await;
+    sample.damage_entry("<5:25>");
+    let helps = |own, other| sample.read(Some(at(5, own))).is_whole_after(at(5, other));
+    assert!(helps(20, 25));
+    assert!(!helps(20, 24) && !helps(27, 26));
+}
+
+#[tokio::test]
+async fn the_copy_of_the_seal_does_not_vouch_for_a_log_with_a_gap() {
+    let sample = Sample::new().await;
+    fs::write(sample.segment(3), [0; 8192]).unwrap();
+    let (vote, last) = (Vote::new_committed(5, 1), Some(at(5, 29)));
+    let log = DamagedLog::read(sample.directory.path(), None, Some(Seal { vote, last })).unwrap();
+    assert!(!log.knows_vote() && !log.knows_end());
 }
 
 #[tokio::test]

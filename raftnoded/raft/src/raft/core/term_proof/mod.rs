@@ -8,6 +8,9 @@
 //! the leader serves, a [`TermProof`] asks as few voters as it needs. They answer without openraft, whose heartbeats
 //! are most of the work of a single read.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 
 use futures::future::join_all;
