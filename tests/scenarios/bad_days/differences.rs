@@ -171,7 +171,7 @@ async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
 simulated!(a_member_that_missed_a_rollback_stops_and_keeps_its_files);
 
 /// Waits until a member has purged all entries that it has applied.
-async fn purge_log(cluster: &Cluster, index: usize) {
+pub(super) async fn purge_log(cluster: &Cluster, index: usize) {
     let client = cluster.client().await;
     wait_for("a purge", async || {
         let saved = client.trigger_snapshot_of(cluster.address(index), DEFAULT_TIMEOUT);
@@ -345,6 +345,25 @@ async fn a_repair_copies_no_state_that_is_in_dispute_or_not_yet_compared() {
 
 simulated!(a_repair_copies_no_state_that_is_in_dispute_or_not_yet_compared);
 
+async fn a_repair_gives_up_if_no_other_member_returns() {
+    let mut cluster = Cluster::start(&["--log-retain", "0"]).await;
+    cluster.settled().await;
+    purge_log(&cluster, 2).await;
+    put(&cluster, RIGHT).await;
+    cluster.synced(2).await;
+    cluster.kill_all();
+    damage_state(cluster.members()[2].data());
+
+    let member = cluster.member(2);
+    member.start();
+    sleep(Duration::from_secs(590)).await;
+    assert!(!member.has_exited());
+    assert_eq!(member.exited().await.code(), Some(3));
+    assert!(member.stderr().contains("2 of 2 do not answer"));
+}
+
+simulated!(a_repair_gives_up_if_no_other_member_returns);
+
 async fn a_rollback_needs_a_majority_to_stop_a_member() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     cluster.settled().await;
@@ -360,6 +379,47 @@ async fn a_rollback_needs_a_majority_to_stop_a_member() {
 }
 
 simulated!(a_rollback_needs_a_majority_to_stop_a_member);
+
+async fn a_leader_whose_log_is_in_dispute_overwrites_nobody() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+    take_images(&mut cluster);
+
+    // Both histories have the same term, so their entries look equal. That of the third member is longer.
+    roll_back(&mut cluster).await;
+    cluster.start_all();
+    for _ in 0..5 {
+        put(&cluster, WRONG).await;
+    }
+    cluster.synced(2).await;
+    let (term, _) = await_leader(&cluster, 2).await;
+    cluster.member(2).kill();
+    wait_for("the term is used again", async || {
+        roll_back(&mut cluster).await;
+        (await_leader(&cluster, 0).await.0 == term).then_some(())
+    })
+    .await;
+    put(&cluster, RIGHT).await;
+    cluster.settled().await;
+
+    cluster.kill_all();
+    for index in [0, 2] {
+        cluster.member(index).start();
+    }
+    await_problem(&cluster, "the data of n1, n3 differs, and no majority").await;
+    wait_for("the third member wins an election", async || {
+        let status = cluster.status(2).await?;
+        (status.leader == Some(status.id) && status.term > term).then_some(())
+    })
+    .await;
+
+    cluster.member(1).start();
+    await_verdict(&mut cluster, 2).await;
+    cluster.settled().await;
+    assert_eq!(cluster.replica(0, "default").await[&b"z"[..]], RIGHT);
+}
+
+simulated!(a_leader_whose_log_is_in_dispute_overwrites_nobody);
 
 async fn one_wrong_record_in_a_later_part_is_found_under_steady_writes() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;

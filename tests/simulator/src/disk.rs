@@ -27,6 +27,22 @@ pub(crate) struct Disks {
     /// In the order of their first write.
     unsynced: Vec<Unsynced>,
     pub(crate) directories: BTreeMap<Host, Directories>,
+    broken: Vec<BrokenSector>,
+}
+
+/// A sector that cannot be read.
+struct BrokenSector {
+    /// An open file keeps its inode, so no other file inherits the fault.
+    file: File,
+    offset: u64,
+}
+
+impl BrokenSector {
+    /// Returns whether it is in a range of the file with an inode.
+    fn is_in(&self, inode: u64, start: u64, bytes: u64) -> bool {
+        let overlaps = start < self.offset + SECTOR && self.offset < start + bytes;
+        overlaps && self.file.metadata().is_ok_and(|it| it.ino() == inode)
+    }
 }
 
 struct Opened {
@@ -61,6 +77,23 @@ impl Disks {
         self.open.remove(&file);
     }
 
+    pub(crate) fn break_sector(&mut self, path: &Path, offset: u64) -> io::Result<()> {
+        let (file, offset) = (File::open(path)?, offset - offset % SECTOR);
+        self.broken.push(BrokenSector { file, offset });
+        Ok(())
+    }
+
+    /// Fails if a read would meet a broken sector.
+    pub(crate) fn read(&self, descriptor: RawFd, start: u64, bytes: u64) -> io::Result<()> {
+        for sector in &self.broken {
+            let inode = real::borrow(descriptor).metadata()?.ino();
+            if sector.is_in(inode, start, bytes) {
+                return Err(io::Error::from_raw_os_error(libc::EIO));
+            }
+        }
+        Ok(())
+    }
+
     /// Prepares a write at an offset, or at the position of the file. Fails if the disk has no room for it.
     pub(crate) fn write(
         &mut self,
@@ -83,6 +116,7 @@ impl Disks {
         if growth > machine.free_space() && !(opened.is_reserved && length > 0) {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
+        self.broken.retain(|it| !it.is_in(inode, start, bytes));
         let known = self.unsynced.iter().position(|it| it.inode == inode);
         if known.is_none() {
             let path = format!("/proc/self/fd/{descriptor}");

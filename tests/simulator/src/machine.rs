@@ -9,6 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rand::RngExt;
 
 use crate::{Lookup, STACK_BYTES, current, network::Host, scheduler::Thread, with};
 
@@ -25,6 +26,8 @@ pub struct Machine {
     is_frozen: AtomicBool,
     is_disk_stalled: AtomicBool,
     sync_millis: AtomicU64,
+    /// The longest time of a read.
+    read_millis: AtomicU64,
     free_space: AtomicU64,
     /// The size of a disk that its files fill.
     capacity: Mutex<Option<u64>>,
@@ -74,6 +77,7 @@ impl Machine {
             is_frozen: AtomicBool::new(false),
             is_disk_stalled: AtomicBool::new(false),
             sync_millis: AtomicU64::new(1),
+            read_millis: AtomicU64::new(0),
             free_space: AtomicU64::new(Self::DISK_BYTES),
             capacity: Mutex::default(),
             lookup: Mutex::default(),
@@ -163,6 +167,25 @@ impl Machine {
         while self.is_disk_stalled.load(Relaxed) {
             thread.sleep(Duration::from_millis(20));
         }
+    }
+
+    /// Lets each read at an offset take a random time of up to this long. Other threads can then change what it reads.
+    pub fn set_read_time(&self, longest: Duration) {
+        self.read_millis.store(longest.as_millis() as u64, Relaxed);
+    }
+
+    /// Lets the calling thread wait as long as a read takes.
+    pub(crate) fn await_read(&self, thread: &'static Thread) {
+        let longest = self.read_millis.load(Relaxed);
+        if longest > 0 {
+            let millis = thread.with(|state| state.rng.random_range(0..=longest));
+            thread.sleep(Duration::from_millis(millis));
+        }
+    }
+
+    /// Makes the sector at an offset of a file unreadable, until it is written again. Only reads at an offset notice.
+    pub fn break_sector(path: &Path, offset: u64) {
+        with(|state| state.disks.break_sector(path, offset)).expect("a real file");
     }
 
     /// Returns the free bytes of the disk.

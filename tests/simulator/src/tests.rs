@@ -208,6 +208,33 @@ fn a_crash_takes_back_a_rename_that_was_not_synced() {
 }
 
 #[test]
+fn a_broken_sector_cannot_be_read_until_it_is_written() {
+    alone(|| {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
+        fs::write(&path, [1; 16 << 10]).unwrap();
+        run(1, || {
+            Machine::break_sector(&path, 8 << 10);
+            let machine = Machine::new(directory.path());
+            machine.set_read_time(SECOND);
+            let path = path.clone();
+            machine.start(move || {
+                let began = Instant::now();
+                let file = File::options().read(true).write(true).open(path).unwrap();
+                let can_read = |offset| file.read_exact_at(&mut [0], offset).is_ok();
+                let before = [0, 8 << 10].map(can_read);
+                file.write_all_at(&[2], 8 << 10).unwrap();
+
+                let is_slow = !began.elapsed().is_zero();
+                u8::from(before == [true, false] && can_read(8 << 10) && is_slow)
+            });
+            sleep(10 * SECOND);
+            assert_eq!(machine.ending(), Some(Ending::Exited(1)));
+        });
+    });
+}
+
+#[test]
 fn a_clock_can_miss_a_pause() {
     alone(|| {
         run(1, || {

@@ -20,6 +20,9 @@ use crate::harness::{cluster::Cluster, resp::command};
 pub(super) const BULK: &str = "bulk";
 const BULK_KEYS: usize = 1200;
 
+/// A namespace for large values. It has no history.
+pub(super) const LARGE: &str = "large";
+
 const SHOP: &str = "shop";
 
 /// A namespace whose history is trimmed all the time.
@@ -101,6 +104,7 @@ impl Load {
             client.submit(&create).await.expect("namespace");
         }
         fill(&client, 0).await;
+        cluster.turn_off_history(LARGE).await;
         Self {
             client: client.with_timeout(Duration::from_secs(3)),
             addresses: Vec::from_iter(cluster.members().iter().map(|it| it.client().to_owned())),

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 
 use super::{
     SCHEDULE, Storage, backup_after, change, dates, first_plain_backup,
-    load::{Load, pause},
+    load::{self, Load, pause},
     read, try_read,
 };
 use crate::{
@@ -38,6 +38,12 @@ const MOST_LOST: Duration = Duration::from_secs(15);
 
 /// The leader tries an upload in this time.
 const UPLOAD_EVERY: Duration = Duration::from_secs(10);
+
+/// The leader lists the storage again after this time.
+const LIST_EVERY: Duration = Duration::from_secs(30);
+
+/// The timeout of a request to one member.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The date of the cluster is this close to that of the test.
 const DATE_ERROR: Duration = Duration::from_millis(200);
@@ -62,9 +68,11 @@ enum Event {
     Pause,
     /// The latest file of the log vanishes or becomes empty. The leader must upload it again.
     LostFile,
+    /// The members compact their logs during an outage, so some entries are never stored.
+    Gap,
 }
 
-const EVENTS: [Event; 10] = [
+const EVENTS: [Event; 11] = [
     Event::NewBase,
     Event::Failover,
     Event::Partition,
@@ -75,11 +83,13 @@ const EVENTS: [Event; 10] = [
     Event::LongOutage,
     Event::Pause,
     Event::LostFile,
+    Event::Gap,
 ];
 
 pub(in crate::scenarios::bad_days) async fn a_backup_with_its_log_has_the_live_state(seed: u64) {
     let storage = Storage::new();
-    let settings = [FAST_ELECTIONS, ["--backup-dir", storage.path.as_str()]].concat();
+    let backups = ["--backup-dir", storage.path.as_str()];
+    let settings = [FAST_ELECTIONS, backups, ["--log-retain", "1MiB"]].concat();
     let mut cluster = found_at_level(LATEST - 1, false, &settings).await;
     for _ in 0..2 {
         join(&mut cluster, &settings).await;
@@ -96,6 +106,7 @@ pub(in crate::scenarios::bad_days) async fn a_backup_with_its_log_has_the_live_s
         first_base: 0,
         states: Vec::new(),
         moments: Vec::new(),
+        lost: Vec::new(),
     };
     tokio::select! {
         () = loading => unreachable!("the load has no end"),
@@ -116,6 +127,8 @@ struct Day {
     states: Vec<State>,
     /// The dates just before some writes, each with the revision of that write and of one just before the date.
     moments: Vec<(u64, Range<u64>)>,
+    /// Revisions that the storage lacks.
+    lost: Vec<u64>,
 }
 
 impl Day {
@@ -136,6 +149,7 @@ impl Day {
         wait_for("undos restore and merge lists", has_restored).await;
         self.observe().await;
         sleep(MOST_LOST).await;
+        self.check_reports().await;
         self.cluster.kill_all();
     }
 
@@ -175,8 +189,7 @@ impl Day {
                 }
             }
             Event::Outage | Event::FailoverInOutage => {
-                self.storage.fail();
-                sleep(UPLOAD_EVERY).await;
+                self.await_failed_upload().await;
                 if matches!(event, Event::FailoverInOutage) {
                     self.fail_over().await;
                 }
@@ -210,10 +223,87 @@ impl Day {
                 }
 
                 // Only a new leader lists the files at once.
-                self.fail_over().await;
+                match self.rng.random() {
+                    true => self.fail_over().await,
+                    false => sleep(LIST_EVERY + UPLOAD_EVERY).await,
+                }
                 sleep(UPLOAD_EVERY).await;
             }
+            Event::Gap => self.lose_entries().await,
         }
+    }
+
+    /// Begins an outage of the storage, and waits until it has hit an upload.
+    async fn await_failed_upload(&self) {
+        let failures = || -> usize {
+            let members = self.cluster.members().iter();
+            members
+                .map(|it| it.events("cannot upload the log").len())
+                .sum()
+        };
+
+        let before = failures();
+        self.storage.fail();
+        wait_for("an upload fails", async || {
+            sleep(UPLOAD_EVERY / 4).await;
+            (failures() > before).then_some(())
+        })
+        .await;
+    }
+
+    /// Lets the members purge entries that are not stored. The leader must make a new base by itself.
+    async fn lose_entries(&mut self) {
+        sleep(MOST_LOST).await;
+        self.storage.fail();
+        let space = self.client.namespace(load::LARGE);
+        let lost = space.put("large", "").await.expect("put").revision;
+        for _ in 0..3 {
+            space.put("large", vec![1; 500_000]).await.expect("put");
+        }
+        let deleted = space.delete("large").await.expect("delete").revision;
+
+        for member in self.cluster.members() {
+            wait_for("the entry is purged", async || {
+                let saving = self.client.trigger_snapshot_of(member.client(), TIMEOUT);
+                (saving.await.ok()?.purged? > lost).then_some(())
+            })
+            .await;
+        }
+
+        // A leader requests only one base in a quarter of an hour.
+        let mut members = self.cluster.members().iter();
+        let is_first_gap = members.all(|it| it.events("the stored log has a gap").is_empty());
+        self.storage.recover();
+        if !is_first_gap {
+            change(&self.client, ScheduleChange::Run).await;
+        }
+        self.first_base = backup_after(&self.client, deleted).await.revision;
+        self.lost.push(lost);
+    }
+
+    /// Checks what the leader says about a log that is up to date.
+    async fn check_reports(&self) {
+        let log = self.client.kept_logs().await.expect("logs").remove(0);
+        let oldest = dates::now() - MOST_LOST.as_millis() as u64;
+        let is_current = log.restorable_until.is_some_and(|it| it >= oldest);
+        assert!(
+            is_current && log.problem.is_none(),
+            "{BROKEN}the leader knows that the log is stored: {log:?}"
+        );
+
+        let periods = self
+            .client
+            .list_periods_from(self.cluster.address(0), SCHEDULE, TIMEOUT);
+        let periods = periods.await.expect("periods");
+        let is_listed = |revision: u64| {
+            let mut periods = periods.iter();
+            periods.any(|it| (it.from_revision..=it.to_revision).contains(&revision))
+        };
+        let has_all = self.states.iter().all(|it| is_listed(it.revision));
+        assert!(
+            has_all && !self.lost.iter().any(|it| is_listed(*it)),
+            "{BROKEN}the periods are what can be restored: {periods:?}"
+        );
     }
 
     async fn await_alarm(&self, is_raised: bool) {
@@ -276,8 +366,8 @@ impl Day {
 
     /// Returns the state of a member, unless it is too old, or in the middle of a change that a replay would finish.
     async fn state_of(&self, index: usize) -> Option<State> {
-        let (member, timeout) = (&self.cluster.members()[index], Duration::from_secs(2));
-        let saving = self.client.trigger_snapshot_of(member.client(), timeout);
+        let member = &self.cluster.members()[index];
+        let saving = self.client.trigger_snapshot_of(member.client(), TIMEOUT);
         saving.await.ok()?;
         let state = read(&[member.data().join("snapshot/current.snap").to_str()?]);
         (state.revision >= self.first_base && !state.has_large_change).then_some(state)
@@ -293,6 +383,11 @@ impl Day {
         }
         let revisions = Vec::from_iter(self.states.iter().map(|it| it.revision));
         tell(format_args!("the states are equal at {revisions:?}"));
+
+        for lost in &self.lost {
+            let found = try_read(&[&self.storage.path, "--before", &(lost + 1).to_string()]);
+            assert!(found.is_err(), "{BROKEN}a replay stops at a gap: {found:?}");
+        }
 
         for (date, revisions) in self.moments.sample(&mut rand::rng(), 3) {
             let found = self.storage.before(&time::date(*date)).revision;
@@ -314,11 +409,13 @@ impl Day {
             false => flip(file, self.rng.random_range(0..size)),
         }
 
+        // Without its first file, the log only seems to begin later. A warning then names the earlier state.
+        let may_end_early = file == &files[0];
         for live in self.states.sample(&mut self.rng, 6) {
             let limit = (live.revision + 1).to_string();
             if let Ok(replayed) = try_read(&[&self.storage.path, "--before", &limit]) {
                 assert!(
-                    replayed == *live || replayed.revision < live.revision,
+                    replayed == *live || (may_end_early && replayed.revision < live.revision),
                     "{BROKEN}a replay stops at damage: {replayed:?} is not {live:?}"
                 );
             }

@@ -138,7 +138,11 @@ impl History {
         };
 
         (self.leaving, self.newcomer) = (old.filter(|_| old != new), new);
+        let is_informed = self.leaving.is_some_and(|old| self.runs(old));
         self.attempt(&mut change, false);
+        if self.plan.has_images() && self.rng.random() {
+            self.take_image_in_a_change().await;
+        }
         if self.plan.interrupts_changes {
             for _ in 0..self.rng.random_range(1..=2) {
                 self.interrupt(&mut change).await?;
@@ -147,8 +151,26 @@ impl History {
         self.await_end(&change).await?;
 
         change.withdraw_request();
+        let removed = self.leaving.filter(|_| is_informed);
         (self.voters, self.leaving, self.newcomer) = (change.after, None, None);
         tell(format_args!("the voters are {}", names(&self.voters)));
+
+        match removed {
+            Some(removed) if self.rng.random() => self.await_dismissal(removed).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits until a removed member has exited. It knows a member that stays, so it finds out even if nobody tells it.
+    async fn await_dismissal(&mut self, index: usize) -> Checked {
+        let began = Instant::now();
+        while self.runs(index) {
+            if began.elapsed() > PATIENCE {
+                let what = format!("n{} still runs", index + 1);
+                return Err(self.explain("a removed member stops", &what).await);
+            }
+            self.pass(TICK).await?;
+        }
         Ok(())
     }
 

@@ -37,12 +37,28 @@ pub(super) struct Image {
 }
 
 impl History {
-    /// Copies the disk of a running voter. No other thread runs during the copy, so it is crash-consistent.
+    /// Copies the disk of a running voter, if the plan has a use for it.
     pub(super) fn take_image(&mut self) {
         let running = self.running_voters().into_iter();
-        let machine = running.choose(&mut self.rng).expect("a voter");
-        let member = &self.cluster.members()[machine];
+        if let Some(machine) = running
+            .choose(&mut self.rng)
+            .filter(|_| self.plan.has_images())
+        {
+            self.copy_disk(machine);
+        }
+    }
 
+    /// Copies the disk of a running voter in the middle of a change. It may have a learner, or two sets of voters.
+    pub(super) async fn take_image_in_a_change(&mut self) {
+        if let Some(machine) = self.running_voters().into_iter().choose(&mut self.rng) {
+            self.await_moment(machine).await;
+            self.copy_disk(machine);
+        }
+    }
+
+    /// No other thread runs during the copy, so it is crash-consistent.
+    fn copy_disk(&mut self, machine: usize) {
+        let member = &self.cluster.members()[machine];
         let extension = format!("image{}", self.images.len());
         let path = member.data().with_extension(extension);
         member.copy_data(&path);
@@ -57,9 +73,9 @@ impl History {
     pub(super) async fn return_from_image(&mut self) -> Checked<bool> {
         let mut images = self.images.clone();
         images.retain(|image| self.voters.contains(&image.machine));
-        if self.rng.random() {
-            // The oldest image has missed the most.
-            images.truncate(1);
+        if self.rng.random_ratio(2, 3) {
+            // The oldest images have missed the most.
+            images.truncate(2);
         }
         let image = images.choose(&mut self.rng);
         let Some(image) = image.filter(|_| self.voters.len() >= 3) else {
@@ -87,20 +103,60 @@ impl History {
         self.boot(index);
 
         // Its network may come up later, and clients may write to it before that.
-        if self.rng.random() {
+        let mut offspring = Vec::new();
+        if self.rng.random_ratio(2, 3) {
             self.isolate(index);
             self.pass_up_to(Duration::from_secs(3)).await?;
-            let _ = write_at(self.cluster.address(index), "image/early").await;
+            let is_leading = write_at(self.cluster.address(index), "image/early").await;
+            if is_leading.is_ok() && self.rng.random() {
+                offspring = self.grow_an_image(index).await?;
+            }
             tell("all links work again");
             heal();
         }
 
-        let follows = self.comes_to_follow(index).await?;
+        let follows = match offspring.is_empty() {
+            true => self.comes_to_follow(index).await?,
+            false => self
+                .end_a_second_cluster(index, &offspring)
+                .await
+                .map(|()| false)?,
+        };
         self.suspect = None;
         if !follows {
             self.replace_disk(index).await?;
         }
         Ok(true)
+    }
+
+    /// Lets nodes join an old image that leads. They get ids that the cluster has given to others. Returns their machines.
+    async fn grow_an_image(&mut self, index: usize) -> Checked<Vec<usize>> {
+        let [_, peer] = self.place_of(index);
+        let mut offspring = Vec::new();
+        for _ in 0..self.rng.random_range(1..=3) {
+            let new = self.new_machine();
+            tell(format_args!("n{} joins the image", new + 1));
+            let settings = [&self.plan.settings()[..], &["--join", &peer]].concat();
+            self.cluster.member(new).set(&settings);
+
+            self.boot(new);
+            self.pass(Duration::from_secs(2)).await?;
+            self.never_joined.insert(new);
+            offspring.push(new);
+        }
+        Ok(offspring)
+    }
+
+    /// Waits until an image that has grown stops or is reported. The cluster must outlast it. Then it ends the image.
+    async fn end_a_second_cluster(&mut self, index: usize, offspring: &[usize]) -> Checked {
+        let witnesses = Vec::from_iter(self.voters.iter().copied());
+        self.await_one_cluster(&[index], &witnesses).await?;
+        self.pass(GRACE).await?;
+
+        for machine in offspring.iter().chain([&index]) {
+            self.crash(*machine);
+        }
+        Ok(())
     }
 
     /// Returns whether a member with an old image becomes a normal follower. Fails if it remains a separate cluster.

@@ -3,11 +3,14 @@
 use std::{ptr, time::Duration};
 
 use daemon::program::simulated::Point;
-use rand::{RngExt, seq::IteratorRandom};
+use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
 use tokio::time::{sleep, timeout};
 
 use super::{Checked, History, changes::Change, plan::one_of};
-use crate::harness::simulation::{tell, trap};
+use crate::harness::{
+    cluster::Cluster,
+    simulation::{tell, trap},
+};
 
 /// The points that a member passes on each step of a change.
 const POINTS: [Point; 6] = [
@@ -22,6 +25,9 @@ const POINTS: [Point; 6] = [
 /// The wait for a point is given up after this time.
 const AMBUSH: Duration = Duration::from_secs(2);
 
+/// A cluster forms in about this time.
+const FORMATION: Duration = Duration::from_millis(400);
+
 /// Within this time, the leader takes each step that it still can.
 const AFTERMATH: Duration = Duration::from_millis(1500);
 
@@ -33,7 +39,30 @@ enum Blow {
     StalledDisk,
 }
 
+/// Crashes a founder while the cluster forms. It may have to learn from the others that they have formed it.
+pub(super) async fn interrupt_the_formation(cluster: &mut Cluster, rng: &mut StdRng) {
+    cluster.start_all();
+    sleep(rng.random_range(Duration::ZERO..FORMATION)).await;
+
+    let victim = rng.random_range(0..cluster.members().len());
+    tell(format_args!("n{} crashes as a founder", victim + 1));
+    cluster.member(victim).kill();
+    sleep(rng.random_range(Duration::ZERO..AFTERMATH)).await;
+}
+
 impl History {
+    /// Crashes the leader at a random moment of a request, and starts it again. The next one must complete the change.
+    pub(super) async fn interrupt_the_leader(&mut self) -> Checked {
+        if let Some((leader, _)) = self.leader().await {
+            self.await_moment(leader).await;
+            self.tend()?;
+            self.crash(leader);
+            self.pass_up_to(AFTERMATH).await?;
+            self.boot(leader);
+        }
+        Ok(())
+    }
+
     /// Hits one machine at a random moment of a change, checks the others, and heals the machine.
     pub(super) async fn interrupt(&mut self, change: &mut Change) -> Checked {
         let voter = self.running_voters().into_iter().choose(&mut self.rng);
@@ -83,7 +112,7 @@ impl History {
     }
 
     /// Waits for a random time, or until a machine has passed a random point a few times.
-    async fn await_moment(&mut self, index: usize) {
+    pub(super) async fn await_moment(&mut self, index: usize) {
         if self.rng.random_ratio(1, 3) {
             let most = 4_u64 << self.rng.random_range(0..9);
             return sleep(Duration::from_millis(self.rng.random_range(most / 2..most))).await;

@@ -11,6 +11,7 @@
 //! | [`damage`] | A block in the log of one member is damaged, while others lag. |
 //! | [`upkeep`] | A member lives without a vote for a while, or moves to other addresses. |
 //! | [`mistakes`] | The operator or a node asks for something that the cluster must refuse. |
+//! | [`strangers`] | Another node takes the addresses of a member that is down. |
 //! | [`recovery`] | In the end, a survivor becomes a new cluster, and meets the old one. |
 //!
 //! After each step, the running voters must serve, the [`ledger`] must have each acknowledged write, and [`health`]
@@ -29,11 +30,12 @@ mod operator;
 mod plan;
 mod progress;
 mod recovery;
+mod strangers;
 mod upkeep;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use rand::{SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tokio::task::LocalSet;
 
 use super::search::BROKEN;
@@ -43,6 +45,7 @@ use crate::harness::{
     simulation::{compact_often, tell},
 };
 use images::Image;
+use interruptions::interrupt_the_formation;
 use ledger::Ledger;
 use plan::{Plan, Step};
 
@@ -72,7 +75,7 @@ struct History {
     leaving: Option<usize>,
     /// The machine that runs from an old image. It may exit, and gets no checked writes.
     suspect: Option<usize>,
-    /// The machines of impostors. They do not return like removed members.
+    /// The machines of impostors and strangers. They do not return like removed members.
     never_joined: BTreeSet<usize>,
     images: Vec<Image>,
 }
@@ -103,8 +106,11 @@ impl History {
             compact_often();
         }
 
-        let cluster = plan.access.prepare(plan.founders, &plan.settings());
+        let mut cluster = plan.access.prepare(plan.founders, &plan.settings());
         plan.apply_conditions(&cluster);
+        if rng.random() {
+            interrupt_the_formation(&mut cluster, &mut rng).await;
+        }
         let cluster = cluster.started().await;
         cluster.turn_off_history(BULK).await;
 
@@ -126,9 +132,7 @@ impl History {
         self.await_sound("a new cluster serves").await?;
 
         for _ in 0..self.plan.length {
-            if self.plan.steps.contains(&Step::OldImage) {
-                self.take_image();
-            }
+            self.take_image();
             self.take_step().await?;
             self.check().await?;
         }
@@ -172,6 +176,7 @@ impl History {
                 Step::Learner => self.keep_a_learner().await?,
                 Step::Move => self.move_a_voter().await?,
                 Step::Mistake => self.make_mistakes().await?,
+                Step::Stranger => self.meet_a_stranger().await?,
             };
             if was_possible {
                 return Ok(());

@@ -28,6 +28,8 @@ pub(super) enum Step {
     Move,
     /// The operator or a node asks for something that would do harm.
     Mistake,
+    /// Another node takes the addresses of a voter.
+    Stranger,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +65,9 @@ impl Trouble {
             ],
             Self::Images => &[OldImage, OldImage, OldImage, RemovedReturns],
             Self::Damage => &[Damage, Damage, Damage],
-            Self::Upkeep => &[Learner, Learner, Move, Move, Mistake, Mistake, Mistake],
+            Self::Upkeep => &[
+                Learner, Learner, Move, Move, Mistake, Mistake, Mistake, Stranger, Stranger,
+            ],
         }
     }
 }
@@ -100,9 +104,15 @@ impl Plan {
             steps.push(Step::Compaction);
         }
 
+        // Only the image of a sole voter can lead by itself.
+        let founders = match main {
+            Trouble::Images => one_of(rng, &[1, 1, 1, 2, 3]),
+            _ => one_of(rng, &[1, 1, 2, 3, 3, 3, 5]),
+        };
+
         Self {
             access: one_of(rng, &[Access::Open, Access::Closed]),
-            founders: one_of(rng, &[1, 1, 1, 2, 3, 3, 3, 5]),
+            founders,
             length: rng.random_range(4..=7),
             steps,
             interrupts_changes: troubles.contains(&Trouble::Interruptions),
@@ -111,6 +121,10 @@ impl Plan {
             sync_time: Duration::from_millis(one_of(rng, &[0, 1, 5, 25])),
             round_trip: Duration::from_millis(one_of(rng, &[0, 0, 4, 20])),
         }
+    }
+
+    pub(super) fn has_images(&self) -> bool {
+        self.steps.contains(&Step::OldImage)
     }
 
     pub(super) fn settings(&self) -> Vec<&'static str> {

@@ -14,6 +14,9 @@ use crate::harness::simulation::tell;
 
 const PROMISE: &str = "there is one cluster, or health says so";
 
+/// The second one is for two clusters with the same id.
+const ALARMS: [ProblemCode; 2] = [ProblemCode::SecondCluster, ProblemCode::DataDisputed];
+
 /// Two clusters must have met within this time.
 const MET_WITHIN: Duration = Duration::from_secs(60);
 
@@ -28,13 +31,21 @@ impl History {
         self.pass(Duration::from_secs(1)).await?;
         self.wake_all().await?;
         self.pass(Duration::from_secs(1)).await?;
+
+        // The first one may miss a write. Its recovery must then not be the one that stays.
+        let mut others = Vec::from_iter(self.voters.iter().copied());
+        let majority = quorum(others.len());
+        others.shuffle(&mut self.rng);
+        if self.rng.random() {
+            self.crash(others[0]);
+            self.await_sound("a majority serves").await?;
+            self.pass(Duration::from_secs(1)).await?;
+        }
+
         for index in self.cluster.running() {
             self.crash(index);
         }
-
-        let mut others = Vec::from_iter(std::mem::take(&mut self.voters));
-        let majority = quorum(others.len());
-        others.shuffle(&mut self.rng);
+        self.voters.clear();
         let survivor = others.pop().expect("a voter");
         self.recover(survivor).await?;
 
@@ -46,9 +57,9 @@ impl History {
             self.await_write("a recovered member serves").await?;
         }
 
-        match self.rng.random_range(0..4) {
+        match self.rng.random_range(0..5) {
             0 => self.meet_a_minority(others[0], is_used).await,
-            1 => {
+            1 | 2 => {
                 self.meet_another_recovery(survivor, others[0], is_used)
                     .await
             }
@@ -94,9 +105,11 @@ impl History {
         if !is_used {
             self.voters.clear();
         }
+
+        // If neither has a write of its own, one of them can stop without a loss.
+        let may_report: &[usize] = if is_used { &[first, second] } else { &[] };
         self.recover(second).await?;
-        self.await_one_cluster(&[first, second], &[first, second])
-            .await?;
+        self.await_one_cluster(&[first, second], may_report).await?;
 
         self.pass(STOPS_WITHIN).await?;
         let left = [first, second].into_iter().find(|it| self.runs(*it));
@@ -133,7 +146,11 @@ impl History {
     }
 
     /// Waits until one of the machines that `may_stop` has stopped, or one that `may_report` reports a second cluster.
-    async fn await_one_cluster(&mut self, may_stop: &[usize], may_report: &[usize]) -> Checked {
+    pub(super) async fn await_one_cluster(
+        &mut self,
+        may_stop: &[usize],
+        may_report: &[usize],
+    ) -> Checked {
         let began = Instant::now();
         while may_stop.iter().all(|it| self.runs(*it)) {
             for index in may_report {
@@ -141,7 +158,7 @@ impl History {
                 if problems
                     .iter()
                     .flatten()
-                    .any(|it| it.code == ProblemCode::SecondCluster)
+                    .any(|it| ALARMS.contains(&it.code))
                 {
                     return Ok(());
                 }

@@ -27,6 +27,7 @@ impl History {
             true => self.deny_a_majority(learner).await?,
             false => self.refuse_a_handover(Some(id)).await?,
         }
+        self.take_image();
         self.pass(Duration::from_secs(2)).await?;
         if self.listed(learner).await.is_some_and(|it| it.voter) {
             let what = format!("n{} has a vote", learner + 1);
@@ -37,7 +38,9 @@ impl History {
             tell(format_args!("n{} is promoted", learner + 1));
             let promotion = Request::SetVote { id, votes: true };
             let votes = |member: Option<&Member>| member.is_some_and(|it| it.voter);
+            self.newcomer = Some(learner);
             self.arrange(Some(promotion), learner, votes).await?;
+            self.newcomer = None;
             self.voters.insert(learner);
         } else {
             tell(format_args!("n{} is removed", learner + 1));
@@ -100,23 +103,40 @@ impl History {
         let others = self.running_voters().into_iter();
         let absent = others
             .choose(&mut self.rng)
-            .filter(|_| self.voters.len() > 2 && self.rng.random());
+            .filter(|_| self.voters.len() > 2 && self.rng.random_ratio(2, 3));
         if let Some(absent) = absent {
             self.crash(absent);
         }
 
-        let [client, peer] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
-        self.cluster.move_to(voter, &client, &peer);
-        // A founder would take its old address from this list.
-        self.cluster.member(voter).unset("--peers");
-        self.boot(voter);
-
-        let has_moved = |member: Option<&Member>| {
-            member.is_some_and(|it| (&it.client_address, &it.peer_address) == (&client, &peer))
+        // Machines that restart together may get each other's addresses.
+        let moves = match absent.filter(|_| self.rng.random()) {
+            Some(other) => vec![(voter, self.place_of(other)), (other, self.place_of(voter))],
+            None => vec![(
+                voter,
+                [(); 2].map(|()| format!("127.0.0.1:{}", free_port())),
+            )],
         };
-        self.arrange(None, voter, has_moved).await?;
+        for (index, [client, peer]) in &moves {
+            self.cluster.move_to(*index, client, peer);
+            // A founder would take its old address from this list.
+            self.cluster.member(*index).unset("--peers");
+            self.boot(*index);
+        }
+
+        for (index, [client, peer]) in &moves {
+            let has_moved = |member: Option<&Member>| {
+                member.is_some_and(|it| (&it.client_address, &it.peer_address) == (client, peer))
+            };
+            self.arrange(None, *index, has_moved).await?;
+        }
         self.wake_all().await?;
         Ok(true)
+    }
+
+    /// Returns the addresses of a machine: that for clients, and that for members.
+    pub(super) fn place_of(&self, index: usize) -> [String; 2] {
+        let member = &self.cluster.members()[index];
+        [member.client(), member.peer()].map(str::to_owned)
     }
 
     /// Returns the member of a machine, as the leader lists it.
@@ -135,6 +155,9 @@ impl History {
     ) -> Checked {
         let endpoints = self.addresses(self.running_voters());
         let _operator = request.map(|it| AbortOnDropHandle::new(spawn_local(it.insist(endpoints))));
+        if self.rng.random_ratio(1, 3) {
+            self.interrupt_the_leader().await?;
+        }
 
         let (began, name) = (
             Instant::now(),

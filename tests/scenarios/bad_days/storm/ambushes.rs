@@ -10,7 +10,7 @@ use futures::future::join_all;
 use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
-use super::{Storm, operator::BULK, plan::one_of};
+use super::{Storm, faults::MAX_DEGREE, operator::BULK, plan::one_of};
 use crate::harness::{
     faults::list::Fault,
     simulation::{set_apply_time, tell, trap},
@@ -58,6 +58,7 @@ impl Moment {
             Self::Write => &[LogAppendAfter, WalSyncBefore, WalSyncAfter],
             Self::Reply | Self::Rotation => &[ApplyBefore, ApplyAfter],
             Self::Compaction => &[
+                SnapshotSaveBefore,
                 SnapshotRenameBefore,
                 SnapshotRenameAfter,
                 SnapshotSaveAfter,
@@ -92,14 +93,22 @@ impl Storm {
             }
 
             self.vary_apply_times();
-            match self.rng.random_range(0..12) {
+            if self.rng.random_ratio(1, 8) {
+                self.send_strays().await;
+            }
+            match self.rng.random_range(0..14) {
                 0 => self.rot().await,
-                1 | 2 => self.decay().await,
-                3..6 => self.depose_the_leader().await,
+                1..4 => self.decay().await,
+                4..7 => self.depose_the_leader().await,
+                7 | 8 if self.plan.has_fair_weather() => self.change_the_leader().await,
                 _ => self.strike_at_a_moment().await,
             }
         }
 
+        self.apply_at_once();
+    }
+
+    pub(super) fn apply_at_once(&self) {
         for member in 0..self.plan.members {
             set_apply_time(self.machine(member), Duration::ZERO);
         }
@@ -169,6 +178,14 @@ impl Storm {
         }
     }
 
+    /// Asks the running members for a snapshot.
+    pub(super) async fn snapshot_all(&self) {
+        let (client, patience) = (self.client(), self.stretch(PATIENCE));
+        let running = self.cluster.running().into_iter();
+        let addresses = running.map(|index| self.cluster.address(index));
+        join_all(addresses.map(|it| client.trigger_snapshot_of(it, patience))).await;
+    }
+
     /// Returns a member that is at the moment. The first one to get there is often the leader, so it may be a later one.
     async fn catch(&mut self, moment: Moment) -> Option<usize> {
         let point = one_of(&mut self.rng, moment.points());
@@ -185,6 +202,11 @@ impl Storm {
     async fn strike(&mut self, member: usize, moment: Moment) {
         if moment == Moment::Election && self.rng.random() {
             return self.black_out_after_an_election().await;
+        }
+        if matches!(moment, Moment::Compaction | Moment::CatchUp) && self.rng.random_ratio(1, 4) {
+            self.begin_to_a_degree(member, Fault::FullDisk, MAX_DEGREE)
+                .await;
+            return self.pass_up_to(PATIENCE).await;
         }
         // Some mistakes do harm only after the next steps.
         if self.rng.random() {

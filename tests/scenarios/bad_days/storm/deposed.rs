@@ -97,6 +97,10 @@ impl Storm {
             "the connections of {} begin to hang",
             names.join(" and ")
         ));
+        // The old leader may still read its log when the new one truncates it.
+        if self.rng.random_ratio(1, 4) {
+            self.begin(leader, Fault::SlowDisk).await;
+        }
         let mut readers = self.connect_readers(&minority).await;
         let old_leader = self.cluster.latest(leader).await;
         self.partition.minority.clone_from(&minority);
@@ -126,6 +130,7 @@ impl Storm {
         for what in readers.reads.join_all().await.into_iter().flatten() {
             self.violated(Promise::Safety, None, what);
         }
+        self.end(|_| true).await;
     }
 
     /// Asks the old leader for the read index in the name of each other member, with the term that it has now.

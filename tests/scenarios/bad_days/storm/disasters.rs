@@ -1,13 +1,13 @@
 //! Accidents that lose or change acknowledged writes. The members must still agree afterwards.
 
-use std::{fs, time::Duration};
+use std::time::Duration;
 
 use common::types::ProblemCode;
 use rand::{RngExt, seq::IteratorRandom};
 use simulator::Crash;
 use tokio::time::{Instant, sleep};
 
-use super::{Promise, Storm};
+use super::{Promise, Storm, decay::Damage};
 use crate::{
     harness::{
         cluster::copy_directory,
@@ -15,7 +15,7 @@ use crate::{
         run::state,
         simulation::{machine, tell},
     },
-    scenarios::bad_days::differences::falsify,
+    scenarios::bad_days::differences::{falsify, purge_log},
 };
 
 /// A difference must be found within this time after a start.
@@ -32,45 +32,6 @@ impl Storm {
         self.clients.forget_history();
     }
 
-    /// Sets some disks back to before a maintenance. The other members start later, with their newer disks.
-    pub(super) async fn roll_back(&mut self) {
-        let count = self.rng.random_range(1..=self.plan.members);
-        let mut chosen = (0..self.plan.members).sample(&mut self.rng, count);
-        chosen.sort_unstable();
-        self.cluster.kill_all();
-        for member in self.cluster.members() {
-            member.copy_data(&member.data().with_extension("image"));
-        }
-        self.cluster.start_all();
-        self.write_some("abandoned").await;
-        if self.rng.random_ratio(1, 3) {
-            self.compact().await;
-        }
-        self.cluster.kill_all();
-        for index in chosen {
-            tell(format_args!(
-                "the disk of n{} is rolled back, and it starts",
-                index + 1
-            ));
-            let member = self.cluster.member(index);
-            fs::remove_dir_all(member.data()).expect("directory");
-            copy_directory(&member.data().with_extension("image"), member.data());
-            member.start();
-        }
-        if count > self.plan.members / 2 {
-            self.write_some("current").await;
-
-            // A snapshot would overwrite the abandoned writes of a member that has missed the rollback.
-            if self.rng.random_ratio(1, 3) {
-                self.compact().await;
-            }
-        }
-        tell("the other members start");
-        self.cluster.start_all();
-        self.doubtful.extend(0..self.plan.members);
-        self.assert_members_agree().await;
-    }
-
     /// Changes a value in the state of one member, with valid checksums. Only that member may stop.
     pub(super) async fn change_a_value(&mut self) {
         let odd = self.rng.random_range(0..self.plan.members);
@@ -79,18 +40,59 @@ impl Storm {
         self.doubtful.insert(odd);
 
         // Without a majority that agrees, nobody knows who is right.
-        if self.rng.random() {
-            let others = (0..self.plan.members).filter(|it| *it != odd);
-            for absent in others.sample(&mut self.rng, self.plan.members / 2) {
-                self.begin(absent, Fault::Killed).await;
+        let others = (0..self.plan.members).filter(|it| *it != odd);
+        let absent = others.sample(&mut self.rng, self.plan.members / 2);
+        match self.rng.random_range(0..3) {
+            0 => {
+                for member in absent {
+                    self.begin(member, Fault::Killed).await;
+                }
+                self.await_dispute().await;
+                self.end(|_| true).await;
             }
-            self.await_dispute().await;
-            self.end(|_| true).await;
+            1 => self.repair_beside_a_difference(&absent).await,
+            _ => {}
         }
         self.assert_members_agree().await;
     }
 
-    async fn await_dispute(&mut self) {
+    /// Lets members lose their state, which leaves too few for a verdict. A copy of the wrong state would outvote the
+    /// right one. So they must wait, until an operator puts their files back.
+    async fn repair_beside_a_difference(&mut self, victims: &[usize]) {
+        // With a whole log, they would rebuild their state by themselves.
+        for victim in victims {
+            purge_log(&self.cluster, *victim).await;
+        }
+        // The next sync makes a purge durable.
+        let space = self.client().namespace("default");
+        space.put("probe", "").await.expect("put");
+        sleep(Duration::from_secs(1)).await;
+
+        self.cluster.kill_all();
+        for victim in victims {
+            let member = &self.cluster.members()[*victim];
+            member.copy_data(&member.data().with_extension("image"));
+            self.cause(*victim, Damage::SnapshotBit);
+        }
+
+        self.await_dispute().await;
+        self.pass(Duration::from_secs(3)).await;
+        for victim in victims {
+            self.require_no_entries_for_strangers(*victim).await;
+            self.put_image_back(*victim);
+        }
+    }
+
+    /// Gives a member the copy of its data directory that is next to it. The member is down afterwards.
+    pub(super) fn put_image_back(&mut self, index: usize) {
+        tell(format_args!("the disk of n{} is rolled back", index + 1));
+        let member = self.cluster.member(index);
+        member.kill();
+        member.wipe();
+        copy_directory(&member.data().with_extension("image"), member.data());
+    }
+
+    pub(super) async fn await_dispute(&mut self) {
         let began = Instant::now();
         while began.elapsed() < NOTICED_WITHIN {
             self.pass(Duration::from_secs(1)).await;
@@ -101,7 +103,7 @@ impl Storm {
                     .flatten()
                     .any(|it| it.code == ProblemCode::DataDisputed)
                 {
-                    return;
+                    return self.require_no_donation(index).await;
                 }
             }
         }
@@ -127,17 +129,7 @@ impl Storm {
         }
     }
 
-    async fn write_some(&mut self, value: &'static str) {
-        let space = self.cluster.client().await.namespace("default");
-        for number in 0..self.rng.random_range(1..20) {
-            space
-                .put(format!("maintenance/{number}"), value)
-                .await
-                .expect("put");
-        }
-    }
-
-    async fn assert_members_agree(&mut self) {
+    pub(super) async fn assert_members_agree(&mut self) {
         let deadline = Instant::now() + NOTICED_WITHIN;
         loop {
             sleep(Duration::from_secs(5)).await;

@@ -22,7 +22,7 @@ const REFUSES_DATA: u8 = 3;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Each fault has a degree from 1 to this.
-const MAX_DEGREE: u32 = 10;
+pub(super) const MAX_DEGREE: u32 = 10;
 
 /// Each degree of [`Fault::Delayed`] adds this in each direction.
 const DELAY: Duration = Duration::from_millis(30);
@@ -79,6 +79,11 @@ impl Storm {
 
     /// Begins a fault, unless it conflicts with another one.
     pub(super) async fn begin(&mut self, member: usize, fault: Fault) {
+        let degree = self.rng.random_range(1..=MAX_DEGREE);
+        self.begin_to_a_degree(member, fault, degree).await;
+    }
+
+    pub(super) async fn begin_to_a_degree(&mut self, member: usize, fault: Fault, degree: u32) {
         self.tend().await;
         let conflicts =
             |it: Fault| it == fault || (it.concerns_process() && fault.concerns_process());
@@ -87,7 +92,6 @@ impl Storm {
         {
             return;
         }
-        let degree = self.rng.random_range(1..=MAX_DEGREE);
         tell(format_args!(
             "n{} begins to be {fault:?}, to a degree of {degree}",
             member + 1
@@ -187,6 +191,7 @@ impl Storm {
             machine.set_sync_time(
                 self.weather.sync_time + Duration::from_millis(30) * degree(one, SlowDisk),
             );
+            machine.set_read_time(Duration::from_millis(2) * degree(one, SlowDisk));
             machine.set_free_space(match degree(one, FullDisk) {
                 0 => Machine::DISK_BYTES,
                 1..=5 => 100 << 20,
@@ -247,6 +252,7 @@ impl Storm {
                 file.display()
             ));
             self.doubtful.insert(member);
+            self.damaged.insert(member);
         }
     }
 
@@ -292,6 +298,7 @@ impl Storm {
             match self.machine(index).ending() {
                 Some(Ending::Exited(REFUSES_DATA)) if self.doubtful.contains(&index) => {
                     tell(format_args!("n{} refuses its data", index + 1));
+                    self.refusals += 1;
                     self.replace(index);
                     continue;
                 }

@@ -10,9 +10,10 @@
 //! Other storms replace the first two phases. Their faults strike in [`ambushes`]. Or the [`weather`] turns bad, the
 //! rules of the members must do no [`harm`], and the storm calls the [`bluff`] of `health`.
 //!
-//! The [`probes`] run all the time. Each bound on time grows with the weather.
+//! The [`probes`] run all the time, and an [`audit`] ends the storm. Each bound on time grows with the weather.
 
 mod ambushes;
+mod audit;
 mod blackout;
 mod bluff;
 mod clients;
@@ -24,7 +25,10 @@ mod harm;
 mod operator;
 mod plan;
 mod probes;
+mod rollback;
 mod rot;
+mod strays;
+mod succession;
 mod weather;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -46,7 +50,7 @@ use tokio::{
 
 use super::search::BROKEN;
 use crate::harness::{
-    cluster::{Cluster, client_config, client_of},
+    cluster::{Cluster, client_config, client_of, credentials},
     faults::list::Fault,
     history::Recorder,
     run::{panicked, state},
@@ -89,6 +93,7 @@ enum Promise {
     KeepsRunning,
     NoHarm,
     Tolerance,
+    Succession,
 }
 
 impl Promise {
@@ -103,6 +108,7 @@ impl Promise {
             Self::KeepsRunning => "a member with sound data keeps running",
             Self::NoHarm => "what works is left alone",
             Self::Tolerance => "a healthy cluster survives the next failure",
+            Self::Succession => "the right member leads, and soon",
         }
     }
 }
@@ -122,6 +128,10 @@ struct Storm {
     decayed: Option<usize>,
     /// The members whose disk was damaged, replaced or rolled back.
     doubtful: BTreeSet<usize>,
+    /// The members whose files were ever damaged. No other one may need a repair.
+    damaged: BTreeSet<usize>,
+    /// How often a member has refused its data, and was replaced.
+    refusals: usize,
     /// Whether a promise was broken.
     has_failed: bool,
     /// Whether the cluster is so broken that further checks would say nothing.
@@ -219,6 +229,8 @@ impl Storm {
             partition: Partition::default(),
             decayed: None,
             doubtful: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            refusals: 0,
             has_failed: false,
             is_over: false,
         };
@@ -290,6 +302,7 @@ impl Storm {
         }
         if !self.is_over {
             self.check_safety(workloads, &recorder).await;
+            self.audit().await;
         }
         // Only a disaster and lost syncs make members differ.
         let alarms = self.differences();
@@ -572,6 +585,11 @@ impl Storm {
     fn client(&self) -> Client {
         let mut config = client_config(self.founders());
         config.timeout = self.stretch(config.timeout);
+
+        // A member whose disk is replaced has only its own token for a while.
+        if let Some(sound) = (0..self.plan.members).find(|it| !self.doubtful.contains(it)) {
+            config.credentials = credentials(self.cluster.address(sound));
+        }
         Client::new(config)
     }
 

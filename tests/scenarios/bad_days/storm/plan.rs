@@ -86,7 +86,7 @@ impl Plan {
         // Chaos costs four times as much as the others, so it still gets nearly half of the time.
         match rng.random_range(0..12) {
             0..2 => plan.add_chaos(rng),
-            2..5 => {
+            2..4 => {
                 plan.focus = Focus::Weather;
                 plan.worsen_weather(rng);
             }
@@ -95,7 +95,7 @@ impl Plan {
 
         plan.topics = some_of(rng, &Topic::GENERAL, 1);
         // Watches then fall behind the memory of their member, and continue from the history of their namespace.
-        if plan.topics.contains(&Topic::Watches) && rng.random() {
+        if matches!(plan.topics[0], Topic::Feeds | Topic::Watches) && rng.random() {
             plan.watch_history = "128KiB";
         }
         if plan.access == Access::Closed {
@@ -165,15 +165,20 @@ impl Plan {
         self.load = one_of(rng, &[0.0, 0.0, 0.05, 0.1]);
         match rng.random_range(0..16) {
             0 | 1 => self.worsen_weather(rng),
-            2 | 3 => self.disaster = Some(Disaster::Rollback),
-            4 => self.disaster = Some(Disaster::WrongValue),
-            5 => self.disaster = Some(Disaster::Restore),
+            2..7 => self.disaster = Some(Disaster::Rollback),
+            7 | 8 => self.disaster = Some(Disaster::WrongValue),
+            9 => self.disaster = Some(Disaster::Restore),
             _ => {}
         }
     }
 
     fn worsen_weather(&mut self, rng: &mut StdRng) {
         self.worst_weather = self.fair_weather.worsen(self.has_host_names, rng);
+    }
+
+    /// Returns whether the weather never turns bad.
+    pub(super) fn has_fair_weather(&self) -> bool {
+        self.worst_weather == self.fair_weather
     }
 
     /// Returns the conditions that the bounds on time allow for. A distant leader stays, and so it delays all clients.

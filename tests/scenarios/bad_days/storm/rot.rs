@@ -63,6 +63,7 @@ impl Storm {
                 member + 1
             ));
             flip(segment.path(), self.rng.random_range(bytes));
+            self.damaged.insert(member);
         }
     }
 }

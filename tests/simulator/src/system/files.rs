@@ -24,6 +24,14 @@ fn admit(thread: &Thread, file: c_int, offset: Option<u64>, bytes: usize) -> boo
     })
 }
 
+/// Waits for the disk, and returns whether it can read a range. Otherwise it sets `errno`.
+fn can_read(thread: &'static Thread, file: c_int, offset: u64, bytes: usize) -> bool {
+    thread.machine.is_none_or(|machine| {
+        machine.await_read(thread);
+        status(thread.with(|state| state.disks.read(file, offset, bytes as u64))) == 0
+    })
+}
+
 fn sync(thread: &'static Thread, file: c_int) -> c_int {
     if let Some(machine) = thread.machine {
         machine.await_sync(thread);
@@ -60,6 +68,10 @@ replace! {
 
     fn pwrite64(file: c_int, bytes: *const c_void, length: usize, offset: i64) -> isize = |thread, original| {
         if admit(thread, file, Some(offset as u64), length) { original() } else { -1 }
+    };
+
+    fn pread64(file: c_int, bytes: *mut c_void, length: usize, offset: i64) -> isize = |thread, original| {
+        if can_read(thread, file, offset as u64, length) { original() } else { -1 }
     };
 
     fn fsync(file: c_int) -> c_int = |thread, _| sync(thread, file);

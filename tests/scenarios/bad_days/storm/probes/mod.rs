@@ -4,6 +4,7 @@
 //! some of those. They work in [rounds](round).
 
 mod counter;
+mod feeds;
 mod leases;
 mod retries;
 mod rights;
@@ -41,6 +42,7 @@ const REST: Duration = Duration::from_secs(4);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
+    Feeds,
     Leases,
     Retries,
     /// It needs a closed cluster.
@@ -51,8 +53,13 @@ pub(super) enum Topic {
 
 impl Topic {
     /// The topics that work in any cluster.
-    pub(super) const GENERAL: [Self; 4] =
-        [Self::Leases, Self::Retries, Self::Scripts, Self::Watches];
+    pub(super) const GENERAL: [Self; 5] = [
+        Self::Feeds,
+        Self::Leases,
+        Self::Retries,
+        Self::Scripts,
+        Self::Watches,
+    ];
 }
 
 #[derive(Default)]
@@ -145,6 +152,7 @@ async fn repeat(known: Rc<Known>, topic: Topic, mut round: Round) {
     while !known.is_ending.get() || known.unproven.borrow().contains_key(&topic) {
         known.unproven.borrow_mut().entry(topic).or_default();
         let ended = match topic {
+            Topic::Feeds => Box::pin(feeds::replay_changes(&round)).await,
             Topic::Leases => Box::pin(leases::end_a_lease(&round)).await,
             Topic::Retries => Box::pin(retries::repeat_writes(&round)).await,
             Topic::Rights => Box::pin(rights::grant_and_revoke(&round)).await,

@@ -85,7 +85,7 @@ pub(super) async fn repeat_writes(round: &Round) -> Checked {
 
     match rand::random_range(0..8) {
         0 | 1 => crowd_a_session(round).await?,
-        2 => erase_a_reply(round).await?,
+        2 | 3 => erase_a_reply(round).await?,
         _ => {}
     }
 
@@ -119,10 +119,19 @@ async fn erase_a_reply(round: &Round) -> Checked {
     let once = round.client.with_tag(Some(Tag::Once(rand::random())));
     let overwrite = || once.namespace(NAMESPACE).put(key.clone(), "").previous();
     overwrite().await?;
+
+    // The erasure concerns no reply with the value of another key, or with a later value.
+    let other = round.key("other");
+    space.put(other.clone(), "kept").await?;
+    let other = send_put(round, Tag::Once(rand::random()), overwrite_of(other)).await?;
     space.purge_key_history(key.clone()).await?;
+    space.put(key.clone(), "later").await?;
+    let later = send_put(round, Tag::Once(rand::random()), overwrite_of(key.clone())).await?;
 
     // The members remove the value from their records in the background.
     pause(3000).await;
+    retry(round, &later).await?;
+    retry(round, &other).await?;
     refused(
         overwrite().await,
         ErrorCode::Compacted,
@@ -130,12 +139,23 @@ async fn erase_a_reply(round: &Round) -> Checked {
     )
 }
 
+/// Returns a write whose reply has the value that it replaces.
+fn overwrite_of(key: String) -> Put {
+    Put {
+        previous: true,
+        ..Put::new(NAMESPACE, key, "")
+    }
+}
+
 /// Writes a value. The reply has the previous one, so its size varies.
 async fn send(round: &Round, tag: Tag) -> Checked<Sent> {
     let size = *SIZES.choose(&mut rand::rng()).expect("a size");
     let mut put = Put::new(NAMESPACE, round.key("value"), vec![rand::random(); size]);
     put.previous = rand::random_ratio(3, 4);
+    send_put(round, tag, put).await
+}
 
+async fn send_put(round: &Round, tag: Tag, put: Put) -> Checked<Sent> {
     let reply = round.client.with_tag(Some(tag)).write(put.clone()).await?;
     Ok(Sent { tag, put, reply })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{
     Client, ClientConfig, Error, ErrorCode,
-    token::{Token, TokenId, TokenKind},
+    token::{Token, TokenHash, TokenId, TokenKind},
     transport::Credentials,
     types::{
         ChangeAccess, Consistency, CreateToken, Cursor, Get, GrantMode, Grantee, List, ListAccess,
@@ -42,6 +42,7 @@ pub(super) async fn grant_and_revoke(round: &Round) -> Checked {
         0 => overstep(round, &ada, &direct).await?,
         1 => borrow(round, &ada).await?,
         2 => use_bad_tokens(round, &ada).await?,
+        3 => use_one_grant(round).await?,
         _ => {}
     }
     revoke(round, &ada, &direct).await
@@ -97,15 +98,25 @@ async fn issue(
     ttl: Option<Duration>,
 ) -> Checked<Token> {
     let token = generate(round, kind);
+    register(round, token.hash(), user, ttl).await?;
+    Ok(token)
+}
+
+async fn register(
+    round: &Round,
+    hash: TokenHash,
+    user: Option<&str>,
+    ttl: Option<Duration>,
+) -> Checked {
     let create = CreateToken {
-        hash: token.hash(),
+        hash,
         user: user.map(str::to_owned),
         label: String::new(),
         ttl,
     };
 
     round.client.write(ChangeAccess::from(create)).await?;
-    Ok(token)
+    Ok(())
 }
 
 fn client_with(round: &Round, token: &Token) -> Client {
@@ -142,6 +153,43 @@ async fn overstep(round: &Round, user: &User, direct: &Direct) -> Checked {
         is_unchanged,
         format_args!("a script that lacks a right has written: {replies:?}"),
     )
+}
+
+/// Gives a user one grant, and tries requests that several grants allow.
+async fn use_one_grant(round: &Round) -> Checked {
+    // Each grant, with whether it allows a status and a lease.
+    let grants = [
+        ("monitor", true, false),
+        ("operate", true, false),
+        ("backup", true, false),
+        ("script", false, false),
+        ("read:default", false, false),
+        ("manage:default", false, false),
+        ("write:default", false, true),
+    ];
+    let (grant, may_monitor, may_lease) = grants[rand::random_range(0..grants.len())];
+
+    let name = format!("{}-eve", round.name);
+    let user = Grantee::User(name.clone());
+    let create = set_grants(user, &[grant.to_owned()], GrantMode::Create);
+    round.client.write(create).await?;
+    let token = issue(round, TokenKind::Client, Some(&name), None).await?;
+    let client = client_with(round, &token);
+
+    let check = |result: Result<(), Error>, is_allowed, what: &str| match is_allowed {
+        true => Ok(result?),
+        false => refused(
+            result,
+            ErrorCode::Forbidden,
+            &format!("{what} with {grant}"),
+        ),
+    };
+    let status = client.status_of(round.any_member(), WRITE_TIMEOUT).await;
+    check(status.map(drop), may_monitor, "a status")?;
+    let lease = client.grant_lease(TOKEN_TTL).await;
+    check(lease.map(drop), may_lease, "a lease")?;
+    let users = client.read(ListAccess, Consistency::Linearizable).await;
+    check(users.map(drop), false, "a list of all users")
 }
 
 /// Tries the lease, the session and the idempotency key of another user.
@@ -188,11 +236,21 @@ async fn borrow(round: &Round, user: &User) -> Checked {
     require(first != second, "a user gets the reply of another")
 }
 
-/// Tries a token that was never issued, one for nodes, and one that has expired.
+/// Tries tokens that were never issued, that are for nodes, and that have expired.
 async fn use_bad_tokens(round: &Round, user: &User) -> Checked {
     let unknown = generate(round, TokenKind::Client);
     let for_nodes = issue(round, TokenKind::Join, None, Some(TOKEN_TTL)).await?;
-    for token in [unknown, for_nodes] {
+
+    // The id of a token is only the start of its hash.
+    let similar = generate(round, TokenKind::Client);
+    let mut hash = similar.hash();
+    hash[31] ^= 1;
+    register(round, hash, Some(&user.name), Some(TOKEN_TTL)).await?;
+
+    // The kind in a token is its holder's word. A token without a user is for nodes.
+    let relabelled = issue(round, TokenKind::Client, None, Some(TOKEN_TTL)).await?;
+
+    for token in [unknown, for_nodes, similar, relabelled] {
         let connected = round
             .connect(round.any_member(), &client_with(round, &token))
             .await;

@@ -20,21 +20,24 @@ const LAST: &str = "in/~last";
 /// This many keys take several replies of a watch, and their delete runs in pieces.
 const MANY: usize = 2200;
 
-/// This many also take two pages of a list.
-const VERY_MANY: usize = 5 * MANY;
+/// A few values of this size take several pages of a list.
+const LARGE: usize = 600_000;
 
 /// The version of each key.
 type Versions = BTreeMap<Bytes, u64>;
 
 pub(super) async fn mirror(round: &Round) -> Checked {
     let space = round.client.namespace(round.name.to_lowercase());
-    let count = match rand::random_range(0..12) {
-        0 => VERY_MANY,
-        1 | 2 => MANY,
-        _ => 5,
-    };
-    if count > MANY || rand::random_ratio(3, 4) {
+    let count = if rand::random_ratio(1, 5) { MANY } else { 9 };
+    if rand::random_ratio(3, 4) {
         fill(round, WATCHED, count).await?;
+    }
+    if rand::random_ratio(1, 5) {
+        for number in [1, 3, 5, 7] {
+            space
+                .put(format!("{WATCHED}{number}"), vec![1; LARGE])
+                .await?;
+        }
     }
 
     let ((), copy) = tokio::try_join!(change(round, &space, count), follow(&space))?;
@@ -60,12 +63,8 @@ pub(super) async fn mirror(round: &Round) -> Checked {
 
 async fn fill(round: &Round, prefix: &str, count: usize) -> Checked {
     let name = round.name.to_lowercase();
-    for first in (0..count).step_by(MANY) {
-        let numbers = first..count.min(first + MANY);
-        let keys = numbers.map(|number| format!("{prefix}{number}"));
-        put_many(&round.client, &name, keys, Lifetime::Default).await?;
-    }
-    Ok(())
+    let keys = (0..count).map(|number| format!("{prefix}{number}"));
+    Ok(put_many(&round.client, &name, keys, Lifetime::Default).await?)
 }
 
 /// Changes single keys, many keys and the namespace, inside and outside of what is watched.
@@ -80,16 +79,20 @@ async fn change(round: &Round, space: &Namespace, count: usize) -> Checked {
         };
         let key = format!("{prefix}{}", rand::random_range(0..count));
         match rand::random_range(0..16) {
-            0 => fill(round, prefix, count.min(MANY)).await?,
-            1 | 2 => drop(space.delete_prefix(prefix).await?),
-            3 => {
+            0 => fill(round, prefix, count).await?,
+            1 | 2 => {
+                // A large delete runs in pieces, so other writes can come in between.
+                let beside = space.put("in", "").into_future();
+                tokio::try_join!(space.delete_prefix(prefix).into_future(), beside)?;
+            }
+            3 | 4 => {
                 round
                     .client
                     .delete_namespace(round.name.to_lowercase())
                     .await?;
                 space.put(key, "").await?;
             }
-            4..8 => drop(space.delete(key).await?),
+            5..8 => drop(space.delete(key).await?),
             _ => drop(space.put(key, "").await?),
         }
         pause(2).await;
@@ -102,7 +105,7 @@ async fn change(round: &Round, space: &Namespace, count: usize) -> Checked {
 /// Keeps a copy until it has all changes.
 async fn follow(space: &Namespace) -> Checked<Versions> {
     pause(20).await;
-    let mut changes = space.watch(WATCHED).keys_only().initial();
+    let mut changes = space.watch(WATCHED).initial();
     let (mut copy, mut is_ready, mut has_marked) = (Versions::new(), false, false);
 
     loop {
