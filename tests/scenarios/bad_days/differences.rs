@@ -15,6 +15,7 @@ use crate::harness::{
         wait_for,
     },
     faults::disks::state::damage_state,
+    simulation::machine,
 };
 
 const RIGHT: &str = "the right value";
@@ -169,6 +170,34 @@ async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
 }
 
 simulated!(a_member_that_missed_a_rollback_stops_and_keeps_its_files);
+
+async fn an_idle_member_still_knows_its_last_commit_after_a_crash() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+
+    // The leader has slow followers, so it learns of the commit long after its own sync.
+    let to = cluster.status(2).await.map(|it| it.id);
+    let client = cluster.client().await;
+    let transfer = client.transfer_leader(TransferLeaderRequest { to });
+    transfer.await.expect("transfer");
+    for member in &cluster.members()[..2] {
+        machine(member).set_sync_time(Duration::from_millis(30));
+    }
+    put(&cluster, WRONG).await;
+    let written = cluster.status(2).await.expect("status").commit;
+    sleep(Duration::from_secs(3)).await;
+
+    // Otherwise it could not tell that a rolled-back majority has lost that write.
+    cluster.kill_all();
+    cluster.member(2).start();
+    let status = wait_for("a status", async || {
+        cluster.status(2).await.filter(|it| it.applied > 0)
+    })
+    .await;
+    assert_eq!(status.applied, written);
+}
+
+simulated!(an_idle_member_still_knows_its_last_commit_after_a_crash);
 
 /// Waits until a member has purged all entries that it has applied.
 pub(super) async fn purge_log(cluster: &Cluster, index: usize) {

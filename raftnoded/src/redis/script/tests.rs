@@ -189,6 +189,25 @@ fn the_deepest_scripts_take_half_of_the_stack() {
 }
 
 #[test]
+fn pcall_returns_many_values() {
+    assert_eq!(value("select('#', pcall(unpack, {}, 1, 100))"), "101");
+}
+
+#[test]
+fn a_reply_nests_maps_and_sets_as_deeply_as_arrays() {
+    for wrapped in ["{t}", "{map = {a = t}}", "{set = {[t] = true}}"] {
+        let text = format!("local t = 1 for i = 1, 300 do t = {wrapped} end return t");
+        let result = with_stack(SCRIPT_STACK / 2, || {
+            run_on_this_thread(&mut Sandbox::new().unwrap(), &text)
+        });
+        assert!(
+            result.unwrap().contains("reached lua stack limit"),
+            "{wrapped}"
+        );
+    }
+}
+
+#[test]
 fn the_handler_of_xpcall_gets_the_table_of_an_error() {
     let handled = "xpcall(function() error({err = 'no'}) end, function(e) return e.err end)";
     assert_eq!(value(&format!("select(2, {handled})")), "no");

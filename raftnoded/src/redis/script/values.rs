@@ -228,14 +228,18 @@ impl Encoder<'_> {
                 if is_three { b'%' } else { b'*' },
                 if is_three { count } else { 2 * count },
             );
-            map.for_each(|key: Value, value: Value| {
-                self.value(&key, depth)
-                    .and_then(|()| self.value(&value, depth))
-            })?;
+            // `for_each` is a C call, and Lua nests fewer of them than a reply may nest tables.
+            for pair in map.pairs::<Value, Value>() {
+                let (key, value) = pair?;
+                self.value(&key, depth)?;
+                self.value(&value, depth)?;
+            }
         } else if let Value::Table(set) = field("set")? {
             let count = self.count(set.pairs::<Value, Value>())?;
             head(&mut self.out, if is_three { b'~' } else { b'*' }, count);
-            set.for_each(|member: Value, _: Value| self.value(&member, depth))?;
+            for pair in set.pairs::<Value, Value>() {
+                self.value(&pair?.0, depth)?;
+            }
         } else {
             // The array ends at its first nil.
             let count = self.count(table.sequence_values::<Value>())?;

@@ -62,11 +62,18 @@ impl Links {
         let mut metrics = self.consensus.server_metrics().clone();
         let stopped = async { while metrics.changed().await.is_ok() {} };
         let checking = async {
+            let mut synced_commit = self.consensus.log().committed();
             loop {
-                // Only a sync can show that a slow disk has recovered, and an idle cluster has none. An election has
-                // its own syncs, and must not wait for another.
-                if self.consensus.timing().doubts_sync() && self.consensus.leader().is_some() {
+                // An idle cluster has no sync. But only a sync can show that a slow disk has recovered. And without its
+                // last commit, a member that crashes would let a rolled-back majority replace that write in silence.
+                let committed = self.consensus.log().committed();
+                let needs_sync =
+                    self.consensus.timing().doubts_sync() || committed != synced_commit;
+
+                // An election has its own syncs, and must not wait for another.
+                if needs_sync && self.consensus.leader().is_some() {
                     self.consensus.log().probe_sync();
+                    synced_commit = committed;
                 }
 
                 let is_well = self.check_all_links().await && self.consensus.date().is_known();
