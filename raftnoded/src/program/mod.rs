@@ -48,6 +48,9 @@ use output::Output;
 /// broken disk.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The stack of a thread that serves requests. It is Rust's default, which `RUST_MIN_STACK` could otherwise lower.
+const THREAD_STACK: usize = 2 << 20;
+
 /// One member of a raftnode cluster: a replicated, namespaced key-value store
 #[derive(Parser)]
 #[command(version, max_term_width = 80)]
@@ -257,6 +260,7 @@ fn run(config: Config) -> Result<(), Failure> {
     builder
         .worker_threads(config.threads as usize)
         .thread_name("raftnoded")
+        .thread_stack_size(THREAD_STACK)
         .enable_all();
     let runtime = builder.build().map_err(|error| Failure::new(1, error))?;
     let data_dir = config.data_dir.clone();

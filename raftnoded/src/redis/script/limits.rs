@@ -20,6 +20,9 @@ const COPIES: u64 = 3;
 /// The limits of the depth end each script far earlier. This one keeps the member alive if a recursion lacks its limit.
 const MAX_STACK: usize = SCRIPT_STACK - (1 << 20);
 
+/// The most bytes by which Lua grows its stack beyond doubling it: 8,000 values of 16 bytes.
+const MAX_STACK_STEP: usize = 128 << 10;
+
 /// A limit that a script has exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Exceeded {
@@ -118,6 +121,18 @@ pub(super) fn out_of_memory(lua: &Lua) -> mlua::Error {
     match memory_limit(lua) {
         limit if limit == of(lua).memory => stop(lua, Exceeded::Memory(limit >> 20)),
         _ => stop(lua, Exceeded::FreeMemory),
+    }
+}
+
+/// Stops a script whose stack of values could not grow, if its memory limit can be the cause.
+///
+/// Lua hides that failed allocation, and reports too many values instead. Such an ordinary error would keep the writes before
+/// it, so a leader with less memory could apply half of a script.
+pub(super) fn blame_memory(lua: &Lua) -> mlua::Result<()> {
+    let after_growth = 2 * lua.used_memory() + MAX_STACK_STEP;
+    match after_growth > memory_limit(lua) {
+        true => Err(out_of_memory(lua)),
+        false => Ok(()),
     }
 }
 

@@ -5,7 +5,7 @@
 use std::{collections::HashMap, time::Instant};
 
 use bytes::Bytes;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
 
 use super::{
     hex, library,
@@ -77,8 +77,9 @@ pub(super) struct Sandbox {
     compile: Function,
     /// The function `run` of the prelude.
     run: Function,
-    /// Each has whether it declares that it only reads.
-    compiled: HashMap<ScriptId, (Function, bool)>,
+    /// Each has whether it declares that it only reads. A [`Function`] would take one of the 8,000 slots that the arguments
+    /// of a call need.
+    compiled: HashMap<ScriptId, (RegistryKey, bool)>,
 }
 
 /// Returns the message of an error without the traceback that mlua adds.
@@ -88,6 +89,10 @@ pub(super) fn message_of(lua: &Lua, error: &mlua::Error) -> String {
             message_of(lua, cause)
         }
         mlua::Error::MemoryError(_) => limits::out_of_memory(lua).to_string(),
+        mlua::Error::StackError => match limits::blame_memory(lua) {
+            Ok(()) => error.to_string(),
+            Err(exceeded) => exceeded.to_string(),
+        },
         mlua::Error::RuntimeError(message) | mlua::Error::SyntaxError { message, .. } => {
             message.clone()
         }
@@ -214,10 +219,12 @@ impl Sandbox {
         let (body, only_reads) = split_shebang(text)?;
         check_jumps(body)?;
         let function = self.load(body);
+        let function = function.and_then(|function| self.lua.create_registry_value(function));
         let function =
             function.map_err(|it| self.failure("Error compiling script (new function): ", &it))?;
         if self.compiled.len() >= MAX_COMPILED {
             self.compiled.clear();
+            self.lua.expire_registry_values();
         }
         self.compiled.insert(id, (function, only_reads));
         Ok(())

@@ -114,6 +114,41 @@ fn a_script_gets_only_the_memory_that_is_free() {
 }
 
 #[test]
+fn a_stack_that_cannot_grow_exceeds_the_memory() {
+    // Fills the 2 MiB of a leader without free memory, up to less than the values need.
+    let fill = "local text, kept, start = ('x'):rep(8000), {}, collectgarbage('count')
+        while collectgarbage('count') < start + 1950 do kept[#kept + 1] = text .. #kept end";
+
+    for call in [
+        "unpack({}, 1, 7900)",
+        "text:byte(1, 7900)",
+        "pcall(unpack, {}, 1, 7900)",
+    ] {
+        let mut sandbox = Sandbox::new().unwrap();
+        sandbox
+            .set_limits(crate::limits::ScriptLimits::SMALL, 0)
+            .unwrap();
+        let result = run_in(&mut sandbox, &format!("{fill} return select('#', {call})"));
+        assert_eq!(result, Err(Exceeded::FreeMemory.into()), "{call}");
+
+        // With room, too many values are an ordinary error.
+        assert!(run(&format!("{fill} {call}")).is_ok());
+    }
+    assert!(error("unpack({}, 1, 9000)").contains("too many results"));
+}
+
+#[test]
+fn compiled_scripts_leave_a_call_all_its_arguments() {
+    let mut sandbox = Sandbox::new().unwrap();
+    for number in 0..450 {
+        run_in(&mut sandbox, &format!("return {number}")).unwrap();
+    }
+
+    let log = "local t = {} for i = 1, 7600 do t[i] = 's' .. i end redis.log(0, unpack(t))";
+    assert_eq!(run_in(&mut sandbox, log).err(), None);
+}
+
+#[test]
 fn garbage_does_not_use_up_scarce_memory() {
     let mut sandbox = Sandbox::new().unwrap();
     // The constant stays with the compiled script, so Lua collects garbage late.

@@ -17,6 +17,14 @@ use crate::state_machine::script_id;
 /// The maximum size of a line that a script logs.
 const MAX_LOGGED: usize = 1024;
 
+/// The ends of the errors of `unpack`, `string.byte` and `table.sort` if the stack of values cannot grow. Lua 5.1 gives no other
+/// sign of that.
+const STACK_ERRORS: [&[u8]; 3] = [
+    b"too many results to unpack",
+    b"stack overflow (string slice too long)",
+    b"stack overflow ()",
+];
+
 /// The generator of a script that has called `math.randomseed`.
 struct Seeded(StdRng);
 
@@ -88,9 +96,17 @@ fn explain(lua: &Lua, problem: Value) -> mlua::Result<Value> {
         Value::String(text) if text == "not enough memory" => {
             return Err(limits::out_of_memory(lua));
         }
+        Value::String(text) if is_stack_error(&text.as_bytes()) => {
+            limits::blame_memory(lua)?;
+            Value::String(text)
+        }
         other => other,
     };
     limits::spend(lua, 100).map(|()| explained)
+}
+
+fn is_stack_error(message: &[u8]) -> bool {
+    STACK_ERRORS.iter().any(|end| message.ends_with(end))
 }
 
 /// Returns whether the collector may remove elements of a table. A script can hide the metatable from the prelude.
