@@ -28,6 +28,10 @@ const DISK_ENOUGH: u64 = 10 << 30;
 /// A higher 99th percentile of log sync times slows writes down.
 const SLOW_SYNC: Duration = Duration::from_millis(100);
 
+/// The remedy for an outage while members differ. None of them can be replaced then.
+const SETTLE_DISPUTE: &str = "members hold different data: start all of them. If that does not decide it, copy each data \
+                              directory, and run `raftnoded recover` on the member that is right";
+
 /// A line of `raftctl health`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
@@ -131,22 +135,34 @@ impl Survey {
         if self.voters == 0 {
             return vec![self.no_cluster()];
         }
+
+        let down = self.membership().filter(|seen| !seen.is_up());
+        let down = Vec::from_iter(down.map(|seen| label(&seen.member))).join(", ");
+        let has_dispute = self
+            .membership()
+            .any(|seen| self.is_in_dispute(seen.member.id));
+
         let mut found = Vec::new();
         if self.lacks_voters() {
-            let down = self.membership().filter(|seen| !seen.is_up());
-            let down: Vec<&str> = down.map(|seen| label(&seen.member)).collect();
             let message = self.missing_majority();
             // Not `raftnoded recover`: only an operator can know that members are lost for good.
-            let remedy = format!("start {} again, or restore the network", down.join(", "));
+            let remedy = format!("start {down} again, or restore the network");
             found.push(Problem::new(ProblemCode::NoQuorum, message).with_remedy(remedy));
         }
-        // While too few voters are up, no other remedy helps.
+
         let outage = |code, message: &str| {
             let problem = Problem::new(code, message);
-            if self.voters_up >= self.quorum() && !self.lacks_voters() {
-                problem
-            } else {
+            if self.voters_up < self.quorum() || self.lacks_voters() {
+                // While too few voters are up, no other remedy helps.
                 problem.without_remedy()
+            } else if has_dispute {
+                problem.with_remedy(SETTLE_DISPUTE)
+            } else if code == ProblemCode::NoLeader && !down.is_empty() {
+                // Those that run may be unable to elect, for example after a rollback of their disks.
+                let wait = code.remedy();
+                problem.with_remedy(format!("{wait}. If none comes, start {down} again"))
+            } else {
+                problem
             }
         };
         if let Some(since) = self.quorum_lost {
@@ -156,7 +172,7 @@ impl Survey {
         }
         if found.is_empty() && self.is_stalled() {
             let message = "no majority stores the entries of the leader";
-            found.push(Problem::new(ProblemCode::CommitStalled, message));
+            found.push(outage(ProblemCode::CommitStalled, message));
         }
         if self.leader.is_none() {
             found.push(outage(ProblemCode::NoLeader, "no leader"));
@@ -229,8 +245,8 @@ impl Survey {
             ProblemCode::DataDiffers => Some(format!(
                 "keep its data directory, which may have writes that the others lack, and replace it: `{replace}`"
             )),
-            // Without a quorum, no member can be replaced.
-            ProblemCode::MemberUnreachable if !self.has_quorum() => None,
+            // Without a quorum or a leader, no member can be replaced.
+            ProblemCode::MemberUnreachable if !self.has_quorum() || self.leader.is_none() => None,
             // The member that it was to replace has returned, so the cluster needs no other.
             ProblemCode::MemberUnreachable
                 if self.original_of(seen).is_some_and(MemberReport::is_up) =>

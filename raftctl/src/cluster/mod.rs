@@ -356,8 +356,14 @@ impl Survey {
             return false;
         };
         let is_stuck = |lag: &&Lag| {
-            let is_voter = self.member(lag.id).is_some_and(|seen| seen.member.voter);
-            is_voter && lag.matched.is_some() && lag.beyond(self.allowance).behind > Lag::MAX_BEHIND
+            let Some(seen) = self.member(lag.id).filter(|seen| seen.member.voter) else {
+                return false;
+            };
+
+            // To a new leader, a voter lacks all entries until its first reply. That reply comes soon, unless the voter is
+            // down or refuses the log.
+            let is_known = lag.matched.is_some() || !seen.is_up() || self.is_in_dispute(lag.id);
+            is_known && lag.beyond(self.allowance).behind > Lag::MAX_BEHIND
         };
         leader.lags.iter().filter(is_stuck).count() + self.quorum() > self.voters
     }

@@ -538,6 +538,45 @@ fn a_majority_that_responds_but_stores_nothing_is_an_outage() {
 }
 
 #[test]
+fn a_dispute_that_stops_all_writes_is_an_outage() {
+    // The leader has never heard from n1, and n3 refuses its log.
+    let mut answers = all_well();
+    answers.remove(1);
+    answers[0].last_log += 1;
+    let unmatched = |id| Lag {
+        matched: None,
+        ..lag(id, 0, Duration::from_secs(60))
+    };
+    answers[0].lags = vec![unmatched(1), unmatched(3)];
+
+    // Without the dispute, the leader may just be new.
+    let mut seen = survey(answers.clone(), &[1]);
+    assert_eq!(seen.worst(), Severity::Problem);
+
+    let mut details = MemberDetails::default();
+    details.disputing = vec![2, 3];
+    seen.add_details(&answers[1], &details);
+    let first = seen.problems().next().unwrap().problem;
+    assert_eq!(first.code, common::types::ProblemCode::CommitStalled);
+    assert!(first.remedy.unwrap().contains("raftnoded recover"));
+}
+
+#[test]
+fn no_advice_needs_a_leader_while_there_is_none() {
+    let candidates = [1, 2].map(|id| status(id, Role::Candidate, None));
+    let seen = survey(candidates.into(), &[3]);
+
+    let remedies = Vec::from_iter(seen.problems().filter_map(|found| found.problem.remedy));
+    let [remedy] = &remedies[..] else {
+        panic!("{remedies:?}");
+    };
+    assert!(
+        remedy.ends_with("If none comes, start n3 again"),
+        "{remedy}"
+    );
+}
+
+#[test]
 fn a_read_only_member_gets_the_right_advice_and_hides_no_alarm() {
     for (reason, advice) in [
         ("the disk is full", "free disk space"),

@@ -33,6 +33,10 @@ use crate::{
     wal::REPLACE,
 };
 
+/// Follows the advice to replace a member that has lost data. The same accident may have hit most disks.
+const WITHOUT_LEADER: &str = "If the other members cannot elect a leader, nobody can replace it: run `raftnoded recover` \
+                              on the member whose data you want to keep";
+
 impl Node {
     /// Returns the cluster that this member belongs to, or finds one.
     pub(super) async fn find_cluster(&mut self) -> Result<Membership, Failure> {
@@ -354,7 +358,7 @@ impl Node {
                 let message = format!(
                     "member {id} holds other data than the majority of its cluster, for example because \
                      disks were rolled back. {path} may have the only copy of some writes. The member \
-                     must not come back under its old id, so {REPLACE}"
+                     must not come back under its old id, so {REPLACE}. {WITHOUT_LEADER}"
                 );
                 Failure::new(DATA, message)
             }
@@ -364,8 +368,8 @@ impl Node {
                     "member {id} leads, but member {witness} shows that the members have changed since. So {path} is \
                      from an earlier time, for example from an old image of the machine. It may have the only copy \
                      of the writes since this start: `raftnoded extract` prints them. The member must not come back \
-                     under its old id, so {REPLACE}. If you want the whole cluster back at that time, stop all \
-                     members, and run `raftnoded recover` here"
+                     under its old id, so {REPLACE}. {WITHOUT_LEADER}. If you want the whole cluster back at that \
+                     time, stop all members, and run it here"
                 );
                 Failure::new(DATA, message)
             }
@@ -429,7 +433,7 @@ impl Node {
             "the log of member {} in {} lacks entry {} of term {}, which was in it{}: it was truncated, \
              an older copy was put in its place, or the disk lost what it had synced. The member must \
              not come back under its old id, because it has forgotten its votes: put the log back, or \
-             {REPLACE}",
+             {REPLACE}. {WITHOUT_LEADER}",
             membership.map_or(0, |membership| membership.node_id),
             path.display(),
             entry.index,

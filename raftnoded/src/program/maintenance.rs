@@ -441,7 +441,8 @@ pub(super) fn run_recover(
     print(&bump.warning(recovery.salvaged.last));
     let name = recovery.identity.name.clone();
     let neighbours = runtime.block_on(recovery.look_around())?;
-    if let Some(message) = survivors::objection(&name, &neighbours) {
+    let is_barred = recovery.membership.differs || recovery.membership.removed;
+    if let Some(message) = survivors::objection(&name, is_barred, &neighbours) {
         if arguments.confirm.is_some() {
             return Err(Failure::new(REJECTED, message));
         }

@@ -13,12 +13,19 @@ pub(super) fn place(position: Option<Position>) -> String {
     }
 }
 
-/// Returns why the survivor `name` must not be recovered.
-pub(super) fn objection(name: &str, found: &Neighbourhood) -> Option<String> {
+/// Returns why the survivor `name` must not be recovered. One that `is_barred` exits at each start.
+pub(super) fn objection(name: &str, is_barred: bool, found: &Neighbourhood) -> Option<String> {
     if let Some(majority) = &found.old_majority {
+        let advice = match is_barred {
+            true => format!(
+                "{name} cannot take part again, and may have writes that they lack: `raftnoded extract` prints its keys. \
+                 Keep this directory, and start {name} to see how it can return"
+            ),
+            false => format!("Start {name} as usual, and it catches up"),
+        };
         return Some(format!(
             "nothing was changed, because the cluster needs no recovery: {majority} answer, and are a majority. \
-             Start {name} as usual, and it catches up. To give up their data anyway, stop them first"
+             {advice}. To give up their data anyway, stop them first"
         ));
     }
 
@@ -81,6 +88,12 @@ impl Comparison<'_> {
             text += &format!("{name} has the most of the survivors that run\n");
         }
 
+        // The last entries tell only how far each log has come on one way.
+        if !survivors.is_empty() {
+            text += "note: if a disk was rolled back, each may have writes that the others lack. `raftnoded extract` \
+                     prints the keys of a stopped member\n";
+        }
+
         for stranger in &self.found.strangers {
             text += &format!(
                 "warning: {stranger}; stop that cluster, so that clients do not find two clusters\n"
@@ -105,5 +118,23 @@ impl Comparison<'_> {
         let survivors = self.found.survivors.iter();
         let best = survivors.max_by_key(|survivor| survivor.last());
         best.filter(|best| best.last() > self.last)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_that_cannot_start_is_not_told_that_it_catches_up() {
+        let found = Neighbourhood {
+            old_majority: Some("n1, n2".to_owned()),
+            ..Neighbourhood::default()
+        };
+
+        for (is_barred, advice) in [(false, "it catches up"), (true, "Keep this directory")] {
+            let message = objection("n3", is_barred, &found).unwrap();
+            assert!(message.contains(advice), "{message}");
+        }
     }
 }
