@@ -3,6 +3,7 @@
 use std::{ffi::OsString, path::Path};
 
 use clap::Parser;
+use common::transport::Credentials;
 use tokio::{runtime::Builder, sync::watch};
 
 use super::{
@@ -15,6 +16,7 @@ use crate::{
     node::Node,
     process::failure::{Failure, SETTINGS},
     state_machine,
+    tls::{Keys, Origin},
 };
 
 pub use crate::process::{
@@ -28,6 +30,22 @@ pub use crate::process::{
 /// The message of `raftnoded ca new`.
 pub fn create_authority(file: &Path) -> Result<(), String> {
     super::maintenance::write_authority(file).map_err(|failure| failure.to_string())
+}
+
+/// Returns the credentials with which a node calls the members of a closed cluster. It creates the keys that its data
+/// directory lacks.
+///
+/// # Errors
+/// If a key is damaged.
+pub fn credentials(data_dir: &Path) -> Result<Credentials, String> {
+    let origin = match Keys::has_authority(data_dir) {
+        true => Origin::Stored,
+        false => Origin::New,
+    };
+
+    let keys = Keys::open(data_dir, origin, None, "", Vec::new());
+    let keys = keys.map_err(|failure| failure.to_string())?;
+    Ok(keys.credentials().clone())
 }
 
 /// Creates a cluster of one with the memory store.

@@ -23,6 +23,10 @@ const MET_WITHIN: Duration = Duration::from_secs(60);
 /// A member that is to stop does so within this time after that.
 const STOPS_WITHIN: Duration = Duration::from_secs(5);
 
+/// A member that has had a leader waits for its majority longer than the first time, and less long than the second.
+const SHORT_OUTAGE: Duration = Duration::from_secs(10);
+const LONG_OUTAGE: Duration = Duration::from_secs(35);
+
 impl History {
     /// Recovers a voter of a sound cluster of at least three.
     pub(super) async fn recover_a_survivor(&mut self) -> Checked {
@@ -130,6 +134,13 @@ impl History {
         tell(format_args!("STEP: {} return", names(old)));
         self.wake_all().await?;
 
+        // The majority may stumble just as the recovered member returns and claims to replace it.
+        if is_used && self.rng.random() {
+            self.pass(Duration::from_secs(1)).await?;
+            self.break_the_majority(old[0], survivor, SHORT_OUTAGE)
+                .await?;
+        }
+
         self.boot(survivor);
         match is_used {
             true => self.await_one_cluster(&[], &[survivor]).await?,
@@ -142,7 +153,26 @@ impl History {
                 .explain(PROMISE, "a recovery with its own writes stops")
                 .await);
         }
-        self.await_sound("the old majority serves").await
+        self.await_sound("the old majority serves").await?;
+
+        // A recovery that has seen the majority never claims to replace it again, not even after a restart.
+        if is_used && self.rng.random() {
+            if self.rng.random() {
+                self.crash(survivor);
+            }
+            self.break_the_majority(old[0], survivor, LONG_OUTAGE)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Takes a member of a bare old majority down for a time, beside the `survivor`. The others must wait for it.
+    async fn break_the_majority(&mut self, old: usize, survivor: usize, time: Duration) -> Checked {
+        self.crash(old);
+        self.boot(survivor);
+        self.pass(time).await?;
+
+        self.wake_all().await
     }
 
     /// Waits until one of the machines that `may_stop` has stopped, or one that `may_report` reports a second cluster.

@@ -18,12 +18,11 @@ use crate::{
     engine::{Batch, Engine, Memory},
     hub::Hub,
     raft::{
-        membership::joint,
         storage::{
             clock,
             machine::{Machine, SnapshotData, files::SnapshotFiles},
         },
-        types::{Entry, LogId, Payload, TypeConfig, Vote, log_id},
+        types::{Entry, LogId, Payload, TypeConfig, Vote, log_id, step::Step},
     },
     state_machine,
     wal::Options,
@@ -144,14 +143,8 @@ impl Leader {
 
     async fn add_learner(&self) {
         let next = self.last().index() + 1;
-        let version = *self
-            .raft
-            .metrics()
-            .borrow_watched()
-            .membership_config
-            .log_id();
         let change = ChangeMembers::AddNodes([(4, MemberInfo::default())].into());
-        let added = joint::change(&self.raft, version, change, true);
+        let added = self.raft.change_membership_if(Step(change), true, []);
         added.await.unwrap();
         self.await_applied(next).await;
     }

@@ -2,52 +2,17 @@
 //!
 //! Addresses are reused, and requests are delayed. Each of these is wrong in one detail only, and must have no effect.
 
-use std::time::Duration;
+mod outsiders;
+mod wire;
 
-use bytes::BytesMut;
-use common::{transport::write_postcard, types::SetMemberRequest};
+use common::{transport::Credentials, types::SetMemberRequest};
 use futures::future::join_all;
 use rand::seq::SliceRandom;
-use serde::Serialize;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::TcpStream,
-    time::timeout,
-};
 
 use super::{Promise, Storm, TICK};
-use crate::harness::{cluster::Access, simulation::tell, wire::frame};
-
-/// The start of each hello: "RNP1", and the version of the protocol.
-const PREFIX: (u32, u32) = (0x524e_5031, 10);
-
-// The numbers of the requests, channels and replies. They never change.
-const OPEN: u8 = 0;
-const IDENTIFY: u8 = 1;
-const ADMIT: u8 = 3;
-const UPDATE_ADDRESSES: u8 = 4;
-const DISMISS: u8 = 5;
-const LOG_LOST: u8 = 6;
-const LEVEL: u8 = 7;
-const CHECK: u8 = 8;
-const COMPARE: u8 = 9;
-const DIFFERS: u8 = 10;
-const CHOSEN: u8 = 13;
-const SUCCEEDS: u8 = 16;
-
-const APPEND_CHANNEL: u8 = 0;
-const CONTROL_CHANNEL: u8 = 1;
-const STANDBY_CHANNEL: u8 = 4;
-const STATE_CHANNEL: u8 = 5;
-const ENTRIES_CHANNEL: u8 = 6;
-
-/// `Refused`, `NotReady` and `Later`.
-const REFUSALS: [u8; 3] = [1, 4, 7];
-
-/// The encoding of `None`, and of an empty list.
-const NOTHING: u8 = 0;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
+use crate::harness::{cluster::Access, simulation::tell};
+use outsiders::{CLUSTER_KEY, MEMBER_KEY, alone};
+use wire::*;
 
 /// A cluster, an id in it, and the incarnation of a data directory.
 type Id = (u128, u64, u64);
@@ -61,31 +26,6 @@ fn near_misses((cluster, node, incarnation): Id) -> [Id; 3] {
     ]
 }
 
-fn encode(message: impl Serialize) -> Vec<u8> {
-    let mut bytes = BytesMut::new();
-    write_postcard(&message, &mut bytes).expect("it can be encoded");
-    bytes.into()
-}
-
-fn hello(request: impl Serialize) -> Vec<u8> {
-    encode((PREFIX, request))
-}
-
-/// Sends frames one by one, and returns the reply to the last.
-async fn call(address: &str, frames: &[Vec<u8>]) -> Option<Vec<u8>> {
-    let calling = async {
-        let mut socket = TcpStream::connect(address).await.ok()?;
-        let mut reply = Vec::new();
-        for bytes in frames {
-            socket.write_all(&frame(bytes)).await.ok()?;
-            reply = vec![0; socket.read_u32().await.ok()? as usize];
-            socket.read_exact(&mut reply).await.ok()?;
-        }
-        Some(reply)
-    };
-    timeout(TIMEOUT, calling).await.ok()?
-}
-
 /// A running member, as the others know it.
 struct Known {
     index: usize,
@@ -95,6 +35,8 @@ struct Known {
     term: u64,
     leader: u64,
     applied: u64,
+    /// Its credentials, in a secured cluster.
+    keys: Option<Credentials>,
 }
 
 impl Storm {
@@ -108,8 +50,11 @@ impl Storm {
         };
 
         tell(format_args!("stray requests reach n{}", target.index + 1));
-        self.require_refusals(target.index, refusable(target, other))
+        self.require_refusals(target.index, other.keys.as_ref(), refusable(target, other))
             .await;
+        if self.plan.access == Access::Closed {
+            self.pose_as(target, other, third).await;
+        }
         self.send_notices(target, other).await;
         self.claim_addresses(target, other, third).await;
         if let Some(leader) = known.iter().find(|it| it.id.1 == target.leader) {
@@ -127,9 +72,10 @@ impl Storm {
 
     /// Asks a member for its state, which it must withhold during a dispute.
     pub(super) async fn require_no_donation(&mut self, member: usize) {
-        if let Some(Known { id, .. }) = self.identify(member).await {
+        if let Some(Known { id, keys, .. }) = self.identify(member).await {
             let request = hello((OPEN, id, id.1, (STATE_CHANNEL, 0_u64)));
-            self.require_refusals(member, vec![vec![request]]).await;
+            self.require_refusals(member, keys.as_ref(), alone(&[request]))
+                .await;
         }
     }
 
@@ -137,17 +83,18 @@ impl Storm {
     pub(super) async fn require_no_entries_for_strangers(&mut self, member: usize) {
         let (from, hole): (Id, [u64; 4]) = ((7, 1, 1), [1; 4]);
         let request = hello((OPEN, from, member as u64 + 1, (ENTRIES_CHANNEL, hole)));
-        self.require_refusals(member, vec![vec![request]]).await;
+        self.require_refusals(member, None, alone(&[request])).await;
     }
 
-    /// Describes a member of an open cluster. A secured one tells nothing to a caller without a key.
+    /// Describes a running member.
     async fn identify(&self, index: usize) -> Option<Known> {
         let status = self.cluster.status(index).await?;
-        if self.plan.access == Access::Closed {
-            return None;
-        }
+        let keys = match self.plan.access {
+            Access::Closed => Some(self.copy_keys(index, &[MEMBER_KEY, CLUSTER_KEY])?),
+            Access::Open => None,
+        };
 
-        let reply = call(&status.peer_address, &[hello(IDENTIFY)]).await?;
+        let reply = call(keys.as_ref(), &status.peer_address, &[hello(IDENTIFY)]).await?;
         let ((_, _name, incarnation), _) =
             postcard::take_from_bytes::<(u8, String, u64)>(&reply).ok()?;
         let cluster = u128::from_str_radix(&status.cluster_id, 16).ok()?;
@@ -159,13 +106,19 @@ impl Storm {
             term: status.term,
             leader: status.leader.unwrap_or_default(),
             applied: status.applied,
+            keys,
         })
     }
 
     /// Makes calls to a member. None may be accepted.
-    async fn require_refusals(&mut self, member: usize, calls: Vec<Vec<Vec<u8>>>) {
+    async fn require_refusals(
+        &mut self,
+        member: usize,
+        keys: Option<&Credentials>,
+        calls: Vec<Call>,
+    ) {
         let address = self.cluster.members()[member].peer().to_owned();
-        let replies = join_all(calls.iter().map(|frames| call(&address, frames))).await;
+        let replies = join_all(calls.iter().map(|frames| call(keys, &address, frames))).await;
 
         for (frames, reply) in calls.iter().zip(replies) {
             if let Some(reply) = reply.filter(|it| !REFUSALS.contains(&it[0])) {
@@ -200,7 +153,7 @@ impl Storm {
         }
 
         for notice in notices {
-            call(&target.peer, &[notice]).await;
+            call(other.keys.as_ref(), &target.peer, &[notice]).await;
         }
     }
 
@@ -212,7 +165,7 @@ impl Storm {
         };
         let before = moves(self);
         let update = hello((UPDATE_ADDRESSES, other.id, &other.client, &third.peer));
-        self.require_refusals(target.index, vec![vec![update]])
+        self.require_refusals(target.index, other.keys.as_ref(), alone(&[update]))
             .await;
         let mut is_believed = moves(self) > before;
 
@@ -236,10 +189,9 @@ impl Storm {
 }
 
 /// Returns calls that `target` must refuse. Some seem to come from `other`.
-fn refusable(target: &Known, other: &Known) -> Vec<Vec<Vec<u8>>> {
+fn refusable(target: &Known, other: &Known) -> Vec<Call> {
     let (cluster, node, incarnation) = target.id;
     let [foreign, _, emptied] = near_misses(other.id);
-    let disputes = 2_u8;
 
     let mut requests = vec![
         hello((OPEN, foreign, node, CONTROL_CHANNEL)),
@@ -253,7 +205,7 @@ fn refusable(target: &Known, other: &Known) -> Vec<Vec<Vec<u8>>> {
         hello((SUCCEEDS, foreign, 0_u64, NOTHING, 1_u64, NOTHING)),
     ];
     for id in near_misses(target.id) {
-        requests.push(hello((COMPARE, id, disputes)));
+        requests.push(hello((COMPARE, id, DISPUTES)));
         requests.push(hello((ADMIT, id, [NOTHING; 3])));
     }
     for id in near_misses(other.id) {
@@ -262,8 +214,9 @@ fn refusable(target: &Known, other: &Known) -> Vec<Vec<Vec<u8>>> {
 
     // Only the first hello of a connection may put it on standby.
     let standby = hello((OPEN, other.id, node, STANDBY_CHANNEL));
-    let single = requests.into_iter().map(|request| vec![request]);
-    single.chain([vec![standby.clone(), standby]]).collect()
+    let mut calls = alone(&requests);
+    calls.push(vec![standby.clone(), standby]);
+    calls
 }
 
 /// Sends an entry that does not follow the previous one, as only a faulty leader would. The member must survive that.
@@ -277,5 +230,5 @@ async fn skip_an_index(target: &Known, leader: &Known) {
     append.extend(0_u32.to_le_bytes());
 
     let open = hello((OPEN, leader.id, target.id.1, APPEND_CHANNEL));
-    call(&target.peer, &[open, append]).await;
+    call(leader.keys.as_ref(), &target.peer, &[open, append]).await;
 }
