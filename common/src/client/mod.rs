@@ -233,6 +233,15 @@ impl Client {
         }
     }
 
+    /// Creates a client for a member of a `cluster`. It rejects all other clusters, also the first one that it
+    /// meets. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub fn of_cluster(config: ClientConfig, cluster: u128) -> Self {
+        let client = Self::new(config);
+        client.router.keep_to(&format!("{cluster:032x}"));
+        client
+    }
+
     /// Returns a client on the same connection whose write has this tag.
     #[must_use]
     pub fn with_tag(&self, tag: Option<Tag>) -> Self {

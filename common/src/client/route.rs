@@ -211,7 +211,8 @@ impl Router {
                 let state = self.state();
                 (state.compared, state.cluster.is_some())
             };
-            if cluster && !compared {
+            // A member that forwards has only one endpoint.
+            if cluster && !compared && !self.config.relay {
                 let compared = self.compare_endpoints(began.elapsed()).await;
                 let mut state = self.state();
                 state.compared = compared.is_ok();
@@ -228,6 +229,12 @@ impl Router {
             *last = found.clone().err().map(|error| (Instant::now(), error));
             found
         })
+    }
+
+    /// Chooses the cluster before the first member can.
+    pub(super) fn keep_to(&self, cluster: &str) {
+        let first = "this member".to_owned();
+        self.state().cluster = Some((first, cluster.to_owned(), Lineage::of(cluster)));
     }
 
     /// Rejects members of another cluster than the first member's. A member whose data directory was

@@ -109,10 +109,11 @@ impl Census {
     /// Asks a member for its current status.
     pub(super) async fn status_of(&self, member: &Member, timeout: Duration) -> Option<Report> {
         let ask = async |observer: &mut Observer| observer.status(timeout).await;
-        // A new node may have taken its address.
-        self.ask(member, ask)
-            .await
-            .filter(|report| report.status.id == member.id)
+        let report = self.ask(member, ask).await?;
+
+        // A new node may have taken its address, even with the same id in its own cluster.
+        let cluster = format!("{:032x}", self.lifecycle.joined()?.cluster_id);
+        (report.status.id == member.id && report.status.cluster_id == cluster).then_some(report)
     }
 
     async fn ask_status(&self, member: &Member, timeout: Duration) {

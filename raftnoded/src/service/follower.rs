@@ -99,7 +99,9 @@ async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> 
     let (leader, witness) = (consensus.leader()?, consensus.own_term()?);
     let sent = Instant::now();
     let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
-    let client = forwarder.client(&leader.address, sent + timeout).ok()?;
+    let client = forwarder
+        .client(witness.cluster, &leader.address, sent + timeout)
+        .ok()?;
     tokio::select! {
         biased;
         reply = client.read_index(witness) => reply.ok().inspect(|_| consensus.note_answer(leader.id, sent)),

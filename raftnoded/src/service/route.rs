@@ -35,7 +35,14 @@ impl Forwarder {
         }
     }
 
-    pub(super) fn client(&self, address: &str, deadline: Instant) -> Result<Client, Error> {
+    /// Returns a client for the leader of a `cluster`. It sends nothing to a node of another cluster, which may have taken
+    /// the address of a leader that has just died.
+    pub(super) fn client(
+        &self,
+        cluster: u128,
+        address: &str,
+        deadline: Instant,
+    ) -> Result<Client, Error> {
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = left.saturating_sub(MARGIN);
         if timeout.is_zero() {
@@ -49,7 +56,7 @@ impl Forwarder {
                 config.relay = true;
                 config.connect_timeout = Timeouts::CALL;
                 config.credentials = self.credentials.clone();
-                let client = Client::new(config);
+                let client = Client::of_cluster(config, cluster);
                 *current = Some((address.to_owned(), client.clone()));
                 client
             }
@@ -126,16 +133,26 @@ impl Service {
     {
         let is_read = matches!(work, Work::Read(_));
         Box::pin(async move {
-            let client = self.forwarder.client(&leader.address, call.deadline)?;
+            let replica = self.replica()?;
+            let (consensus, cluster) = (&replica.consensus, replica.cluster_id);
+            let client = self
+                .forwarder
+                .client(cluster, &leader.address, call.deadline)?;
             let client = match call.sender {
                 Identity::Cluster => client,
                 Identity::Token(token) => client.on_behalf_of(token),
             };
-            let consensus = &self.replica()?.consensus;
             let left = call.deadline.saturating_duration_since(Instant::now());
             tokio::select! {
                 biased;
-                reply = there(client.with_tag(call.tag)) => reply,
+                reply = there(client.with_tag(call.tag)) => match reply {
+                    // Nothing was sent, so the next leader may run it.
+                    Err(Error::OtherCluster { address, .. }) => {
+                        let reason = format!("the node at {address} belongs to another cluster");
+                        Err(Error::NoLeader { reason })
+                    }
+                    reply => reply,
+                },
                 // The former leader may hang. Only its reply can tell what became of a write.
                 () = consensus.leader_changed(Some(leader.id), left), if is_read => {
                     let reason = format!("{} no longer leads", leader.name);
@@ -175,7 +192,7 @@ mod tests {
     #[test]
     fn without_time_for_a_reply_nothing_is_forwarded() {
         let forwarder = Forwarder::default();
-        let client = |left: Duration| forwarder.client("127.0.0.1:1", Instant::now() + left);
+        let client = |left: Duration| forwarder.client(7, "127.0.0.1:1", Instant::now() + left);
         for left in [Duration::ZERO, MARGIN / 2] {
             let refused = client(left).err();
             assert!(

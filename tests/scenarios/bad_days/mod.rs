@@ -30,6 +30,7 @@ mod slow_cluster;
 mod slow_links;
 mod space;
 mod storm;
+mod strangers;
 mod subcommands;
 mod undos;
 mod unfit;

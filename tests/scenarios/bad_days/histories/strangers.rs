@@ -28,7 +28,12 @@ impl History {
             return Ok(false);
         }
         self.wake_all().await?;
-        let absent = *self.voters.iter().choose(&mut self.rng).expect("a voter");
+
+        // The others forward requests to a leader until they miss it.
+        let absent = match self.leader().await {
+            Some((leader, _)) if self.rng.random() => leader,
+            _ => *self.voters.iter().choose(&mut self.rng).expect("a voter"),
+        };
         self.crash(absent);
 
         let stranger = self.cluster.add_open(&self.plan.settings());

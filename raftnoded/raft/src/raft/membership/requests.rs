@@ -427,8 +427,15 @@ impl Requests {
             let mut config = ClientConfig::new([&address]);
             config.credentials = self.consensus.keys().map(|keys| keys.credentials().clone());
             let client = Client::new(config);
+            let cluster = format!("{:032x}", self.consensus.id().cluster);
             match client.status_of(&address, Timeouts::CALL).await {
-                Ok(status) if status.id == id && status.name == *name => {}
+                Ok(status) if status.cluster_id != cluster => {
+                    return unavailable(
+                        &address,
+                        "no member of this cluster answers there".to_owned(),
+                    );
+                }
+                Ok(status) if status.id == id => {}
                 Ok(status) => {
                     let reason = format!("{} answers there, not {name}", status.name);
                     return unavailable(&address, reason);
