@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use common::types::{ProblemCode, Role, TransferLeaderRequest};
 use simulator::Crash;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::{members, operator, put, remove, set, wait_for_members};
 use crate::harness::{
@@ -255,6 +255,48 @@ fn a_member_follows_the_leader_whose_id_it_had_given_to_another_node() {
             (cluster.status(first).await?.leader == Some(4)).then_some(())
         })
         .await;
+    });
+}
+
+#[test]
+fn a_member_that_is_elected_during_its_demotion_hands_over() {
+    simulation::run(async || {
+        let mut cluster = Access::Open.start(3, &[]).await;
+        cluster.settled().await;
+        let leader = cluster.leader().await;
+        let [demoted, other] = [1, 2].map(|step| (leader + step) % 3);
+        let cut = |cluster: &Cluster, is_cut| {
+            let members = cluster.members();
+            change_link(&members[leader], &members[other], |it| it.is_cut = is_cut);
+            change_link(&members[other], &members[leader], |it| it.is_cut = is_cut);
+        };
+
+        // The two voters that stay cannot reach each other. So the change hangs, and only the third can win.
+        let client = cluster.client().await;
+        cut(&cluster, true);
+        let mut demotion = set(demoted as u64 + 1);
+        (demotion.voter, demotion.force) = (Some(false), true);
+        let _ = timeout(Duration::from_millis(200), client.set_member(demotion)).await;
+        cluster.member(leader).kill();
+        cluster.member(leader).start();
+
+        let leads = |cluster: &Cluster| {
+            !cluster.members()[demoted]
+                .events("completing an earlier membership change")
+                .is_empty()
+        };
+        wait_for("it completes its demotion", async || {
+            leads(&cluster).then_some(())
+        })
+        .await;
+        cut(&cluster, false);
+
+        wait_for("a voter leads", async || {
+            let status = cluster.status(demoted).await?;
+            status.leader.filter(|id| *id != status.id)
+        })
+        .await;
+        put(&client, "default", "after").await;
     });
 }
 

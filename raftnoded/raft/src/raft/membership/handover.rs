@@ -42,6 +42,7 @@ impl Handover {
         }
         let situation = situation::current(&self.consensus, &self.replication);
         let voters = situation.voters();
+        let others = || &voters - &BTreeSet::from([situation.me]);
         if let Some(id) = to {
             let info = situation.member(id)?;
             if id == self.consensus.node_id() {
@@ -61,7 +62,7 @@ impl Handover {
             {
                 return unavailable(&info.peer_address, format!("{} does not answer", info.name));
             }
-        } else if self.replication.count_replying(|| voters.clone(), 2).await < 2 {
+        } else if self.replication.count_replying(others, 1).await == 0 {
             return Err(invalid("no other voter is reachable"));
         }
         let until = Instant::now() + timeout;

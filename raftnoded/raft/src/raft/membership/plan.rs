@@ -44,7 +44,7 @@ pub(super) enum MembershipStep {
     Promote { ids: BTreeSet<u64> },
     /// Removes a member, and makes its replacement a voter.
     Replace { of: u64, by: u64 },
-    /// Hands leadership over, because the next step removes the leader.
+    /// Hands leadership over, because the next step removes the leader, or it has no vote.
     HandOver,
 }
 
@@ -85,6 +85,12 @@ impl ClusterView {
             let stay = !leaving.is_empty() && leaving.iter().all(is_learner);
             return Some(MembershipStep::Finish { stay });
         }
+
+        // A member may win an election in the middle of its own demotion, and complete that. openraft lets it lead on.
+        if self.members.contains_key(&self.me) && !self.voters().contains(&self.me) {
+            return Some(MembershipStep::HandOver);
+        }
+
         self.next_replacement().or_else(|| self.next_promotion())
     }
 
@@ -332,6 +338,16 @@ mod tests {
             assert_eq!(situation.leaving(), [4].into());
             assert_eq!(situation.next(), Some(MembershipStep::Finish { stay }));
         }
+    }
+
+    #[test]
+    fn a_leader_that_has_completed_its_own_demotion_hands_over() {
+        let mut situation = three(TargetRole::Learner);
+        situation.configs.insert(0, [1, 2, 3, 4].into());
+        situation.me = 4;
+
+        let finish = MembershipStep::Finish { stay: true };
+        assert_eq!(steps(situation), [finish, MembershipStep::HandOver]);
     }
 
     #[test]
