@@ -3,9 +3,10 @@
 use std::fs;
 
 use common::{
-    protocol::{Command, Outcome},
+    Error,
+    protocol::{Command, HistoryQuery, Outcome, PreviewDelete},
     transport::{Hello, HelloReply, LATEST_PROTOCOL, Service},
-    types::{FeatureLevel, Put},
+    types::{Consistency, Delete, FeatureLevel, Put},
 };
 use serde_json::Value;
 
@@ -109,6 +110,26 @@ async fn a_new_cluster_has_the_latest_level_before_its_first_write() {
     assert_eq!(details.expect("status").level, LATEST);
     wait_for_level(&cluster, LATEST).await;
     wait_for_step(&cluster.raftctl(0), "none").await;
+}
+
+#[tokio::test]
+async fn no_preview_predicts_what_the_level_cannot_do() {
+    let cluster = found_at_level(1, false, &[]).await;
+    let client = cluster.client().await;
+    client
+        .write(Put::new("default", "a", "1"))
+        .await
+        .expect("put");
+
+    let delete = Delete::new("default", vec!["a".into()]);
+    let preview = HistoryQuery::PreviewDelete(PreviewDelete::Keys(delete));
+    let reply = client
+        .run_history(&preview, Consistency::Linearizable)
+        .await;
+    assert!(
+        matches!(reply, Err(Error::UpgradeRequired { .. })),
+        "{reply:?}"
+    );
 }
 
 #[tokio::test]

@@ -14,7 +14,7 @@ use crate::harness::{
         Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, client_of, copy_directory, wait_at_most,
         wait_for,
     },
-    faults::disks::state::damage_state,
+    faults::disks::{log::damage_entry, state::damage_state},
     simulation::machine,
 };
 
@@ -354,6 +354,24 @@ async fn a_repair_keeps_a_log_that_the_others_contradict() {
 }
 
 simulated!(a_repair_keeps_a_log_that_the_others_contradict);
+
+async fn a_repair_keeps_a_damaged_log_that_is_ahead_of_the_leader() {
+    let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
+    cluster.settled().await;
+    write_after_an_image(&mut cluster).await;
+    cluster.settled().await;
+    cluster.member(2).kill();
+    damage_entry(cluster.members()[2].data(), WRONG);
+
+    // The others have no entry at the lost indexes. Only their leader knows that they do not just lag.
+    roll_back(&mut cluster).await;
+    let member = cluster.member(2);
+    member.start();
+    assert_eq!(member.exited().await.code(), Some(3));
+    assert!(member.stderr().contains("contradicts that of this member"));
+}
+
+simulated!(a_repair_keeps_a_damaged_log_that_is_ahead_of_the_leader);
 
 async fn a_repair_copies_no_state_that_is_in_dispute_or_not_yet_compared() {
     // Without a leader, a member withholds its state only for as long as a failover may take.

@@ -242,6 +242,8 @@ impl Day {
                 .sum()
         };
 
+        // The leader logs only the first failure in a row, so it must have recovered from an earlier outage.
+        sleep(UPLOAD_EVERY / 2).await;
         let before = failures();
         self.storage.fail();
         wait_for("an upload fails", async || {

@@ -69,7 +69,9 @@ pub(super) fn measure(launcher: &Launcher, seeds: impl Iterator<Item = u64> + Se
         eprintln!("\nthe seeds find {found} of {drawn} removals within {FOUND_WITHIN:?}");
     }
 
-    let unneeded = try_other_tests(launcher, missed.into_iter().cloned().collect());
+    let missed = Vec::from_iter(missed.into_iter().cloned());
+    checks.retain(|check| !check.has_test && survey.firings(check) == 0);
+    let unneeded = try_other_tests(launcher, missed, checks);
     assert!(survey.findings.failed.is_empty(), "a seed has failed");
     assert!(unneeded == 0, "all tests miss {unneeded} removals");
 }
@@ -126,16 +128,24 @@ fn report_reach(survey: &Survey, checks: &[Check]) {
 }
 
 /// Lets all other tests try removals. Prints those that they miss, and returns their number.
-fn try_other_tests(launcher: &Launcher, mut checks: Vec<Check>) -> usize {
+///
+/// It also prints the checks that are `unfired` by the seeds, and by these tests too.
+fn try_other_tests(launcher: &Launcher, mut checks: Vec<Check>, mut unfired: Vec<Check>) -> usize {
     if checks.is_empty() {
         return 0;
     }
 
     let mut survey = Survey::run(launcher, Kind::Tests, Case::all_tests().into_iter());
     survey.runs.sort_by_key(|run| run.took);
-    for check in &mut checks {
+    for check in checks.iter_mut().chain(&mut unfired) {
         check.usual = check.usual.or_else(|| survey.usual(check));
     }
+
+    unfired.retain(|check| survey.firings(check) == 0);
+    for check in &unfired {
+        eprintln!("no test fires {} {check}", check.removal());
+    }
+    eprintln!("{} checks fire in no seed and no test\n", unfired.len());
 
     let missed = removal::missed(launcher, &survey, checks.iter().collect(), Duration::MAX);
     for check in &missed {

@@ -58,7 +58,7 @@ impl Notifier {
         for (id, info) in &situation.members {
             let last = asked.get(id);
             let is_due = last.is_none_or(|at| at.elapsed() >= ADMIT_EVERY);
-            if situation.alive.contains(id) || !is_due || !self.is_committed(*id, info) {
+            if situation.alive.contains(id) || !is_due {
                 continue;
             }
             asked.insert(*id, Instant::now());

@@ -55,6 +55,7 @@ impl Storm {
         if self.plan.access == Access::Closed {
             self.pose_as(target, other, third).await;
         }
+        self.call_from_standby(target, other).await;
         self.send_notices(target, other).await;
         self.claim_addresses(target, other, third).await;
         if let Some(leader) = known.iter().find(|it| it.id.1 == target.leader) {
@@ -125,6 +126,20 @@ impl Storm {
                 let what = format!("the stray request {frames:?} gets {reply:?}");
                 self.violated(Promise::NoHarm, Some(member), what);
             }
+        }
+    }
+
+    /// Uses a connection on standby as releases before 0.5 do. This is the one call that must get its answer.
+    async fn call_from_standby(&mut self, target: &Known, other: &Known) {
+        let frames = [
+            hello((OPEN, other.id, target.id.1, STANDBY_CHANNEL)),
+            hello(IDENTIFY),
+        ];
+        let reply = call(other.keys.as_ref(), &target.peer, &frames).await;
+
+        if reply.is_none() && self.plan.has_fair_weather() {
+            let what = "a connection on standby gets no answer".to_owned();
+            self.violated(Promise::NoHarm, Some(target.index), what);
         }
     }
 

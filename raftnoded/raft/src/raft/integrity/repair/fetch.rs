@@ -203,12 +203,7 @@ impl Fetch<'_> {
     fn needed_index(&self, donor: &Candidate<'_>) -> u64 {
         match self.log {
             OwnLog::Sound(log) => log.purged().map_or(0, |it| it.index),
-            OwnLog::Damaged(log) => {
-                let after_holes = log.holes().last().map_or(0, |hole| hole.anchor.index);
-                // An idle cluster never reaches the index of a lost entry that was not committed.
-                let enough = donor.committed.filter(|it| log.is_whole_after(*it));
-                enough.map_or(after_holes, |it| it.index.min(after_holes))
-            }
+            OwnLog::Damaged(log) => log.needed_index(donor.committed),
         }
     }
 

@@ -202,6 +202,15 @@ impl DamagedLog {
         state.base <= Some(applied) && state.outline.holes(Some(applied)).is_empty()
     }
 
+    /// Returns the index that a state must have reached to cover all holes. Its member has `committed` that entry.
+    pub(crate) fn needed_index(&self, committed: Option<Position>) -> u64 {
+        let after_holes = self.holes().last().map_or(0, |hole| hole.anchor.index);
+
+        // An idle cluster never reaches the index of a lost entry that was not committed.
+        let enough = committed.filter(|entry| self.is_whole_after(*entry));
+        enough.map_or(after_holes, |entry| entry.index.min(after_holes))
+    }
+
     /// Lets the log begin after a state from another member.
     pub fn begin_after(&self, applied: Position) {
         self.state.lock().base = Some(applied);

@@ -114,6 +114,18 @@ impl Sample {
     }
 }
 
+#[tokio::test]
+async fn a_state_must_cover_only_the_lost_entries_that_can_be_committed() {
+    let sample = Sample::new().await;
+    sample.damage_entry("<5:28>");
+    let log = sample.read(None);
+    assert_eq!(log.needed_index(None), 28);
+
+    // The first member only lags. The second has a later leader, which has replaced the lost entry.
+    assert_eq!(log.needed_index(Some(at(5, 26))), 28);
+    assert_eq!(log.needed_index(Some(at(7, 27))), 27);
+}
+
 /// Returns the vote and the entries of the rewritten log.
 async fn rewritten(damaged: DamagedLog) -> (Option<Vote>, Vec<Entry>) {
     let directory = TempDir::new().unwrap();
