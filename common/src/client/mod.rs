@@ -233,12 +233,12 @@ impl Client {
         }
     }
 
-    /// Creates a client for a member of a `cluster`. It rejects all other clusters, also the first one that it
-    /// meets. Only `raftnoded` may use it.
+    /// Creates a client for the member `own` of a `cluster`. It rejects all other clusters, even the first one that it meets,
+    /// and each leader that lacks that member. Only `raftnoded` may use it.
     #[doc(hidden)]
-    pub fn of_cluster(config: ClientConfig, cluster: u128) -> Self {
+    pub fn of_member(config: ClientConfig, cluster: u128, own: Option<Member>) -> Self {
         let client = Self::new(config);
-        client.router.keep_to(&format!("{cluster:032x}"));
+        client.router.keep_to(&format!("{cluster:032x}"), own);
         client
     }
 

@@ -14,7 +14,7 @@ use super::{ClientConfig, link::Link};
 use crate::{
     error::Error,
     protocol::{EmbeddedMember, Lineage},
-    transport::context_until,
+    transport::{Welcome, context_until},
     types::{Leader, Member, Revision},
 };
 
@@ -51,6 +51,8 @@ pub(super) struct State {
     /// The first member's address and cluster. Members of other clusters are rejected, until
     /// [`Router::follow_restore`] chooses one.
     cluster: Option<(String, String, Lineage)>,
+    /// The member that forwards through this client.
+    own: Option<Member>,
     /// Whether [`Router::compare_endpoints`] has succeeded.
     compared: bool,
     /// Whether any member has ever replied. If so, unreachable members are probably restarting.
@@ -232,14 +234,44 @@ impl Router {
     }
 
     /// Chooses the cluster before the first member can.
-    pub(super) fn keep_to(&self, cluster: &str) {
-        let first = "this member".to_owned();
-        self.state().cluster = Some((first, cluster.to_owned(), Lineage::of(cluster)));
+    pub(super) fn keep_to(&self, cluster: &str, own: Option<Member>) {
+        let (first, mut state) = ("this member".to_owned(), self.state());
+        state.cluster = Some((first, cluster.to_owned(), Lineage::of(cluster)));
+        state.own = own;
+    }
+
+    /// Returns the member that this client works for.
+    fn own_member(&self) -> Option<Member> {
+        let Some(local) = &self.local else {
+            return self.state().own.clone();
+        };
+        let Welcome {
+            node_id, members, ..
+        } = local.welcome();
+        members.into_iter().find(|member| member.id == node_id)
+    }
+
+    /// Rejects a node that must get no request, by its greeting.
+    pub(super) fn check_greeting(&self, link: &Link, welcome: &Welcome) -> Result<(), Error> {
+        self.check_cluster(link.address(), &welcome.cluster_id)?;
+
+        // An old image of the leader's machine has the id of the cluster, and leads if it was the only voter then. But it
+        // lacks the members that have joined since.
+        let Some(own) = link.leads().then(|| self.own_member()).flatten() else {
+            return Ok(());
+        };
+        let is_own = |member: &Member| member.id == own.id && member.name == own.name;
+        match welcome.members.iter().any(is_own) {
+            true => Ok(()),
+            false => Err(Error::Unreachable {
+                reason: format!("it leads without {}", own.name),
+            }),
+        }
     }
 
     /// Rejects members of another cluster than the first member's. A member whose data directory was
     /// deleted may have formed a new cluster.
-    pub(super) fn check_cluster(&self, address: &str, cluster: &str) -> Result<(), Error> {
+    fn check_cluster(&self, address: &str, cluster: &str) -> Result<(), Error> {
         // It is empty while the cluster is being formed.
         if cluster.is_empty() {
             return Ok(());

@@ -315,7 +315,7 @@ impl Router {
             Some(member) if member.address() == address => Link::local(member, hello),
             _ => Link::open(address, self.config.credentials.as_ref(), hello, timeout).await?,
         };
-        self.check_cluster(address, &welcome.cluster_id)?;
+        self.check_greeting(&link, &welcome)?;
         Ok((link, welcome))
     }
 
@@ -335,7 +335,7 @@ impl Router {
                 .greet(await_leader, STAGGER + self.allowance() + wait)
                 .await
         {
-            self.check_cluster(address, &welcome.cluster_id)?;
+            self.check_greeting(&link, &welcome)?;
             return Ok((link, welcome));
         }
         let (link, welcome) = self.dial(address, true).await?;

@@ -100,7 +100,7 @@ async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> 
     let sent = Instant::now();
     let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
     let client = forwarder
-        .client(witness.cluster, &leader.address, sent + timeout)
+        .client(consensus, witness.cluster, &leader.address, sent + timeout)
         .ok()?;
     tokio::select! {
         biased;

@@ -14,13 +14,15 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 
 use super::{Call, Identity, Replica, Service, observe::activity::Work};
-use crate::{raft::Timeouts, tls::Keys};
+use crate::{
+    raft::{Consensus, Timeouts},
+    tls::Keys,
+};
 
 /// A forwarded request has this much less time, so that its caller still gets an error.
 const MARGIN: Duration = Duration::from_millis(20);
 
 /// The address of the leader, and a client for it.
-#[derive(Default)]
 pub(super) struct Forwarder {
     credentials: Option<Credentials>,
     current: Mutex<Option<(String, Client)>>,
@@ -35,19 +37,16 @@ impl Forwarder {
         }
     }
 
-    /// Returns a client for the leader of a `cluster`. It sends nothing to a node of another cluster, which may have taken
-    /// the address of a leader that has just died.
+    /// Returns a client for the leader of a `cluster`. Another node may have taken the address of a leader that has just
+    /// died, so the client checks each greeting.
     pub(super) fn client(
         &self,
+        consensus: &Consensus,
         cluster: u128,
         address: &str,
         deadline: Instant,
     ) -> Result<Client, Error> {
-        let left = deadline.saturating_duration_since(Instant::now());
-        let timeout = left.saturating_sub(MARGIN);
-        if timeout.is_zero() {
-            return Err(Error::DeadlineExceeded { timeout: left });
-        }
+        let timeout = time_to_forward(deadline)?;
         let mut current = self.current.lock();
         let client = match &*current {
             Some((known, client)) if known == address => client.clone(),
@@ -56,12 +55,24 @@ impl Forwarder {
                 config.relay = true;
                 config.connect_timeout = Timeouts::CALL;
                 config.credentials = self.credentials.clone();
-                let client = Client::of_cluster(config, cluster);
+
+                let mut members = consensus.members().into_iter();
+                let own = members.find(|member| member.id == consensus.node_id());
+                let client = Client::of_member(config, cluster, own);
                 *current = Some((address.to_owned(), client.clone()));
                 client
             }
         };
         Ok(client.with_timeout(timeout))
+    }
+}
+
+/// Returns the timeout of a forwarded request, unless there is no time for its reply.
+fn time_to_forward(deadline: Instant) -> Result<Duration, Error> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    match left.saturating_sub(MARGIN) {
+        Duration::ZERO => Err(Error::DeadlineExceeded { timeout: left }),
+        timeout => Ok(timeout),
     }
 }
 
@@ -135,9 +146,9 @@ impl Service {
         Box::pin(async move {
             let replica = self.replica()?;
             let (consensus, cluster) = (&replica.consensus, replica.cluster_id);
-            let client = self
-                .forwarder
-                .client(cluster, &leader.address, call.deadline)?;
+            let client =
+                self.forwarder
+                    .client(consensus, cluster, &leader.address, call.deadline)?;
             let client = match call.sender {
                 Identity::Cluster => client,
                 Identity::Token(token) => client.on_behalf_of(token),
@@ -191,15 +202,14 @@ mod tests {
 
     #[test]
     fn without_time_for_a_reply_nothing_is_forwarded() {
-        let forwarder = Forwarder::default();
-        let client = |left: Duration| forwarder.client(7, "127.0.0.1:1", Instant::now() + left);
+        let timeout = |left: Duration| time_to_forward(Instant::now() + left);
         for left in [Duration::ZERO, MARGIN / 2] {
-            let refused = client(left).err();
+            let refused = timeout(left).err();
             assert!(
                 matches!(refused, Some(Error::DeadlineExceeded { .. })),
                 "{refused:?}"
             );
         }
-        assert!(client(Duration::from_secs(60)).is_ok());
+        assert!(timeout(Duration::from_secs(60)).is_ok());
     }
 }
