@@ -3,6 +3,7 @@
 use std::{fs, time::Duration};
 
 use common::types::{ProblemCode, Role, TransferLeaderRequest};
+use daemon::program::simulated;
 use simulator::Crash;
 use tokio::time::{sleep, timeout};
 
@@ -379,6 +380,59 @@ fn a_caller_without_proof_raises_an_alarm_and_stops_nobody() {
             .await_problem(0, ProblemCode::UnknownMember, true)
             .await;
         assert!(!cluster.member(0).has_exited());
+    });
+}
+
+#[test]
+fn a_recovery_with_a_second_member_does_not_give_way() {
+    simulation::run(async || {
+        let mut cluster = Access::Open.start(3, &[]).await;
+        cluster.settled().await;
+        cluster.kill_all();
+        let recovered = simulated::recover(cluster.members()[0].data()).await;
+        recovered.expect("recovery");
+        cluster.member(0).start();
+        let new = join(&mut cluster, 0);
+        wait_for_members(&cluster, &["n1", "n4"], &[]).await;
+
+        // The old majority meets first. Each of its members alone would stop.
+        cluster.kill_all();
+        for index in [1, 2] {
+            cluster.member(index).start();
+        }
+        cluster.leader().await;
+        for index in [0, new] {
+            cluster.member(index).start();
+        }
+
+        sleep(Duration::from_secs(60)).await;
+        cluster
+            .await_problem(0, ProblemCode::SecondCluster, true)
+            .await;
+        assert!(!cluster.member(0).has_exited());
+    });
+}
+
+#[test]
+fn founders_with_swapped_addresses_form_no_cluster() {
+    simulation::run(async || {
+        let mut cluster = Cluster::prepare(3, &[]);
+        let peers = Vec::from_iter(cluster.members().iter().map(|it| it.peer().to_owned()));
+
+        // The list is right for n1, and gives each of the others the address of the third.
+        cluster.member(1).set_peer(&peers[2]);
+        cluster.member(2).set_peer(&peers[1]);
+        for index in [1, 2] {
+            cluster
+                .member(index)
+                .set(&["--peer-advertise", &peers[index]]);
+        }
+        cluster.start_all();
+
+        sleep(Duration::from_secs(15)).await;
+        let first = &cluster.members()[0];
+        assert!(first.events("founder found").is_empty());
+        assert!(first.stderr().contains("belongs to n3"));
     });
 }
 
