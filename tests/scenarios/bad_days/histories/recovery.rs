@@ -110,7 +110,7 @@ impl History {
             self.voters.clear();
         }
 
-        // If neither has a write of its own, one of them can stop without a loss.
+        // If neither has a new write, one of them can stop without a loss.
         let may_report: &[usize] = if is_used { &[first, second] } else { &[] };
         self.recover(second).await?;
         self.await_one_cluster(&[first, second], may_report).await?;

@@ -86,7 +86,7 @@ impl ClusterView {
             return Some(MembershipStep::Finish { stay });
         }
 
-        // A member may win an election in the middle of its own demotion, and complete that. openraft lets it lead on.
+        // A member may win an election during its demotion, and complete the change. openraft then keeps it as the leader.
         if self.members.contains_key(&self.me) && !self.voters().contains(&self.me) {
             return Some(MembershipStep::HandOver);
         }

@@ -111,7 +111,7 @@ impl Storm {
         })
     }
 
-    /// Makes calls to a member. None may be accepted.
+    /// Sends requests to a member, which must refuse them all.
     async fn require_refusals(
         &mut self,
         member: usize,

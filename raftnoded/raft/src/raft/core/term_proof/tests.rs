@@ -155,8 +155,8 @@ impl Leader {
         TermProof::new(1, log, progress, || true, new_client)
     }
 
-    /// Returns the result of a proof whose voters answer with a `term`, after something has happened `meanwhile`.
-    async fn confirms(&self, meanwhile: impl Future<Output = ()>, term: u64) -> bool {
+    /// Returns the result of a proof whose voters answer with a `term`, once `race` has run.
+    async fn confirms(&self, race: impl Future<Output = ()>, term: u64) -> bool {
         let (answer, answered) = watch::channel(None);
         let mut proof = self.proof(answered);
         let mut confirming = pin!(proof.confirm(&self.raft));
@@ -164,7 +164,7 @@ impl Leader {
             return result;
         }
 
-        meanwhile.await;
+        race.await;
         answer.send_replace(Some(term));
         confirming.await
     }

@@ -67,10 +67,10 @@ fn append(log: &mut LogStore, term: u64, indexes: impl Iterator<Item = u64>) {
     block_on(log.append(Vec::from_iter(entries), IOFlushed::noop())).unwrap();
 }
 
-/// Returns a log with the entries 0 to 5 of term 1. Its first read of the files lets `meanwhile` run.
+/// Returns a log with the entries 0 to 5 of term 1. Its first read of the files lets `race` run.
 pub(crate) fn interrupted_log(
     directory: &Path,
-    meanwhile: impl FnOnce(&mut LogStore) -> io::Result<()> + Send + 'static,
+    race: impl FnOnce(&mut LogStore) -> io::Result<()> + Send + 'static,
 ) -> LogStore {
     let interruption = Interruption::default();
     let opened = LogStore::recover(
@@ -86,16 +86,16 @@ pub(crate) fn interrupted_log(
     append(&mut log, 1, 0..6);
 
     let mut same = log.clone();
-    *interruption.lock() = Some(Box::new(move || meanwhile(&mut same)));
+    *interruption.lock() = Some(Box::new(move || race(&mut same)));
     log
 }
 
 /// Returns the terms and indexes that a read of the entries 2 to 4 finds, and whether the log then counts as damaged.
 fn read_while(
-    meanwhile: impl FnOnce(&mut LogStore) -> io::Result<()> + Send + 'static,
+    race: impl FnOnce(&mut LogStore) -> io::Result<()> + Send + 'static,
 ) -> (Option<Vec<(u64, u64)>>, bool) {
     let directory = TempDir::new().unwrap();
-    let log = interrupted_log(directory.path(), meanwhile);
+    let log = interrupted_log(directory.path(), race);
 
     let id = |entry: Entry| {
         (
