@@ -28,6 +28,11 @@ spec:
     - name: restore
       image: registry.example/raftnode:0.6.0
       command: ["sleep", "infinity"]
+      # The credentials for a schedule of backups, if you have one.
+      envFrom:
+        - secretRef:
+            name: raftnode-backup
+            optional: true
       # With the limit of a member, the restore refuses a backup that would not fit.
       resources:
         limits:

@@ -108,6 +108,11 @@ spec:
                   name: raftnode-invitation
                   key: token
                   optional: true
+          # The credentials for a schedule of backups, if you have one.
+          envFrom:
+            - secretRef:
+                name: raftnode-backup
+                optional: true
           args:
             - --name=$(POD)
             # The founders. The list stays as it is if you add replicas.

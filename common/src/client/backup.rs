@@ -13,7 +13,10 @@ use super::{Client, Route, link};
 use crate::{
     compat::if_supported,
     error::Error,
-    protocol::{ChangeKeptLog, ControlClient, Feature, KeptLogChange, ListKeptLogs},
+    protocol::{
+        ChangeKeptLog, CheckStorage, ControlClient, Feature, KeptLogChange, ListKeptLogs, ShipLog,
+        Shipped, StorageCheck,
+    },
     transport::{Credentials, context_until},
     types::{
         BackupFile, CloseBackupRequest, Consistency, KeptLog, OpenBackupReply, OpenBackupRequest,
@@ -272,6 +275,34 @@ impl Client {
         reply(listed.await, timeout)
     }
 
+    /// Asks a member what the storage of a schedule lacks. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn check_storage_from(
+        &self,
+        route: impl Into<Route>,
+        request: CheckStorage,
+        timeout: Duration,
+    ) -> Result<StorageCheck, Error> {
+        let context = context_until(Instant::now() + timeout);
+        let control = self.control_with(Feature::Inventories, route, timeout.min(CONNECT));
+        let control = control.await?;
+        reply(control.check_storage(context, request).await, timeout)
+    }
+
+    /// Makes a member list or continue the stored log of a schedule. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn ship_log_from(
+        &self,
+        route: impl Into<Route>,
+        request: ShipLog,
+        timeout: Duration,
+    ) -> Result<Shipped, Error> {
+        let context = context_until(Instant::now() + timeout);
+        let control = self.control_with(Feature::ShippingMembers, route, timeout.min(CONNECT));
+        let control = control.await?;
+        reply(control.ship_log(context, request).await, timeout)
+    }
+
     /// Makes a member read and verify a backup in external storage.
     ///
     /// # Errors
@@ -296,6 +327,21 @@ impl Client {
         let route = route.into();
         let connecting = link::control(&route, self.credentials(), timeout.min(CONNECT));
         Ok((connecting.await?.client, context_until(deadline)))
+    }
+
+    /// Connects to the control service of a member, whose release must have a feature.
+    async fn control_with(
+        &self,
+        feature: Feature,
+        route: impl Into<Route>,
+        timeout: Duration,
+    ) -> Result<ControlClient, Error> {
+        let control = link::control(&route.into(), self.credentials(), timeout).await?;
+        if !feature.in_protocol(control.protocol) {
+            let reason = "the member runs an earlier release".to_owned();
+            return Err(Error::UpgradeRequired { reason });
+        }
+        Ok(control.client)
     }
 }
 

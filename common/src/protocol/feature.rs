@@ -147,6 +147,10 @@ features! {
         ConflictHints,
         /// A leader sends how the term before its entries began, which tells histories with equal terms apart.
         TermOrigins,
+        /// The cluster remembers what each schedule has put into its storage.
+        Inventories,
+        /// Another member uploads the log if the leader cannot.
+        ShippingMembers,
     }
 }
 

@@ -57,6 +57,11 @@ impl Lineage {
         Self::of(&format!("{id:x}")).restored_at
     }
 
+    /// Returns whether two clusters descend from the same original, or one from the other.
+    pub fn are_relatives(one: u128, other: u128) -> bool {
+        one & FAMILY == other & FAMILY
+    }
+
     /// Whether this cluster is a relative of `other`, and was restored later.
     pub fn succeeds(self, other: Self) -> bool {
         self.family == other.family && self.restored_at > other.restored_at

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Command, Compare, Comparison, HistoryQuery, HistoryReply, ListTopics, Outcome, Query,
-    QueryReply,
+    CheckStorage, Command, Compare, Comparison, HistoryQuery, HistoryReply, ListTopics, Outcome,
+    Query, QueryReply, ShipLog, Shipped, StorageCheck,
 };
 use crate::{
     error::Error,
@@ -87,6 +87,10 @@ pub trait Control {
     async fn compare(request: Compare) -> Result<Comparison, Error>;
     /// Returns what the backups and the log in the storage of a schedule can restore, newest first.
     async fn list_periods(schedule: String) -> Result<Vec<RestorablePeriod>, Error>;
+    /// Returns what the storage of a schedule lacks.
+    async fn check_storage(request: CheckStorage) -> Result<StorageCheck, Error>;
+    /// Lists or continues the stored log of a schedule, for the leader.
+    async fn ship_log(request: ShipLog) -> Result<Shipped, Error>;
 }
 
 /// Implements what all methods of a service share: each returns a `Result`.
@@ -126,5 +130,5 @@ methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIn
 methods!(
     ControlRequest -> ControlResponse: Status, AddMember, SetMember, RemoveMember, TransferLeader,
     OpenBackup, ReadBackup, CloseBackup, TestStorage, ListBackups, VerifyBackup, TriggerSnapshot,
-    Activity, SetLogLevel, Details, Clients, Topics, Compare, ListPeriods
+    Activity, SetLogLevel, Details, Clients, Topics, Compare, ListPeriods, CheckStorage, ShipLog
 );

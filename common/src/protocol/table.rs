@@ -25,7 +25,7 @@ use super::{
     HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, Mutation, NoteReads, OnCollection,
     PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
-    Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory,
+    Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
     TypedPut, Undo, etcd,
     generate::{
@@ -83,6 +83,7 @@ requests! {
         SetEvictionPolicy(SetEvictionPolicy) -> Done,                     LruCaches, NeedsTag;
         NoteReads(Box<NoteReads>)          -> Done,                       LruCaches, NeedsTag;
         ChangeKeptLog(Box<ChangeKeptLog>)  -> Schedule(Box<Schedule>),    KeptLogs, NeedsTag;
+        SetInventory(Box<SetInventory>)    -> Done,                       Inventories, NeedsTag;
     }
 }
 

@@ -9,17 +9,18 @@ use common::{
     Client, Error, Rejection,
     client::Route,
     json::time::{date_in_seconds, parse_duration},
+    protocol::{CheckStorage, StorageCheck},
     transport::MAX_TIMEOUT,
     types::{
-        BackupFile, ChangeSchedule, Consistency, KeptLog, ListSchedules, Retention, Schedule,
-        ScheduleChange, ScheduleInfo, ScheduleSettings, Timing, VerifyBackupRequest,
+        BackupFile, ChangeSchedule, Consistency, KeptLog, ListSchedules, ProblemCode, Retention,
+        Schedule, ScheduleChange, ScheduleInfo, ScheduleSettings, Timing, VerifyBackupRequest,
     },
 };
 
 use super::{Invocation, idempotent::IfExists};
 use crate::{
     cluster::{
-        Survey, label,
+        Health, Survey, label,
         schedule::{STORAGE_TIMEOUT, log_of, message, period_of, retention, state, timing},
     },
     output::{
@@ -82,7 +83,8 @@ pub(crate) enum Command {
     Ls(NameArg),
     /// Read a backup from the storage and check it
     ///
-    /// With a kept log, it also checks the log up to the next backup.
+    /// Without FILE, it checks the newest backup, and that no other one has vanished. With a kept log, it also reads
+    /// all bases and all log of that time. With FILE, it reads that backup and the log up to the next one.
     ///
     /// Plain output: FILE, DATE, REVISION, BYTES, MEMBER, RECORDS, CHECKSUM.
     Verify {
@@ -92,6 +94,12 @@ pub(crate) enum Command {
         /// Backup, as `raftctl backup ls` shows it [default: the newest]
         file: Option<String>,
     },
+    /// Give up the backups and log that the storage has lost
+    ///
+    /// `raftctl health` then no longer reports them. The command deletes nothing, and later losses are reported again.
+    ///
+    /// Plain output: LOST, one line for each backup and each part of the log.
+    AcceptLoss(NameArg),
 }
 
 /// A schedule.
@@ -191,6 +199,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         Command::Schedule(command) => schedule(command, invocation).await,
         Command::Run(NameArg { name }) => make(name, invocation).await,
         Command::Ls(NameArg { name }) => list(name, invocation).await,
+        Command::AcceptLoss(NameArg { name }) => accept_loss(name, invocation).await,
         Command::Verify { name, file: wanted } => {
             let verified = ask(invocation, async |client, route| {
                 let request = VerifyBackupRequest {
@@ -209,16 +218,66 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     }
 }
 
+/// Asks a member what the storage of a schedule lacks.
+async fn check_storage(
+    client: &Client,
+    route: Route,
+    name: &str,
+    accept_loss: bool,
+) -> Result<StorageCheck, Error> {
+    let request = CheckStorage {
+        schedule: name.to_owned(),
+        accept_loss,
+    };
+    client
+        .check_storage_from(route, request, STORAGE_TIMEOUT)
+        .await
+}
+
+/// Makes the cluster forget what the storage of a schedule has lost, and prints that.
+async fn accept_loss(name: &str, invocation: &Invocation) -> Result<(), Failure> {
+    let output = &invocation.output;
+    let accept = async |client: &Client, route| check_storage(client, route, name, true).await;
+
+    // `raftctl health` shows the storage as the leader sees it.
+    let members = members_for_storage(invocation, true).await?;
+    let check = ask_in_turn(invocation, members, accept).await?;
+
+    output.table(
+        check
+            .losses
+            .iter()
+            .map(|lost| Record::new().field("lost", lost)),
+    )?;
+    if let Some(last) = check.missing_last {
+        output.shortfall(&format!(
+            "the last backup is gone, too: {last}; `raftctl backup run {name}` makes a new one"
+        ));
+    } else if check.losses.is_empty() && output.format() == Format::Table {
+        output.note(&format!("the storage of {name} lacks nothing"));
+    }
+    Ok(())
+}
+
 /// Lists the backups of a schedule, and how far its log reaches.
 async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    let (files, periods) = ask(invocation, async |client, route| {
+    let (files, periods, check) = ask(invocation, async |client, route| {
         let files = client.list_backups_from(route.clone(), name, STORAGE_TIMEOUT);
-        let periods = client.list_periods_from(route, name, STORAGE_TIMEOUT);
-        let (files, periods) = tokio::join!(files, periods);
-        Ok((files?, periods))
+        let periods = client.list_periods_from(route.clone(), name, STORAGE_TIMEOUT);
+        let check = check_storage(client, route, name, false);
+        let (files, periods, check) = tokio::join!(files, periods, check);
+        Ok((files?, periods, check))
     })
     .await?;
+
+    // A member of an earlier release cannot check that.
+    let check = check.unwrap_or_default();
+    let last = check.missing_last.map(|file| format!("the backup {file}"));
+    for lost in last.iter().chain(&check.losses) {
+        output.shortfall(&format!("the storage lacks {lost}"));
+    }
+
     let periods = periods.unwrap_or_else(|error| {
         output.shortfall(&format!("the log was not listed: {error}"));
         Vec::new()
@@ -265,9 +324,47 @@ async fn ask<T>(
     invocation: &Invocation,
     question: impl AsyncFn(&Client, Route) -> Result<T, Error>,
 ) -> Result<T, Failure> {
+    let members = members_for_storage(invocation, false).await?;
+    ask_in_turn(invocation, members, question).await
+}
+
+/// Returns the members in the order in which they are asked about a storage. Those that cannot use one come last.
+async fn members_for_storage(
+    invocation: &Invocation,
+    prefers_leader: bool,
+) -> Result<Vec<(String, Route)>, Failure> {
+    let cluster = invocation.survey().await?;
+    let mut members = Vec::from_iter(cluster.membership());
+
+    members.sort_by_cached_key(|seen| {
+        let mut problems = seen.problems().into_iter();
+        let lacks_storage =
+            problems.any(|problem| problem.code == ProblemCode::BackupStorageUnusable);
+        (
+            seen.answer.is_err(),
+            lacks_storage,
+            seen.health != Health::Ok,
+            seen.leads() != prefers_leader,
+        )
+    });
+
+    let routes = members.iter().map(|seen| {
+        (
+            label(&seen.member).to_owned(),
+            cluster.route_to(&seen.member),
+        )
+    });
+    Ok(routes.collect())
+}
+
+async fn ask_in_turn<T>(
+    invocation: &Invocation,
+    members: Vec<(String, Route)>,
+    question: impl AsyncFn(&Client, Route) -> Result<T, Error>,
+) -> Result<T, Failure> {
     let output = &invocation.output;
     let client = invocation.client();
-    let mut members = invocation.routes(&[]).await?.into_iter().peekable();
+    let mut members = members.into_iter().peekable();
     while let Some((name, route)) = members.next() {
         match question(&client, route).await {
             Err(error @ (Error::Unreachable { .. } | Error::ShuttingDown))

@@ -9,18 +9,21 @@
 //!
 //! The revision orders the backups of a cluster. The date does not, because a clock may have been wrong.
 //!
-//! The members that make the backups are in [`service`](crate::service).
+//! The [`catalog`] says what a storage holds, and the [`inventory`] what it should hold. [`retention`] says what is
+//! deleted. All three are pure functions of the names. The members that make the backups are in [`service`](crate::service).
 
 mod calendar;
+mod catalog;
+pub(crate) mod inventory;
 pub(crate) mod log;
-mod retention;
+pub(crate) mod retention;
 mod storage;
 
 use chrono::{DateTime, NaiveDateTime, Utc};
 use common::types::BackupFile;
 
 pub(crate) use calendar::{check_timing, describe, due, now};
-pub(crate) use retention::{expired, first_needed_base};
+pub(crate) use catalog::{Archive, Catalog, Cluster, Mark, is_within};
 pub(crate) use storage::{Folders, Storage, StorageError};
 
 const EXTENSION: &str = ".snap";
@@ -94,7 +97,7 @@ fn stem(name: &str) -> Option<&str> {
 }
 
 /// Parses a name from [`file_name`]. Returns `None` for all other files.
-fn parse_file_name(name: &str, bytes: u64) -> Option<BackupFile> {
+pub(crate) fn parse_file_name(name: &str, bytes: u64) -> Option<BackupFile> {
     let (stem, kind) = Kind::split(stem(name)?);
     let mut parts = stem.splitn(3, '-');
     let file = BackupFile {
@@ -128,6 +131,11 @@ fn is_name(name: &str) -> bool {
 /// Returns whether the name of a folder is the id of a cluster.
 pub(crate) fn is_cluster(name: &str) -> bool {
     name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+/// Returns the id of the cluster that the name of a folder stands for.
+pub(crate) fn cluster_id(name: &str) -> Option<u128> {
+    is_cluster(name).then(|| u128::from_str_radix(name, 16).ok())?
 }
 
 /// Returns a date. One that is too late for the calendar becomes the last possible one.

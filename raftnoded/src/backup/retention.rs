@@ -5,23 +5,59 @@ use std::{collections::HashSet, time::Duration};
 use chrono::{DateTime, Datelike, Utc};
 use common::types::{BackupFile, Retention};
 
-use super::{is_base, is_manual, utc};
+use super::{Mark, is_base, is_manual, utc};
 
 /// Returns the number of the day, week or month of a date.
 type Period<'a> = &'a dyn Fn(DateTime<Utc>) -> i32;
 
-/// Returns the backups that no rule keeps. `files` is sorted, newest first.
+/// What a schedule keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Policy {
+    pub(crate) keep: Retention,
+    /// How far back a restore must reach, if the schedule keeps the log.
+    pub(crate) keep_log: Option<Duration>,
+    /// The index at which that log has last begun.
+    pub(crate) log_since: u64,
+}
+
+impl Policy {
+    /// Returns whether the schedule ever deletes anything.
+    pub(crate) fn deletes(self) -> bool {
+        self.keep != Retention::default() || self.keep_log.is_some()
+    }
+}
+
+/// Returns the backups that neither a rule nor the log needs. `files` is sorted, newest first.
 ///
-/// `verified` is the revision of the backup that was just verified, which is always kept. Files with later
-/// revisions may be damaged or foreign, so they stay and do not count.
+/// `until` has the revision of the last verified backup, which is always kept, and the date at which the time of the
+/// log ends. Files with later revisions may be damaged or foreign, so they stay and do not count.
+pub(crate) fn expired(policy: Policy, files: &[BackupFile], until: Mark) -> Vec<BackupFile> {
+    let mut expired = expired_by_rules(policy.keep, files.to_vec(), until.revision);
+    if let Some(first_needed) = first_needed_base(policy, files, until) {
+        expired.retain(|file| !is_base(&file.name) || file.revision < first_needed);
+    }
+    expired
+}
+
+/// Returns the revision before which the log is deleted, if any is. See [`expired`] for the arguments.
+pub(crate) fn start_of_log(policy: Policy, files: &[BackupFile], until: Mark) -> Option<u64> {
+    if policy.keep_log.is_some() {
+        return first_needed_base(policy, files, until);
+    }
+
+    // The schedule may have kept the log before. That log goes with its bases.
+    let expired = expired(policy, files, until);
+    let is_kept_base = |file: &&BackupFile| is_base(&file.name) && !expired.contains(file);
+    let oldest_kept = files.iter().rfind(is_kept_base);
+    let loses_a_base = expired.iter().any(|file| is_base(&file.name));
+    loses_a_base.then(|| oldest_kept.map_or(until.revision, |base| base.revision))
+}
+
+/// Applies the `--keep` options.
 ///
 /// Manual and scheduled backups count separately. People make manual ones around an accident, often several in an
 /// hour. So as many of the latest stay as all rules together name.
-pub(crate) fn expired(
-    keep: Retention,
-    mut files: Vec<BackupFile>,
-    verified: u64,
-) -> Vec<BackupFile> {
+fn expired_by_rules(keep: Retention, mut files: Vec<BackupFile>, verified: u64) -> Vec<BackupFile> {
     if keep == Retention::default() {
         return Vec::new();
     }
@@ -34,18 +70,13 @@ pub(crate) fn expired(
     expired
 }
 
-/// Returns the revision of the base from which a restore reaches back for `keep`: the newest one before that time, or
-/// else the oldest. It must stay, with all later bases and log. `files` is sorted, newest first.
-///
-/// The time counts from the backup that was just verified. Files with later revisions do not count.
-pub(crate) fn first_needed_base(
-    keep: Duration,
-    files: &[BackupFile],
-    verified: &BackupFile,
-) -> Option<u64> {
-    let keep = u64::try_from(keep.as_millis()).unwrap_or(u64::MAX);
-    let start = verified.date.saturating_sub(keep);
-    let counts = |file: &&BackupFile| is_base(&file.name) && file.revision <= verified.revision;
+/// Returns the revision of the base from which a restore reaches back for the time of the log: the newest one before that
+/// time, or else the oldest. It must stay, with all later bases and log. See [`expired`] for the arguments.
+pub(crate) fn first_needed_base(policy: Policy, files: &[BackupFile], until: Mark) -> Option<u64> {
+    let keep = u64::try_from(policy.keep_log?.as_millis()).unwrap_or(u64::MAX);
+    let start = until.date.saturating_sub(keep);
+
+    let counts = |file: &&BackupFile| is_base(&file.name) && file.revision <= until.revision;
     let mut bases = files.iter().filter(counts);
     let before = bases.clone().find(|base| base.date <= start);
     Some(before.or_else(|| bases.next_back())?.revision)
@@ -101,7 +132,7 @@ mod tests {
             bytes: 0,
         });
         let files: Vec<BackupFile> = files.collect();
-        let expired = expired(keep, files.clone(), files[0].revision);
+        let expired = expired_by_rules(keep, files.clone(), files[0].revision);
         let kept = files.into_iter().filter(|file| !expired.contains(file));
         kept.map(|file| file.name).collect()
     }
@@ -132,7 +163,7 @@ mod tests {
             member: String::new(),
             bytes: 0,
         });
-        let expired = expired(keep, files.collect(), verified);
+        let expired = expired_by_rules(keep, files.collect(), verified);
         expired.iter().map(|file| file.revision).collect()
     }
 
@@ -163,7 +194,7 @@ mod tests {
                 weekly,
                 monthly: 0,
             };
-            let expired = expired(keep, files.clone().collect(), 9);
+            let expired = expired_by_rules(keep, files.clone().collect(), 9);
             Vec::from_iter(expired.iter().map(|file| file.revision))
         };
         assert_eq!(expired_by(1, 0, 0), [6, 4, 2, 7, 5, 3, 1]);
@@ -188,12 +219,20 @@ mod tests {
         let files = files.map(|(revision, kind)| {
             parse_file_name(&file_name(revision * 1000, revision, "n1", kind, false), 0).unwrap()
         });
-        let needed = |keep| first_needed_base(Duration::from_secs(keep), &files, &files[1]);
+        let policy = |seconds| Policy {
+            keep: Retention::default(),
+            keep_log: Some(Duration::from_secs(seconds)),
+            log_since: 0,
+        };
+        let needed = |keep| first_needed_base(policy(keep), &files, Mark::of(&files[1]));
         assert_eq!(
             [1, 10, 11, 35, u64::MAX].map(needed),
             [40, 40, 20, 20, 20].map(Some)
         );
-        assert_eq!(first_needed_base(Duration::ZERO, &files, &files[5]), None);
+        assert_eq!(
+            first_needed_base(policy(0), &files, Mark::of(&files[5])),
+            None
+        );
     }
 
     #[test]

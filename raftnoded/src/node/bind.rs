@@ -136,6 +136,7 @@ async fn open_directory(config: &Config) -> Result<Arc<DataDirectory>, Failure> 
             let Some(directory) = DataDirectory::try_open(&path)? else {
                 return Ok(None);
             };
+            directory.discard_draft();
             compat::convert_in_place(&directory, segment_bytes).map(|()| Some(directory))
         });
         let opened = opening.await;

@@ -5,7 +5,7 @@
 
 use std::{
     fmt::Write as _,
-    io::{self, BufWriter, IsTerminal, Write},
+    io::{self, BufWriter, IsTerminal},
     net::ToSocketAddrs,
     path::Path,
 };
@@ -15,16 +15,16 @@ use tokio::runtime::Builder;
 
 use super::{
     offline::{
-        Bump, Found, Recovery, Source, Wanted, extract, init, init_beyond, remember,
-        require_target, restore, resume_recovery, salvage, salvage_backup,
+        Bump, Draft, Outcome, Recovery, Source, Wanted, Workplace, extract, init, init_beyond,
+        remember, restore, resume_recovery, salvage, salvage_backup, salvage_schedule,
     },
-    print,
+    print, print_error,
     source::SourceArguments,
     survivors::{self, Comparison, place},
 };
 use crate::{
     config::{Config, Options, host_name, invalid, remembered},
-    data_dir::identity::OwnAddresses,
+    data_dir::{identity::OwnAddresses, open::check_store},
     process::{
         failure::{Failure, REJECTED, SETTINGS},
         shell,
@@ -54,14 +54,17 @@ ones, and watchers must read again. Leases keep their remaining time, which star
 Backup schedules are paused; `raftctl backup schedule resume NAME` continues one. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
-A backup that exceeds --max-memory needs --store rocksdb. One from a pipe needs disk space for a second copy. \
---latest and --before replay a kept log, for which a large state needs room in $TMPDIR.
+It names the cluster and the moment that it restores, and any later writes in the storage. A base is only the \
+start of a kept log: --latest and --before replay the rest.
+
+A backup that exceeds --max-memory needs --store rocksdb. A pipe or the replay of a large state needs room for a \
+second copy beside the data. If the command is interrupted, no member starts in that directory until you repeat it.
 
 A URL takes credentials from the environment, as for `raftctl backup schedule`.";
 
 const EXTRACT_DETAILS: &str = "\
-Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR, and \
-the replay of a log needs it for all namespaces.
+Use it to bring back one namespace into a running cluster. A large namespace needs room in $TMPDIR or \
+else in --data-dir, and the replay of a log needs it for all namespaces.
 
 Keys that had expired at the time of the backup are omitted. The others have the TTL that was left then, which \
 starts again at the import. So a key that has expired since the backup comes back.
@@ -72,7 +75,7 @@ so it blocks again until that ends.
 
 FILE may also be the data directory of a stopped member, even a damaged one. It is not changed. If anything in it \
 is unreadable, the command prints the rest, names what is lost, and exits with 3. --salvage does the same for a \
-backup, and may need room for all of it in $TMPDIR.";
+backup, or with --latest or --before for a base and its log. It may need room for all namespaces.";
 
 const RECOVER_DETAILS: &str = "\
 Only for a cluster that has lost most of its members for good. If a majority can return, start it instead. \
@@ -96,7 +99,7 @@ pub(super) struct ExtractArguments {
     /// Print its settings, too; `raftctl import` creates the namespace with them
     #[arg(long)]
     settings: bool,
-    /// Skip the damaged parts of a backup, instead of refusing it
+    /// Skip the damaged parts of a backup or its log, instead of refusing it
     #[arg(long)]
     salvage: bool,
 }
@@ -107,7 +110,7 @@ pub(super) struct RestoreArguments {
     #[command(flatten)]
     source: SourceArguments,
 
-    /// List the backups and periods below the URL
+    /// List the backups, periods and clusters below the URL
     #[arg(long, group = "choice")]
     pub(super) list: bool,
 
@@ -218,13 +221,14 @@ fn given_authority(config: &Config) -> Result<Option<AuthorityFile>, Failure> {
 
 /// Stores the given settings in the data directory of a new cluster.
 fn store_settings(
+    data_dir: &Path,
     given: &Options,
     config: &Config,
     authority: Option<&AuthorityFile>,
 ) -> Result<(), Failure> {
     let lasting = remembered::lasting(given);
     let addresses = has_address(given).then(|| config.addresses());
-    remember(&config.data_dir, addresses, &lasting, authority)
+    remember(data_dir, addresses, &lasting, authority)
 }
 
 /// Adds the addresses and settings that a start of the survivor would have used. A start with flags uses no stored
@@ -285,7 +289,7 @@ pub(super) fn run_init(
         None => init(&config.data_dir, name, config.store)?,
         bump => init_beyond(&config.data_dir, name, config.store, Bump::now(bump))?,
     };
-    store_settings(given, config, authority.as_ref())?;
+    store_settings(&config.data_dir, given, config, authority.as_ref())?;
     print(&format!(
         "created the cluster {cluster_id:032x} with one member, {}, in {}\n",
         identity.name,
@@ -304,14 +308,23 @@ pub(super) fn run_init(
     Ok(())
 }
 
-pub(super) fn run_extract(arguments: &ExtractArguments) -> Result<(), Failure> {
+pub(super) fn run_extract(arguments: &ExtractArguments, given: &Options) -> Result<(), Failure> {
     let source = &arguments.source;
+    let path = Path::new(&source.place);
+
+    // The volume of a container may be the only place that it can write. A damaged directory must not change.
+    let volume = given
+        .data_dir
+        .clone()
+        .filter(|it| it.canonicalize().ok() != path.canonicalize().ok());
+    let workplace = Workplace([std::env::temp_dir()].into_iter().chain(volume).collect());
     let wanted = Wanted {
         namespace: &arguments.namespace,
         has_settings: arguments.settings,
+        workplace: &workplace,
     };
     let mut output = BufWriter::new(io::stdout().lock());
-    let path = Path::new(&source.place);
+
     // A data directory may also hold backups.
     let is_data_dir = ["identity.toml", "wal"]
         .iter()
@@ -319,23 +332,30 @@ pub(super) fn run_extract(arguments: &ExtractArguments) -> Result<(), Failure> {
     if source.choice().is_none() && is_data_dir {
         return salvage(path, wanted, &mut output);
     }
-    let found = source.find(&|_| Ok(()))?;
-    let _ = io::stderr().write_all(describe_replay(&found).as_bytes());
-    if arguments.salvage {
-        return salvage_backup(&found.source, wanted, &mut output);
+
+    let found = match source.find(Some(wanted.namespace), &workplace)? {
+        Outcome::Broken(broken) if arguments.salvage => {
+            return salvage_schedule(broken, wanted, &mut output);
+        }
+        outcome => outcome.found()?,
+    };
+    if source.choice().is_some() {
+        print_error(&found.describe());
     }
-    extract(&found.source, wanted, &mut output)
+    print_error(&found.omitted);
+
+    // A replay has verified all that it has read.
+    match arguments.salvage && !matches!(found.source, Source::Replayed { .. }) {
+        true => salvage_backup(&found.source, wanted, &mut output),
+        false => extract(&found.source, wanted, &mut output),
+    }
 }
 
-/// Returns a line with the end of the replay, if there was one.
-fn describe_replay(found: &Found) -> String {
-    let line = found.reached.map(|it| format!("the replay reached {it}\n"));
-    line.unwrap_or_default()
-}
-
-/// Prints the backups and the periods below a URL.
+/// Prints the backups and the periods below a URL. Scripts read those lines, so the clusters go to stderr.
 pub(super) fn list(arguments: &RestoreArguments) -> Result<(), Failure> {
-    print(&arguments.source.list()?);
+    let (lines, clusters) = arguments.source.list()?;
+    print(&lines);
+    print_error(&clusters);
     Ok(())
 }
 
@@ -346,24 +366,36 @@ pub(super) fn run_restore(
 ) -> Result<(), Failure> {
     let name = config.name.as_ref().unwrap_or(&config.default_name);
     let (store, authority) = (config.store.unwrap_or_default(), given_authority(config)?);
-    let check = |base: &Source| require_target(base, &config.data_dir, store);
-    let found = arguments.source.find(&check)?;
-    print(&describe_replay(&found));
+    check_store(store)?;
+    let draft = Draft::begin(&config.data_dir, arguments.source.local_path())?;
+
+    // Find the state.
+    let workplace = Workplace(vec![draft.workplace(), std::env::temp_dir()]);
+    let mut found = arguments.source.find(None, &workplace)?.found()?;
+    found.source = found.source.buffered(&draft.workplace())?;
+    let description = found.describe();
+
+    // Create the cluster.
     let bump = Bump::now(arguments.bump_revision);
     let restored = restore(
         &found.source,
-        &config.data_dir,
+        &draft,
         name,
         store,
         config.max_memory.0,
         bump,
     )?;
+    drop(found.source);
     // A closed cluster stays closed.
     let mut given = Options {
         insecure: given.insecure.filter(|_| !restored.closed),
         ..given.clone()
     };
-    store_settings(&given, config, authority.as_ref())?;
+    store_settings(&draft.new_files(), &given, config, authority.as_ref())?;
+    draft.commit()?;
+
+    // Say what was restored, and what comes next.
+    print(&description);
     print(&bump.warning(restored.saved));
     if restored.may_fall {
         print(
@@ -416,6 +448,7 @@ pub(super) fn run_restore(
              raftctl {local} user add root admin\n"
         ));
     }
+    print_error(&found.omitted);
     Ok(())
 }
 
@@ -499,7 +532,7 @@ pub(super) fn run_recover(
     let given = &of_survivor(given, config, recovery.identity.addresses.clone());
     let (cluster_id, beyond, kept) = recovery.create_cluster(bump)?;
     // The survivor keeps its CA.
-    store_settings(given, config, None)?;
+    store_settings(&config.data_dir, given, config, None)?;
     print(&format!(
         "recovered: new cluster {cluster_id:032x} in {}, its revisions are beyond {beyond}\n\
          the old directory is kept as {}\n\

@@ -186,7 +186,7 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
             return clap_mangen::generate_to(help::describe(Arguments::command(), true), directory)
                 .map_err(|error| Failure::new(1, format!("{}: {error}", directory.display())));
         }
-        Some(Command::Extract(extract)) => return maintenance::run_extract(extract),
+        Some(Command::Extract(extract)) => return maintenance::run_extract(extract, &given),
         Some(Command::Restore(restore)) if restore.list => return maintenance::list(restore),
         _ => {}
     }
@@ -225,6 +225,11 @@ fn check_environment(failpoints: Option<&str>) -> Result<(), Failure> {
 /// Prints to stdout. A closed pipe is not an error.
 fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+/// The same for stderr.
+fn print_error(text: &str) {
+    let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
 fn start_log(config: &Config, stderr: NonBlocking) -> Result<LogFormat, Failure> {

@@ -8,7 +8,7 @@ use tokio::{runtime::Builder, sync::watch};
 
 use super::{
     Arguments,
-    offline::{self, Bump, Recovery, Source},
+    offline::{self, Bump, Draft, Recovery, Source, Workplace},
     source::SourceArguments,
 };
 use crate::{
@@ -63,8 +63,11 @@ pub fn init(data_dir: &Path, name: &str) -> Result<(), String> {
 /// The message of `raftnoded restore`.
 pub fn restore(backup: &Path, data_dir: &Path, name: &str) -> Result<(), String> {
     let (source, bump) = (Source::from(backup), Bump::now(None));
-    let restored = offline::restore(&source, data_dir, name, Store::Memory, u64::MAX, bump);
-    restored.map(drop).map_err(|failure| failure.to_string())
+    let restored = Draft::begin(data_dir, Some(backup)).and_then(|draft| {
+        offline::restore(&source, &draft, name, Store::Memory, u64::MAX, bump)?;
+        draft.commit()
+    });
+    restored.map_err(|failure| failure.to_string())
 }
 
 /// Turns the data directory of a survivor into a new cluster, as if no other member could be asked.
@@ -103,7 +106,13 @@ pub fn find(arguments: &[&str]) -> Result<State, String> {
     let find = || -> Result<State, Failure> {
         let line = Line::try_parse_from(arguments);
         let line = line.map_err(|error| Failure::new(SETTINGS, error))?;
-        let state = line.source.find(&|_| Ok(()))?.source.whole_state()?;
+        let workplace = Workplace(vec![std::env::temp_dir()]);
+        let state = line
+            .source
+            .find(None, &workplace)?
+            .found()?
+            .source
+            .whole_state()?;
         Ok(State {
             revision: state_machine::revision(&*state)?,
             hash: state_machine::hash(&*state)?,

@@ -2,7 +2,7 @@
 
 use std::{
     fmt::Write as _,
-    io::{self, Write},
+    path::Path,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -13,17 +13,17 @@ use common::{
     types::Moment,
 };
 
-use super::offline::{Choice, Folder, Found, Limit, Search, Source};
+use super::offline::{
+    Choice, CommandLine, Folder, Found, Limit, Outcome, Search, Source, Workplace, describe_cluster,
+};
+use super::print_error;
 use crate::{
     backup,
     limits::MAX_CLOCK_SKEW,
-    process::{
-        failure::{Failure, SETTINGS},
-        shell,
-    },
+    process::failure::{Failure, SETTINGS},
 };
 
-/// How long to wait for the upload of a revision. A leader uploads its log every 10 seconds.
+/// How long to wait for the upload of a write. A leader uploads its log every 10 seconds.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Args)]
@@ -48,43 +48,83 @@ impl SourceArguments {
         self.before.map(Choice::Before).or(latest)
     }
 
-    /// Finds the backup, and prints the warnings about it. A log is replayed only if `check` accepts its base.
+    /// Returns the path of the backups, if they are on this machine.
+    pub(super) fn local_path(&self) -> Option<&Path> {
+        match self.place.split_once("://") {
+            Some(("file", path)) => Some(Path::new(path)),
+            Some(_) => None,
+            None => Some(Path::new(&self.place)),
+        }
+    }
+
+    /// Finds the state, and prints the warnings about it. `namespace` is the one that the user wants, if only one.
     pub(super) fn find(
         &self,
-        check: &dyn Fn(&Source) -> Result<(), Failure>,
-    ) -> Result<Found, Failure> {
+        namespace: Option<&str>,
+        workplace: &Workplace,
+    ) -> Result<Outcome, Failure> {
+        let words = std::env::args_os().skip(1);
+        let words = words.map(|word| word.to_string_lossy().into_owned());
+        let command = &CommandLine::new(words, &self.place, namespace);
+
         let Some(choice) = self.choice() else {
-            return Source::find(&self.place).map(Found::from);
+            let mut found = Found::from(Source::find(&self.place)?);
+            found.omitted = lines("warning", &found.later_states(None, command));
+            return Ok(Outcome::Found(found));
         };
         if self.place == "-" {
             let message = "standard input has one backup; omit --latest and --before";
             return Err(Failure::new(SETTINGS, message));
         }
-        let words = std::env::args_os().skip(1);
-        let command = &without_choice(words.map(|it| it.to_string_lossy().into_owned()));
+
+        let folder = Folder::open(&self.place)?;
         let search = Search {
             choice,
             command,
             patience: PATIENCE,
-            check,
+            workplace,
         };
-        let found = search.run(&Folder::open(&self.place)?)?;
-        let future = self.before.and_then(|it| in_future(it, backup::now()));
-        for warning in found.warnings.iter().chain(&future) {
-            let _ = writeln!(io::stderr(), "warning: {warning}");
+        let mut outcome = search.run(&folder)?;
+
+        match &mut outcome {
+            Outcome::Found(found) => {
+                warn(&found.warnings);
+                let future = self.before.and_then(|it| in_future(it, backup::now()));
+                warn(future.as_slice());
+
+                // Later writes are no surprise for somebody who asks for an earlier moment.
+                let kind = if self.latest { "warning" } else { "note" };
+                let later = found.later_states(Some((&folder.url, choice)), command);
+                found.omitted = lines(kind, &later);
+            }
+            Outcome::Broken(broken) => warn(&broken.warnings),
         }
-        Ok(found)
+        Ok(outcome)
     }
 
-    /// Returns a line for each backup below the URL, and then for each period of a log. Both start with the newest.
-    pub(super) fn list(&self) -> Result<String, Failure> {
+    /// Returns a line for each backup below the URL, and then for each period of a log. Both start with the newest. The
+    /// second text describes the clusters.
+    pub(super) fn list(&self) -> Result<(String, String), Failure> {
+        let folder = Folder::open(&self.place)?;
+        let catalog = folder.catalog()?;
+
         let (mut backups, mut periods) = (Vec::new(), Vec::new());
-        for schedule in Folder::open(&self.place)?.schedules()? {
-            let schedule = schedule.with_log()?;
-            let url = &schedule.folder.url;
-            periods.extend(schedule.periods().into_iter().map(|it| (it, url.clone())));
-            backups.extend(schedule.backups.into_iter().map(|it| (it, url.clone())));
+        let mut clusters = String::new();
+        for cluster in &catalog.clusters {
+            for (url, archive) in &cluster.archives {
+                periods.extend(archive.periods().into_iter().map(|period| (period, url)));
+                backups.extend(archive.backups.iter().map(|file| (file, url)));
+            }
+            let description = describe_cluster(&folder, &catalog, cluster);
+            let _ = writeln!(clusters, "\n{description}  folder   {}", cluster.url());
         }
+        if clusters.is_empty() {
+            clusters = format!(
+                "{} has no backup; check the URL, and that the storage is mounted\n",
+                folder.url
+            );
+        }
+
         backups.sort_by_key(|(file, _)| (file.revision, file.date));
         periods.sort_by_key(|(period, _)| period.to_revision);
         let mut text = String::new();
@@ -102,8 +142,20 @@ impl SourceArguments {
                 period.to_revision,
             );
         }
-        Ok(text)
+        Ok((text, clusters))
     }
+}
+
+/// Returns a line for each warning or note.
+fn lines(kind: &str, messages: &[String]) -> String {
+    messages
+        .iter()
+        .map(|message| format!("{kind}: {message}\n"))
+        .collect()
+}
+
+fn warn(messages: &[String]) {
+    print_error(&lines("warning", messages));
 }
 
 /// Returns a warning if a limit has not come yet. East of Greenwich, that is often a local time.
@@ -118,20 +170,6 @@ fn in_future(limit: Limit, now: u64) -> Option<String> {
             date_in_seconds(now)
         )
     })
-}
-
-/// Returns the command with these arguments, except `--latest`, `--before` and the secret `--token`.
-fn without_choice(mut words: impl Iterator<Item = String>) -> String {
-    let mut kept = vec!["raftnoded".to_owned()];
-    while let Some(word) = words.next() {
-        match word.split_once('=') {
-            Some(("--before" | "--token", _)) => {}
-            None if word == "--latest" => {}
-            None if word == "--before" || word == "--token" => drop(words.next()),
-            _ => kept.push(shell::quoted(&word)),
-        }
-    }
-    kept.join(" ")
 }
 
 /// Parses a revision or a date. Each date has a dash.
@@ -179,16 +217,5 @@ mod tests {
         assert_eq!(warning("1234567890"), None);
         let exact = parse_limit("1970-01-01T09:00:02.5+09:00");
         assert_eq!(exact, Ok(Limit::Date(2500)));
-    }
-
-    #[test]
-    fn advice_repeats_all_other_arguments() {
-        for choice in [&["--latest"][..], &["--before", "7"], &["--before=7"]] {
-            let words = [&["restore", "my backups"], choice, &["--name=n1"]].concat();
-            assert_eq!(
-                without_choice(words.into_iter().map(str::to_owned)),
-                "raftnoded restore 'my backups' --name=n1"
-            );
-        }
     }
 }

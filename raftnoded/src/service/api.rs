@@ -6,8 +6,8 @@ use bytes::Bytes;
 use common::{
     Error,
     protocol::{
-        Compare, Comparison, Control, ControlRequest, ControlResponse, Feature, ListTopics, Query,
-        QueryReply,
+        CheckStorage, Compare, Comparison, Control, ControlRequest, ControlResponse, Feature,
+        ListTopics, Query, QueryReply, ShipLog, Shipped, StorageCheck,
     },
     token::TokenId,
     transport::Welcome,
@@ -29,7 +29,7 @@ use super::{
         Need,
         audit::{Audit, Line},
     },
-    backup::{PER_KEY, Pinned, Stream, pin, schedules::verify, stored_log},
+    backup::{PER_KEY, Pinned, Stream, pin},
     budget::Account,
     internal,
     limits::invalid,
@@ -265,8 +265,8 @@ impl Control for Allowed {
 
     async fn list_backups(self, _: Context, schedule: String) -> Result<Vec<BackupFile>, Error> {
         let replica = self.0.service.replica()?;
-        let (_, files) = self.0.service.stored_backups(replica, &schedule).await?;
-        Ok(files)
+        let storage = self.0.service.folder_of(replica, &schedule).await?;
+        Ok(storage.list().await?)
     }
 
     async fn list_periods(
@@ -275,45 +275,25 @@ impl Control for Allowed {
         schedule: String,
     ) -> Result<Vec<RestorablePeriod>, Error> {
         let replica = self.0.service.replica()?;
-        let (storage, files) = self.0.service.stored_backups(replica, &schedule).await?;
-        Ok(stored_log::periods(&storage, &files).await?)
+        self.0.service.restorable_periods(replica, &schedule).await
+    }
+
+    async fn check_storage(self, _: Context, request: CheckStorage) -> Result<StorageCheck, Error> {
+        let replica = self.0.service.replica()?;
+        self.0.service.check_storage(replica, &request).await
+    }
+
+    async fn ship_log(self, _: Context, request: ShipLog) -> Result<Shipped, Error> {
+        self.0.service.ship_log(request).await
     }
 
     async fn verify_backup(
         self,
         _: Context,
-        VerifyBackupRequest { schedule, file }: VerifyBackupRequest,
+        request: VerifyBackupRequest,
     ) -> Result<VerifyBackupReply, Error> {
         let replica = self.0.service.replica()?;
-        let (storage, files) = self.0.service.stored_backups(replica, &schedule).await?;
-        let is_wanted = |found: &BackupFile| file.as_ref().is_none_or(|name| found.name == *name);
-        let found = files.iter().find(|it| is_wanted(it)).cloned();
-        let failed = |reason| Error::StorageFailed { reason };
-        let file = found.ok_or_else(|| {
-            let name = file.as_deref().unwrap_or("any backup");
-            failed(format!("the schedule {schedule} does not have {name}"))
-        })?;
-        let verified = match verify(&storage, &file.name).await {
-            Ok((_, summary)) => stored_log::verify(&storage, replica.cluster_id, &files, &file)
-                .await
-                .map(|()| summary),
-            Err(error) => Err(format!("{}: {error}", file.name)),
-        };
-        let summary = match verified {
-            Ok(summary) => summary,
-            Err(reason) => {
-                let replaced = self
-                    .0
-                    .service
-                    .replace_base(&schedule, &files, &file, reason);
-                return Err(failed(replaced.await));
-            }
-        };
-        Ok(VerifyBackupReply {
-            file,
-            records: summary.records,
-            checksum: summary.checksum,
-        })
+        self.0.service.verify_stored(replica, &request).await
     }
 
     async fn trigger_snapshot(self, context: Context) -> Result<TriggerSnapshotReply, Error> {

@@ -86,10 +86,11 @@ impl Census {
         }
     }
 
-    fn new_observer(&self, address: &str) -> Observer {
-        let mut config = ClientConfig::new([address]);
+    /// Returns a client for another member, with the rights of this one.
+    pub(super) fn client_for(&self, member: &Member) -> Client {
+        let mut config = ClientConfig::new([member.client_address.as_str()]);
         config.credentials = self.credentials.clone();
-        Observer::new(&Client::new(config), address)
+        Client::new(config)
     }
 
     /// Asks a member over a kept connection.
@@ -100,7 +101,8 @@ impl Census {
     ) -> Option<T> {
         let address = member.client_address.clone();
         let kept = self.observers.lock().remove(&address);
-        let mut observer = kept.unwrap_or_else(|| self.new_observer(&address));
+        let mut observer =
+            kept.unwrap_or_else(|| Observer::new(&self.client_for(member), address.as_str()));
         let reply = ask(&mut observer).await;
         self.observers.lock().insert(address, observer);
         reply.ok()

@@ -1,17 +1,52 @@
-//! The checks of writes that only clusters at old feature levels need.
+//! The handling of writes that only old clients, and clusters at old feature levels, need.
 
 use common::{
     Error,
-    protocol::{Feature, Undo},
+    protocol::{
+        ChangeKeptLog, Command, Feature, KeptLogChange, ListKeptLogs, Outcome, Query, QueryReply,
+        Undo,
+    },
+    types::{ChangeSchedule, Consistency, ScheduleChange},
 };
 
-use super::{Replica, Service};
+use super::{Call, Replica, Service};
 use crate::state_machine::{self, Class};
 
 /// The bytes of a log file that cannot hold an entry, rounded up.
 const SEGMENT_OVERHEAD: usize = 8 << 10;
 
 impl Service {
+    /// Changes a schedule for a client that knows no kept logs. New settings would end the log, which that client can
+    /// neither mean nor notice. So the schedule keeps it.
+    pub(super) async fn change_schedule_for_old_client(
+        &self,
+        call: &Call,
+        change: &ChangeSchedule,
+    ) -> Result<Outcome, Error> {
+        let mut command = Command::ChangeSchedule(change.clone());
+
+        if let ScheduleChange::Set(settings) = &change.change
+            && self.replica()?.consensus.has(Feature::KeptLogs)
+            && let QueryReply::KeptLogs(logs) = self
+                .read(
+                    call,
+                    Consistency::Linearizable,
+                    &Query::KeptLogs(ListKeptLogs),
+                )
+                .await?
+            && let Some(log) = logs.iter().find(|log| log.schedule == change.name)
+        {
+            command = Command::ChangeKeptLog(Box::new(ChangeKeptLog {
+                name: change.name.clone(),
+                change: KeptLogChange::Set {
+                    settings: settings.clone(),
+                    keep: log.keep,
+                },
+            }));
+        }
+        self.write(call, &command).await
+    }
+
     /// Rejects an undo that a cluster without [`Feature::SafeUndo`] cannot apply safely.
     pub(super) async fn check_level1_undo(
         &self,

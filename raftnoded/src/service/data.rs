@@ -277,6 +277,12 @@ impl RpcConnection {
                 Box::pin(reserving).await?
             }
         };
+        if !Feature::KeptLogs.in_protocol(self.protocol)
+            && let Command::ChangeSchedule(change) = command
+        {
+            // Boxed to keep the request's future small.
+            return Box::pin(service.change_schedule_for_old_client(call, change)).await;
+        }
         service.write(call, command).await
     }
 

@@ -76,7 +76,7 @@ use crate::{
     tls::{GivenCertificate, Keys},
 };
 use access::{Accounts, audit::AuditLog};
-use backup::{Stream, backups, missing::MissingBackups, shipping::Shipping};
+use backup::{Stream, backups, losses::Losses, reach::Unreachable, shipping::Shipping};
 use budget::{Account, Budget, pool::Pool};
 use cache_reads::CacheReads;
 use census::Census;
@@ -226,7 +226,8 @@ pub struct Service {
     embedded: Account,
     views: Pool<ReadView>,
     backups: Pool<Arc<Mutex<Stream>>>,
-    missing_backups: MissingBackups,
+    backup_losses: Losses,
+    unreachable_storage: Unreachable,
     shipping: Shipping,
     usage: Arc<LatestUsage>,
     counts: Counts,
@@ -261,7 +262,8 @@ impl Service {
             budget,
             views: views(),
             backups: backups(),
-            missing_backups: MissingBackups::default(),
+            backup_losses: Losses::default(),
+            unreachable_storage: Unreachable::default(),
             shipping: Shipping::default(),
             usage: Arc::new(LatestUsage::new(&lifecycle)),
             counts: Counts::default(),
@@ -294,7 +296,7 @@ impl Service {
             restarting("reads of caches", self, Self::report_cache_reads),
             restarting("resuming watches", self, Self::sift_histories),
             restarting("judging fitness", &self.fitness, Fitness::judge_regularly),
-            restarting("checking backups", self, Self::check_backups),
+            restarting("checking backups", self, Self::monitor_backups),
             restarting("uploading the log", self, Self::ship_logs),
             restarting("quotas", &self.usage, LatestUsage::measure_regularly),
         ]

@@ -253,7 +253,7 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             reading.hide_expired().await?;
             let mut reply = reading.on_thread(query, || reading.view()).await?;
             if let QueryReply::KeptLogs(logs) = &mut reply {
-                reading.service.shipping.add_progress(logs);
+                reading.service.shipping.add_progress(reading.replica, logs);
             }
             Ok(reply)
         }

@@ -58,6 +58,7 @@ impl StatefulSet {
                 .args(self.arguments(pod))
                 .env("RAFTNODED_DATA_DIR", self.volume(pod))
                 .env("RAFTNODED_LOG_LEVEL", "error")
+                .env("RAFTNODED_BACKUP_DIR", self.directory.path())
                 .envs(self.invitation.iter().map(|it| ("RAFTNODED_TOKEN", it)))
                 .stdout(Stdio::null());
             self.pods
@@ -146,4 +147,28 @@ async fn one_template_replaces_a_volume_grows_shrinks_and_restores_a_backup() {
     let shop = Raftctl::new(&format!("127.0.0.1:{}", set.ports[2][0]))
         .with_token(Some(&token.trim().parse().expect("token")));
     shop.run(&["get", "shop", "order"]).prints("paid");
+
+    // The same with a schedule. The pod for the restore can write only to its volume.
+    let url = format!("file://{}", set.path("backups"));
+    let schedule = format!("backup schedule set nightly {url} --every 366d --keep-log 3d");
+    set.exec(&schedule, "").await;
+    set.exec("backup schedule ls", "a restore reaches").await;
+    set.exec("put shop order shipped", "").await;
+    wait_for("the storage has the write", async || {
+        let extracted = finish(daemon().args(["extract", &url, "--latest", "--namespace", "shop"]), None);
+        extracted.text().contains("shipped").then_some(())
+    })
+    .await;
+
+    (0..3).for_each(|pod| set.lose_volume(pod));
+    let mut restore = daemon();
+    restore
+        .args(["restore", &url, "--latest", "--name", "raftnode-0"])
+        .env("RAFTNODED_DATA_DIR", set.volume(0))
+        .env("TMPDIR", "/missing");
+    assert_eq!(finish(&mut restore, None).code, 0);
+    set.scale(1);
+    set.exec("backup schedule resume nightly", "").await;
+    set.exec("backup ls nightly", ".base-").await;
+    set.exec("get shop order", "shipped").await;
 }

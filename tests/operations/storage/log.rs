@@ -30,7 +30,10 @@ const SET: [&str; 6] = [
 ];
 
 /// Starts members that share a folder for backups. Returns that folder and its URL, too.
-async fn start_with_folder(count: usize, settings: &[&str]) -> (Cluster, TempDir, String) {
+pub(super) async fn start_with_folder(
+    count: usize,
+    settings: &[&str],
+) -> (Cluster, TempDir, String) {
     let shared = tempfile::tempdir().expect("temporary directory");
     let path = shared.path().to_str().expect("text").to_owned();
     let cluster = start(count, &[settings, &["--backup-dir", &path]].concat(), &[]).await;
@@ -38,7 +41,7 @@ async fn start_with_folder(count: usize, settings: &[&str]) -> (Cluster, TempDir
 }
 
 /// Sets a schedule with these options, and waits for its first base.
-async fn keep_log(cluster: &Cluster, url: &str, options: &[&str]) -> (Run, BackupFile) {
+pub(super) async fn keep_log(cluster: &Cluster, url: &str, options: &[&str]) -> (Run, BackupFile) {
     let run = ok(&cluster.raftctl(0), &[&SET[..], &[url], options].concat());
     let client = cluster.client().await;
     let base = wait_for("the first base is verified", async || {
@@ -49,7 +52,7 @@ async fn keep_log(cluster: &Cluster, url: &str, options: &[&str]) -> (Run, Backu
 }
 
 /// Writes a key, and returns its revision.
-async fn put(client: &Client, key: &str) -> u64 {
+pub(super) async fn put(client: &Client, key: &str) -> u64 {
     let space = client.namespace("default");
     space
         .put(key.to_owned(), "value")
@@ -59,7 +62,7 @@ async fn put(client: &Client, key: &str) -> u64 {
 }
 
 /// Waits until a revision can be restored, and returns all periods.
-async fn await_stored(cluster: &Cluster, revision: u64) -> Vec<RestorablePeriod> {
+pub(super) async fn await_stored(cluster: &Cluster, revision: u64) -> Vec<RestorablePeriod> {
     let client = cluster.client().await;
     let member = cluster.address(cluster.running()[0]);
     wait_for("the revision can be restored", async || {
@@ -71,7 +74,7 @@ async fn await_stored(cluster: &Cluster, revision: u64) -> Vec<RestorablePeriod>
 }
 
 /// Asserts that a restore has the current keys of a cluster, after `end` has stopped it.
-async fn assert_restorable(
+pub(super) async fn assert_restorable(
     mut cluster: Cluster,
     end: impl AsyncFnOnce(&mut Cluster),
     url: &str,
@@ -87,12 +90,12 @@ async fn assert_restorable(
     assert!(restored == expected, "{:?}", restored.keys());
 }
 
-async fn kill(cluster: &mut Cluster) {
+pub(super) async fn kill(cluster: &mut Cluster) {
     cluster.kill_all();
 }
 
 /// Stops a cluster of one.
-async fn stop(cluster: &mut Cluster) {
+pub(super) async fn stop(cluster: &mut Cluster) {
     cluster.member(0).terminate();
     assert!(cluster.member(0).exited().await.success());
 }
@@ -109,7 +112,7 @@ async fn await_logged(cluster: &Cluster, message: &str) {
 }
 
 /// Returns the log files of the schedule, oldest first.
-async fn log_files(cluster: &Cluster, shared: &Path) -> Vec<PathBuf> {
+pub(super) async fn log_files(cluster: &Cluster, shared: &Path) -> Vec<PathBuf> {
     let cluster_id = cluster.status(0).await.expect("status").cluster_id;
     let entries = fs::read_dir(shared.join(cluster_id).join("nightly/log")).expect("folder");
     let mut files = Vec::from_iter(entries.map(|entry| entry.expect("entry").path()));
@@ -203,6 +206,9 @@ async fn a_gap_from_an_outage_is_followed_by_a_new_base() {
     cluster
         .await_problem(0, ProblemCode::BackupLogGap, false)
         .await;
+    cluster
+        .await_problem(0, ProblemCode::BackupLost, true)
+        .await;
     assert_restorable(cluster, stop, &url, &[]).await;
 }
 
@@ -274,6 +280,7 @@ async fn old_log_is_verified_and_deleted_with_its_base() {
         (schedule(&client).await?.schedule.last?.file != base).then_some(())
     })
     .await;
+    ok(&raftctl, &["backup", "accept-loss", "nightly"]);
     ok(&raftctl, &["backup", "verify", "nightly"]);
     run();
     assert_eq!(count(), 3, "the bases of the last hour stay");

@@ -3,6 +3,8 @@
 mod deleted;
 mod failures;
 mod log;
+mod losses;
+mod night;
 mod replay;
 mod wire;
 

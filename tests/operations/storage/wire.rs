@@ -23,6 +23,10 @@ pub(super) enum Fault {
     Stall,
     /// Requests with this text are forbidden.
     Deny(&'static [u8]),
+    /// The next request with this text never arrives, and its connection stays open.
+    Lose(&'static [u8]),
+    /// Uploads without a checksum are forbidden, as with Object Lock.
+    DemandChecksum,
 }
 
 /// A proxy in front of a server.
@@ -108,8 +112,14 @@ async fn connect(mut client: TcpStream, mut server: TcpStream, faults: Arc<watch
             return;
         }
         let fault = *faults.borrow();
-        if let Fault::Deny(text) = fault
-            && bytes.windows(text.len()).any(|part| part == text)
+        let has = |text: &[u8]| bytes.windows(text.len()).any(|part| part == text);
+        if matches!(fault, Fault::Lose(text) if has(text)) && take(fault) {
+            while client.read(&mut [0; 1024]).await.is_ok_and(|read| read > 0) {}
+            return;
+        }
+        let lacks_checksum = bytes.starts_with(b"PUT ") && !has(b"content-md5: ");
+        if matches!(fault, Fault::Deny(text) if has(text))
+            || (fault == Fault::DemandChecksum && lacks_checksum)
         {
             let reply = b"HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
             let _ = client.write_all(reply).await;

@@ -9,8 +9,8 @@ use common::{
     protocol::{
         ChangeKeptLog, Command, Configure, EvictionPolicy, KeptLogChange, Newer, NoteReads,
         Notified, PurgeHistory, Recipient, Revert, Reverted, Run, Scrub, SetEviction,
-        SetEvictionPolicy, SetHistory, SetLargeHashes, SetNotifications, Step, TypedPut, Undo,
-        etcd,
+        SetEvictionPolicy, SetHistory, SetInventory, SetLargeHashes, SetNotifications, Step,
+        TypedPut, Undo, etcd,
     },
     types::*,
 };
@@ -243,6 +243,7 @@ pub(super) fn commands(rng: &mut StdRng) -> Vec<(Command, bool)> {
         (OpenSession { ttl: Duration::from_secs(60) }.into(), false),
         (ChangeSchedule { name: name(), change: ScheduleChange::Pause }.into(), false),
         (Command::ChangeKeptLog(Box::new(ChangeKeptLog { name: name(), change: KeptLogChange::RequestBase })), false),
+        (Command::SetInventory(Box::new(SetInventory { name: name(), inventory: Default::default() })), false),
         (AddItems { namespace: shop(), key: bloom.clone(), items: vec!["m".into()], filter: filter.clone(), condition: None }.into(), true),
         (LoadFilter { namespace: shop(), key: bloom, filter, blocks: Vec::new(), lifetime: Lifetime::Keep, condition: None }.into(), true),
         (Command::ChangeAccess(role.into()), false),

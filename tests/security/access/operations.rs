@@ -529,6 +529,14 @@ pub(super) fn control() -> Vec<(&'static str, Need, Control)> {
         row!("verify a scheduled backup", Backup, verify_backup(VerifyBackupRequest {
             schedule: "missing".to_owned(), file: None })),
         row!("list restorable periods", Backup, list_periods("missing".to_owned())),
+        row!("check a storage", Backup, check_storage(protocol::CheckStorage { schedule: "missing".to_owned(), accept_loss: true })),
+        row!("upload the log", Admin, ship_log(protocol::ShipLog {
+            cluster: 0, schedule: "missing".to_owned(), url: String::new(), base: None, task: protocol::ShipTask::List { since: 0 } })),
+        ("set an inventory", Need::Admin, |it| Box::pin(async move {
+            let set = protocol::SetInventory { name: "missing".to_owned(), inventory: Default::default() };
+            let command = protocol::Command::SetInventory(Box::new(set));
+            rpc_result(it.data.write(within(TIMEOUT), None, None, command).await).map(drop)
+        })),
         ("list kept logs", Need::Backup, |it| Box::pin(async move {
             let query = protocol::Query::KeptLogs(protocol::ListKeptLogs);
             rpc_result(it.data.read(within(TIMEOUT), None, Consistency::default(), query).await).map(drop)

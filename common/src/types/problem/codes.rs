@@ -206,6 +206,12 @@ codes! {
             "`raftctl backup schedule ls` shows errors";
         /// The last backup of a schedule is no longer in its storage.
         BackupMissing = "backup_missing", Problem, "`raftctl backup run` makes a new one; find out what has removed it";
+        /// The storage lacks older backups or a part of the log, which the `--keep` options of the schedule promise.
+        BackupLost = "backup_lost", Problem,
+            "check that the storage is mounted, and put the files back; or run `raftctl backup accept-loss`";
+        /// The member could not upload the log of a backup schedule.
+        BackupStorageUnusable = "backup_storage_unusable", Notice,
+            "give it the --backup-dir, the mount or the credentials of the other members";
         /// Old backups were not deleted.
         BackupRetentionFailed = "backup_retention_failed", Problem,
             "check that the members may delete files at the destination";

@@ -117,7 +117,7 @@ pub(crate) async fn advise(
     };
     Failure::Api(error).with_other_hint(&format!(
         "{found}\nthis copies its keys into a new namespace:\n  \
-         raftnoded extract {source} --namespace {name} | {program} import {copy}\n{next}{nearest}"
+         raftnoded extract {source} --namespace {name} | {program} import {copy} --fail-if-empty\n{next}{nearest}"
     ))
 }
 

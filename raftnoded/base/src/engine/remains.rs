@@ -48,9 +48,10 @@ impl Remains {
         }
     }
 
-    /// Returns the remains of a store whose gaps are known.
+    /// Returns the remains of a store whose gaps are known. Records that were written into a gap later can be read.
     pub fn with_gaps(records: View, gaps: Vec<Gap>) -> Self {
-        Self::new(Arc::new(Gapped { records, gaps }), Box::new(|| None))
+        let hints = Arc::clone(&records);
+        Self::new(Arc::new(Gapped { records, gaps }), Box::new(|| Some(hints)))
     }
 
     /// Returns the records and ranges that were unreadable since the last call.
@@ -209,8 +210,11 @@ impl Gapped {
 
 impl Reader for Gapped {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        self.check(Included(key), Included(key))?;
-        self.records.get(key)
+        let found = self.records.get(key)?;
+        if found.is_none() {
+            self.check(Included(key), Included(key))?;
+        }
+        Ok(found)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
@@ -277,5 +281,12 @@ mod tests {
         assert_eq!(remains.get(b"aa").unwrap(), None);
         assert_eq!(remains.get(b"b").unwrap(), None);
         assert_eq!(remains.take_losses(), [Loss::Record(RawKey::from(*b"b"))]);
+
+        // A replay writes into the gaps.
+        let across = vec![(key(0), key(3)), (key(4), None)];
+        let remains = Remains::with_gaps(records.snapshot(), across);
+        let found = remains.scan(Unbounded, Unbounded, false);
+        assert_eq!(Vec::from_iter(found.map(|it| it.unwrap().0.to_vec())), keys);
+        assert_eq!(remains.take_losses().len(), 2);
     }
 }

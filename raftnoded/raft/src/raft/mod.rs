@@ -93,6 +93,6 @@ pub use storage::{
 };
 pub use timing::Timeouts;
 pub use types::{
-    codec::is_closed,
+    codec::{is_closed, stored_members},
     errors::{ProposeError, ReadError, StopReason},
 };

@@ -9,7 +9,7 @@
 
 use bytes::Bytes;
 use common::snapshot::{
-    FormatError, Header, LAYOUT_VERSION, Position, Record, SnapshotEncoder, SnapshotReader,
+    FormatError, Header, LAYOUT_VERSION, Position, SnapshotEncoder, SnapshotReader,
 };
 
 use super::LogFile;
@@ -122,7 +122,10 @@ impl LogContent {
             ([], &[a, b, c, d]) => Some(u32::from_be_bytes([a, b, c, d])),
             _ => return Err(not_a_log()),
         };
-        let entries = reader.map(|record| entry(record.map_err(describe)?).ok_or_else(not_a_log));
+        let entries = reader.map(|record| {
+            let (key, value) = record.map_err(describe)?;
+            entry_of(&key, &value).ok_or_else(not_a_log)
+        });
         let entries: Vec<RawEntry> = entries.collect::<Result<_, _>>()?;
         let indexes = entries.iter().map(|entry| entry.position.index);
         if !indexes.eq(file.first..=file.last) || entries.last().map(hash) != Some(file.hash) {
@@ -136,8 +139,9 @@ impl LogContent {
     }
 }
 
-fn entry((key, value): Record) -> Option<RawEntry> {
-    let index = u64::from_be_bytes((*key).try_into().ok()?);
+/// Decodes a record of a log file. Returns `None` unless it is an entry.
+pub(crate) fn entry_of(key: &[u8], value: &[u8]) -> Option<RawEntry> {
+    let index = u64::from_be_bytes(key.try_into().ok()?);
     let (&kind, rest) = value.split_first()?;
     let (term, payload) = rest.split_first_chunk()?;
     let term = u64::from_be_bytes(*term);

@@ -8,12 +8,10 @@
 //! again for another entry. So each file has the hash of the entry before it, and a base has that of its last entry.
 
 mod format;
-mod periods;
 
 use super::{DATE, parse_date, utc};
 
-pub(crate) use format::{LogContent, LogWriter, hash};
-pub(crate) use periods::{chain, periods};
+pub(crate) use format::{LogContent, LogWriter, entry_of, hash};
 
 /// The name of the folder, in that of the schedule.
 pub(crate) const FOLDER: &str = "log";
@@ -47,7 +45,7 @@ impl LogFile {
     }
 
     /// Parses a [`name`](Self::name). Returns `None` for all other files.
-    pub(super) fn parse(name: &str, bytes: u64) -> Option<Self> {
+    pub(crate) fn parse(name: &str, bytes: u64) -> Option<Self> {
         let mut parts = name.strip_suffix(".log")?.split('-');
         let file = Self {
             last: parts.next()?.parse().ok()?,

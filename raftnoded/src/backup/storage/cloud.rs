@@ -63,7 +63,10 @@ pub(super) fn open(
                 }
             }
             let builder = builder.$with_container(container).with_retry(retry);
-            let connector = Connector { stall_timeout };
+            let connector = Connector {
+                stall_timeout,
+                adds_checksum: scheme == "s3",
+            };
             Arc::new(builder.with_http_connector(connector).build()?)
         }};
     }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{Folders, StorageError};
-use crate::backup::{is_cluster, is_name};
+use crate::backup::{is_cluster, is_name, log, parse_file_name};
 
 /// Returns the root of the folders that may be used, and the path of a folder below it.
 pub(super) fn locate(path: &Path, folders: Folders<'_>) -> Result<(PathBuf, String), StorageError> {
@@ -87,10 +87,26 @@ pub(super) fn files(root: &Path, recursive: bool) -> Result<Vec<(String, u64)>, 
     Ok(found)
 }
 
-/// Returns whether a folder has the name of a cluster, or of a schedule in one. Skipping it could hide the
-/// newest backup.
+/// Returns the names in a folder. Blocks.
+pub(super) fn names(folder: &Path) -> Result<Vec<String>, StorageError> {
+    let entries = fs::read_dir(folder)
+        .map_err(|error| StorageError::new(format!("cannot read {}: {error}", folder.display())))?;
+    let names = entries.flatten().map(|entry| entry.file_name());
+    Ok(names.filter_map(|name| name.into_string().ok()).collect())
+}
+
+/// Returns whether a folder has the name of a cluster, of a schedule in one, or of its log. Skipping it could hide the
+/// newest state.
 fn is_for_backups(folder: &Path) -> bool {
     let mut names = folder.iter().rev().filter_map(|name| name.to_str());
     let (name, parent) = (names.next().unwrap_or_default(), names.next());
+    if name == log::FOLDER && folder.parent().is_some_and(has_backups) {
+        return true;
+    }
     is_cluster(name) || (is_name(name) && parent.is_some_and(is_cluster))
+}
+
+fn has_backups(folder: &Path) -> bool {
+    let names = names(folder).unwrap_or_default();
+    names.iter().any(|name| parse_file_name(name, 0).is_some())
 }

@@ -12,7 +12,7 @@ mod local;
 mod transport;
 
 use std::{
-    cmp::Reverse,
+    collections::BTreeSet,
     error::Error,
     fs, future, io,
     path::{Path as FilePath, PathBuf},
@@ -36,7 +36,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    is_name,
+    Archive, Catalog, cluster_id, is_name,
     log::{self, LogFile},
     parse_file_name,
 };
@@ -157,6 +157,16 @@ impl Storage {
         })
     }
 
+    /// Like [`open`](Self::open), for a member with this `--backup-dir`. A folder may hang, so it uses another thread.
+    pub(crate) async fn open_below(
+        url: String,
+        directory: Option<PathBuf>,
+        retry_timeout: Duration,
+    ) -> Result<Self, StorageError> {
+        blocking(move || Self::open(&url, Folders::Below(directory.as_deref()), retry_timeout))
+            .await
+    }
+
     /// Returns a folder in this one.
     pub(crate) fn folder(&self, path: &str) -> Self {
         let names = path.split('/').filter(|name| !name.is_empty());
@@ -168,34 +178,54 @@ impl Storage {
 
     /// Returns the backups in this folder, newest first.
     pub(crate) async fn list(&self) -> Result<Vec<BackupFile>, StorageError> {
-        let found = self.backups(false).await?.into_iter();
-        Ok(found.map(|(_, file)| file).collect())
-    }
-
-    /// Returns the backups in this folder and the folders in it, newest first, each with its folder.
-    pub(crate) async fn search(&self) -> Result<Vec<(String, BackupFile)>, StorageError> {
-        self.backups(true).await
-    }
-
-    async fn backups(&self, recursive: bool) -> Result<Vec<(String, BackupFile)>, StorageError> {
         let files = match self.directory() {
-            Some(directory) => blocking(move || local::files(&directory, recursive)).await?,
-            None if recursive => self.names(self.store.list(Some(&self.folder))).await?,
+            Some(directory) => blocking(move || local::files(&directory, false)).await?,
             None => {
                 // This skips the many files of the log.
                 let listed = self.store.list_with_delimiter(Some(&self.folder)).await?;
                 self.names(stream::iter(listed.objects).map(Ok)).await?
             }
         };
-        let backups = files.iter().filter_map(|(path, bytes)| {
-            let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-            Some((folder.to_owned(), parse_file_name(name, *bytes)?))
-        });
-        let mut found: Vec<_> = backups
-            .filter(|(folder, _)| recursive || folder.is_empty())
-            .collect();
-        found.sort_by_key(|(_, file)| Reverse((file.revision, file.date)));
-        Ok(found)
+
+        let files = files.iter();
+        let backups = files.filter_map(|(name, bytes)| parse_file_name(name, *bytes));
+        Ok(Archive::new(backups.collect(), Vec::new()).backups)
+    }
+
+    /// Returns the backups and the log of this schedule.
+    pub(crate) async fn archive(&self) -> Result<Archive, StorageError> {
+        Ok(Archive::new(self.list().await?, self.list_log(0).await?))
+    }
+
+    /// Returns what this folder and the folders in it hold. `url` is the URL of this one.
+    pub(crate) async fn catalog(&self, url: &str) -> Result<Catalog, StorageError> {
+        let files = match self.directory() {
+            Some(directory) => blocking(move || local::files(&directory, true)).await?,
+            None => self.names(self.store.list(Some(&self.folder))).await?,
+        };
+        Ok(Catalog::new(url, &files))
+    }
+
+    /// Returns the clusters that have a folder in this one, without reading those.
+    pub(crate) async fn clusters(&self) -> Result<BTreeSet<u128>, StorageError> {
+        let names = match self.directory() {
+            Some(directory) => blocking(move || local::names(&directory)).await?,
+            None => {
+                let listed = self.store.list_with_delimiter(Some(&self.folder)).await?;
+                let folders = listed.common_prefixes.iter().filter_map(Path::filename);
+                folders.map(str::to_owned).collect()
+            }
+        };
+        Ok(names.iter().filter_map(|name| cluster_id(name)).collect())
+    }
+
+    /// Returns whether this folder has a backup, with the right size.
+    pub(crate) async fn has(&self, backup: &BackupFile) -> Result<bool, StorageError> {
+        match self.store.head(&self.path(&backup.name)).await {
+            Ok(found) => Ok(found.size == backup.bytes),
+            Err(object_store::Error::NotFound { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Returns the path below this folder and the size of each object.
@@ -211,7 +241,7 @@ impl Storage {
         Ok(files.try_collect().await?)
     }
 
-    /// Returns the log files of this schedule that end at an index or later, sorted by their first index.
+    /// Returns the log files of this schedule that end at an index or later.
     pub(crate) async fn list_log(&self, from: u64) -> Result<Vec<LogFile>, StorageError> {
         let folder = self.folder(log::FOLDER);
         let files = match folder.directory() {
@@ -224,9 +254,7 @@ impl Storage {
         };
         let files = files.iter();
         let files = files.filter_map(|(name, bytes)| LogFile::parse(name, *bytes));
-        let mut files: Vec<_> = files.filter(|file| file.last >= from).collect();
-        files.sort_by_key(|file| (file.first, file.last));
-        Ok(files)
+        Ok(files.filter(|file| file.last >= from).collect())
     }
 
     /// Writes a log file of this schedule, with one request.
@@ -318,6 +346,19 @@ impl Storage {
         Ok(BufReader::with_capacity(store, &found, PART_BYTES))
     }
 
+    /// Reads the first bytes of a backup, with one request.
+    pub(crate) async fn read_start(
+        &self,
+        backup: &BackupFile,
+        bytes: u64,
+    ) -> Result<Bytes, StorageError> {
+        let range = 0..bytes.min(backup.bytes);
+        Ok(self
+            .store
+            .get_range(&self.path(&backup.name), range)
+            .await?)
+    }
+
     /// Deletes a file, if it exists.
     pub(crate) async fn delete(&self, name: &str) -> Result<(), StorageError> {
         match self.store.delete(&self.path(name)).await {
@@ -341,6 +382,21 @@ impl Storage {
             tracing::info!(%error, "the test file stays in the storage");
         }
         Ok(())
+    }
+
+    /// Checks that this process may write here. It begins an upload and aborts it, so even a bucket that keeps all
+    /// versions gets no file.
+    pub(crate) async fn test_access(&self, name: &str) -> Result<(), StorageError> {
+        let mut upload = self.store.put_multipart(&self.path(name)).await?;
+        if let Err(error) = upload.abort().await {
+            tracing::debug!(%error, "an empty upload stays in the storage");
+        }
+        Ok(())
+    }
+
+    /// Returns whether this folder is on a file system. A request to it cannot be cancelled.
+    pub(crate) fn is_local(&self) -> bool {
+        self.root.is_some()
     }
 
     fn path(&self, name: &str) -> Path {
@@ -447,10 +503,17 @@ mod tests {
         let storage = Storage::open(&url, Folders::Any, Duration::ZERO).unwrap();
         let listed = storage.list().await.unwrap();
         assert_eq!(Vec::from_iter(listed.iter().map(|it| &it.name)), [new, old]);
-        let found = storage.search().await.unwrap();
-        assert_eq!(found.len(), 3);
-        for (below, file) in found {
-            storage.folder(&below).read(&file.name).await.unwrap();
+        let catalog = storage.catalog("").await.unwrap();
+        let archives = &catalog.clusters[0].archives;
+        assert_eq!(Vec::from_iter(archives.keys()), ["", "/copy ü"]);
+        for (below, archive) in archives {
+            assert!(
+                storage
+                    .folder(below)
+                    .has(&archive.backups[0])
+                    .await
+                    .unwrap()
+            );
         }
         storage.remove_unfinished(9).await.unwrap();
         assert!(!folder.join(unfinished).exists());

@@ -1,11 +1,16 @@
-//! The HTTP client of cloud storage. It makes up for two limits of `object_store`:
+//! The HTTP client of cloud storage. It makes up for three limits of `object_store`:
 //!
 //! - Its time for retries starts with the first attempt, so a request that times out may get no other.
 //! - It rejects a whole page of a listing if one name is not a valid path, such as `a//b`.
+//! - It cannot send `Content-MD5`. A bucket with Object Lock demands a checksum, and all services for S3 know that one.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base64::{Engine, prelude::BASE64_STANDARD};
+use http_body_util::BodyExt;
+use hyper::{Method, header::HeaderValue};
+use md5::{Digest, Md5};
 use object_store::{
     ClientOptions,
     client::{
@@ -15,7 +20,7 @@ use object_store::{
     path::Path,
 };
 
-use crate::backup::{log::LogFile, parse_file_name};
+use crate::backup::{is_cluster, log::LogFile, parse_file_name};
 
 /// How the listings of S3 and Google, and those of Azure, mark an object or a folder, and its name.
 const TAGS: [[&str; 4]; 4] = [
@@ -34,6 +39,8 @@ const TAGS: [[&str; 4]; 4] = [
 pub(super) struct Connector {
     /// How long a download may be silent.
     pub(super) stall_timeout: Option<Duration>,
+    /// Whether uploads get a checksum. Azure would have to sign that header.
+    pub(super) adds_checksum: bool,
 }
 
 impl HttpConnector for Connector {
@@ -45,7 +52,11 @@ impl HttpConnector for Connector {
             Some(timeout) => connector.connect(&options.clone().with_read_timeout(timeout))?,
             None => writes.clone(),
         };
-        Ok(HttpClient::new(Transport { reads, writes }))
+        Ok(HttpClient::new(Transport {
+            reads,
+            writes,
+            adds_checksum: self.adds_checksum,
+        }))
     }
 }
 
@@ -53,11 +64,16 @@ impl HttpConnector for Connector {
 struct Transport {
     reads: HttpClient,
     writes: HttpClient,
+    adds_checksum: bool,
 }
 
 #[async_trait]
 impl HttpService for Transport {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if self.adds_checksum && request.method() == Method::PUT {
+            add_checksum(&mut request).await?;
+        }
+
         let may_repeat = request.method().is_idempotent();
         match self.attempt(request.clone()).await {
             Err(error) if may_repeat && error.kind() == HttpErrorKind::Timeout => {
@@ -90,7 +106,31 @@ impl Transport {
     }
 }
 
-/// Removes all other objects and all folders from a page of a listing.
+/// Adds `Content-MD5`, unless the environment has chosen another checksum.
+async fn add_checksum(request: &mut HttpRequest) -> Result<(), HttpError> {
+    let mut names = request.headers().keys();
+    if names.any(|name| name.as_str().starts_with("x-amz-checksum-")) {
+        return Ok(());
+    }
+
+    // The clone shares the bytes of the body.
+    let mut body = request.body().clone();
+    let mut digest = Md5::new();
+    while let Some(frame) = body.frame().await {
+        if let Some(bytes) = frame?.data_ref() {
+            digest.update(bytes);
+        }
+        // A whole part would keep the thread from requests for many milliseconds.
+        tokio::task::yield_now().await;
+    }
+
+    let checksum = HeaderValue::try_from(BASE64_STANDARD.encode(digest.finalize()));
+    let checksum = checksum.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?;
+    request.headers_mut().insert("content-md5", checksum);
+    Ok(())
+}
+
+/// Removes all other objects and folders from a page of a listing.
 fn only_backups(page: &str) -> String {
     let pass = |page: String, tags| filter(&page, tags);
     TAGS.into_iter().fold(page.to_owned(), pass)
@@ -113,7 +153,7 @@ fn filter(page: &str, [open, close, before, after]: [&str; 4]) -> String {
     kept + rest
 }
 
-/// Returns whether the XML text of a name is a valid path of a backup or a log file.
+/// Returns whether the XML text of a name is a valid path of a backup, a log file, or the folder of a cluster.
 fn is_backup(path: &str) -> bool {
     let is_printable = |reference: &str| {
         let (number, _) = reference.split_once(';')?;
@@ -124,8 +164,16 @@ fn is_backup(path: &str) -> bool {
         char::from_u32(number.ok()?).filter(|it| !it.is_control())
     };
     let mut references = path.split("&#").skip(1);
+
+    let folder = path.strip_suffix('/');
+    let path = folder.unwrap_or(path);
     let name = path.rsplit('/').next().unwrap_or_default();
-    (parse_file_name(name, 0).is_some() || LogFile::parse(name, 0).is_some())
+    let has_our_name = match folder {
+        Some(_) => is_cluster(name),
+        None => parse_file_name(name, 0).is_some() || LogFile::parse(name, 0).is_some(),
+    };
+
+    has_our_name
         && references.all(|reference| is_printable(reference).is_some())
         && Path::parse(path).is_ok_and(|parsed| parsed.as_ref() == path)
 }

@@ -10,6 +10,7 @@
 //! db/             the RocksDB store
 //! damaged-state/  the files of the state before its last repair, see [`damage`](super::damage)
 //! recovery/       the files that `raftnoded recover` is exchanging
+//! .draft/         the files that `raftnoded restore` or `recover` is preparing
 //! ```
 //!
 //! `identity.toml` is replaced atomically. Its format names the feature level that a program needs to open
@@ -62,6 +63,9 @@ pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// While this directory exists, a data directory has files of two clusters.
 pub(crate) const RECOVERY_MARK: &str = "recovery/old";
+
+/// A directory for files that are not complete. Without an identity beside it, it marks an unfinished restore.
+pub(crate) const DRAFT: &str = ".draft";
 
 /// A part of the name of the directory in which a recovery keeps the old files.
 pub(crate) const BEFORE_RECOVERY: &str = "before-recovery";
@@ -211,7 +215,7 @@ impl Identity {
             // The log is created after the identity.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 if !directory.join("wal").exists() {
-                    return Ok(None);
+                    return require_finished(directory).map(|()| None);
                 }
                 let message = format!(
                     "{} is missing, although the directory contains a log: put it back, or {REPLACE}",
@@ -249,6 +253,19 @@ impl Identity {
         }
         toml::from_str(body).map_err(|error| damaged(&error))
     }
+}
+
+/// Fails if a directory without an identity has an unfinished restore. A member would found an empty cluster there.
+fn require_finished(directory: &Path) -> Result<(), Failure> {
+    if !directory.join(DRAFT).exists() {
+        return Ok(());
+    }
+    let message = format!(
+        "the restore into {} is not finished. Unless it still runs, repeat the command; it then starts over. To \
+         start without the backup, use a new --data-dir",
+        directory.display()
+    );
+    Err(Failure::new(DATA, message))
 }
 
 /// Returns the first line of an identity file.
@@ -325,6 +342,18 @@ impl DataDirectory {
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Removes what an interrupted `recover` has prepared beside the files of a member. It is a copy of all data, which
+    /// no erasure would reach.
+    pub(crate) fn discard_draft(&self) {
+        let draft = self.path.join(DRAFT);
+        if self.path.join("identity.toml").exists()
+            && draft.exists()
+            && let Err(error) = fs::remove_dir_all(&draft)
+        {
+            tracing::warn!(draft = %draft.display(), %error, "cannot remove unfinished files");
+        }
     }
 
     /// Returns the directories in which recoveries have kept old files, beside this one and in it.

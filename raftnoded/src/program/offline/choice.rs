@@ -10,22 +10,27 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
+    fmt,
     io::{self, Write},
     thread,
     time::{Duration, Instant},
 };
 
-use common::{json::time::date_in_seconds, types::BackupFile};
+use common::types::BackupFile;
 
 use super::{
+    advice::{self, CommandLine},
+    clusters,
     folder::{Folder, Schedule},
-    limit::{Limit, Mark},
-    replay::{Ending, Replay, clocks},
+    found::Found,
+    limit::Limit,
+    replay::{Ending, Replay, clocks, foreign},
+    scratch::Workplace,
     source::Source,
 };
 use crate::{
-    backup::{is_base, log},
+    backup::{self, Mark, is_base},
+    limits::MAX_CLOCK_SKEW,
     process::failure::{DATA, Failure},
 };
 
@@ -44,139 +49,185 @@ pub(crate) enum Choice {
     Before(Limit),
 }
 
-/// A search for a state.
-pub(crate) struct Search<'a> {
-    pub(crate) choice: Choice,
-    /// The command line without the choice, for advice.
-    pub(crate) command: &'a str,
-    /// How long to wait for the upload of a wanted revision.
-    pub(crate) patience: Duration,
-    /// Gets a base before it is read. An obstacle should not have to wait for a long replay.
-    pub(crate) check: &'a dyn Fn(&Source) -> Result<(), Failure>,
-}
-
-/// The result of a search.
-pub(crate) struct Found {
-    pub(crate) source: Source,
-    /// The end of the replay, if there was one.
-    pub(crate) reached: Option<Mark>,
-    pub(crate) warnings: Vec<String>,
-}
-
-impl From<Source> for Found {
-    fn from(source: Source) -> Self {
-        Self {
-            source,
-            reached: None,
-            warnings: Vec::new(),
+impl fmt::Display for Choice {
+    /// Writes the option that makes this choice.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Latest => f.write_str("--latest"),
+            Self::Before(Limit::Revision(revision)) => write!(f, "--before {revision}"),
+            Self::Before(date @ Limit::Date(_)) => write!(f, "--before {date}"),
         }
     }
 }
+
+/// A search for a state.
+pub(crate) struct Search<'a> {
+    pub(crate) choice: Choice,
+    /// The command line, for advice.
+    pub(crate) command: &'a CommandLine,
+    /// How long the upload of a write may take.
+    pub(crate) patience: Duration,
+    pub(crate) workplace: &'a Workplace,
+}
+
+/// The result of a search.
+pub(crate) enum Outcome {
+    Found(Found),
+    Broken(Broken),
+}
+
+impl Outcome {
+    /// Returns the state, or the error that says why it is broken.
+    pub(crate) fn found(self) -> Result<Found, Failure> {
+        match self {
+            Self::Found(found) => Ok(found),
+            Self::Broken(broken) => Err(broken.into()),
+        }
+    }
+}
+
+/// A wanted state that the storage should have, but cannot give. Only a salvage gets further.
+pub(crate) struct Broken {
+    /// The schedules of the cluster.
+    pub(super) schedules: Vec<Schedule>,
+    pub(super) limit: Limit,
+    /// What is wrong with the files.
+    pub(super) problems: Vec<String>,
+    /// The command for the last state that can be restored, if there is one.
+    pub(super) last_good: Option<String>,
+    /// The advice to salvage it.
+    salvage: String,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl From<Broken> for Failure {
+    fn from(broken: Broken) -> Self {
+        let problems: String = broken
+            .problems
+            .iter()
+            .map(|it| format!("\n- {it}"))
+            .collect();
+        let last_good = broken.last_good.map(|it| format!("\n{it}"));
+        let message = format!(
+            "the state cannot be restored, and nothing was written, because:{problems}\n{}{}",
+            broken.salvage,
+            last_good.unwrap_or_default()
+        );
+        Self::new(DATA, message)
+    }
+}
+
+/// A state, or else what is wrong with the files and the last good state.
+type Attempt = Result<Found, (Vec<String>, Option<Mark>)>;
 
 /// A plain backup, and its state.
 type Plain = (Source, Mark);
 
 impl Search<'_> {
     /// Searches a folder and those in it. Blocks.
-    pub(crate) fn run(&self, folder: &Folder) -> Result<Found, Failure> {
-        let schedules = self.await_upload(self.of_one_cluster(folder)?)?;
-        let end = schedules.iter().filter_map(Schedule::end).max();
+    pub(crate) fn run(&self, folder: &Folder) -> Result<Outcome, Failure> {
+        // Choose the cluster.
+        let catalog = folder.catalog()?;
+        let (cluster, mut warnings) =
+            clusters::choose(folder, &catalog, self.choice, self.command)?;
+        let mut schedules = Vec::from_iter(cluster.archives.iter().map(|(url, files)| Schedule {
+            folder: folder.at(url),
+            files: files.clone(),
+        }));
+        self.await_upload(&mut schedules)?;
+
+        // Find the state.
         let limit = match self.choice {
             Choice::Before(limit) => limit,
-            Choice::Latest => {
-                let newest = schedules.iter().filter_map(|it| it.backups.first());
-                let last = newest.map(|file| file.revision).max().max(end);
-                Limit::Revision(last.unwrap_or(0).saturating_add(1))
+            Choice::Latest => Limit::Revision(newest_revision(&schedules).saturating_add(1)),
+        };
+        match self.find(folder, &schedules, limit, &mut warnings)? {
+            Ok(mut found) => {
+                found.warnings.splice(..0, warnings);
+                found.warnings.extend(unused_logs(&schedules));
+                Ok(Outcome::Found(found))
             }
-        };
-        let (plain, unreadable) = match newest_plain(&schedules, limit) {
+            Err((problems, last_good)) => Ok(Outcome::Broken(Broken {
+                schedules,
+                limit,
+                problems,
+                last_good: last_good.map(|mark| {
+                    let command = self.command_for(mark.revision.saturating_add(1));
+                    format!("The last good state is {mark}: {command}")
+                }),
+                salvage: self.command.salvage(self.choice),
+                warnings,
+            })),
+        }
+    }
+
+    /// Takes a plain backup if no log gets further, and otherwise replays one.
+    fn find(
+        &self,
+        folder: &Folder,
+        schedules: &[Schedule],
+        limit: Limit,
+        warnings: &mut Vec<String>,
+    ) -> Result<Attempt, Failure> {
+        if schedules.iter().all(|it| it.files.backups.is_empty()) {
+            let problem = format!("{} has a log, but no base for it", folder.url);
+            return Ok(Err((vec![problem], None)));
+        }
+
+        let end = end_of_logs(schedules);
+        let plain = match newest_plain(schedules, limit, warnings) {
             // It may be archived, and the log may have the moment.
-            Err(failure) if end.is_some() => (None, Some(failure.to_string())),
-            plain => (plain?, None),
+            Err(failure) if end.is_some() => {
+                warnings.push(failure.to_string());
+                None
+            }
+            plain => plain?,
         };
+
         let is_enough = |mark: Mark| end <= Some(mark.revision) || limit.follows(mark.revision);
-        let mut found = match (plain, end) {
+        match (plain, end) {
             (Some((source, mark)), _) if is_enough(mark) => {
                 let mut found = Found::from(source);
                 if matches!(limit, Limit::Revision(_)) && !limit.follows(mark.revision) {
                     found.warnings.push(nearest(limit, mark));
                 }
-                found
+                Ok(Ok(found))
             }
             (plain, Some(end)) => {
-                self.require_known(&schedules, limit, end)?;
-                self.replay(&schedules, limit, plain)?
+                self.require_known(schedules, limit, end)?;
+                self.replay(folder, schedules, limit, plain)
             }
-            (_, None) => return Err(no_backup(&folder.url)),
-        };
-        found.warnings.extend(unreadable);
-        let orphans = schedules.iter().filter(|it| it.end().is_none());
-        let orphans = orphans.filter(|it| !it.log.is_empty());
-        found.warnings.extend(orphans.map(|it| {
-            let url = &it.folder.url;
-            format!("the log in {url} is not used, because the backups there are no bases for it")
-        }));
-        Ok(found)
+            (_, None) => Err(no_backup(folder, warnings)),
+        }
     }
 
-    /// Returns the schedules of the only cluster that has a wanted backup, by the names of the files.
-    fn of_one_cluster(&self, folder: &Folder) -> Result<Vec<Schedule>, Failure> {
-        let mut schedules = folder.schedules()?;
-        let limit = match self.choice {
-            Choice::Latest => Limit::Revision(u64::MAX),
-            Choice::Before(limit) => limit,
+    /// Lists the logs again while a running cluster may be about to upload the wanted state.
+    fn await_upload(&self, schedules: &mut [Schedule]) -> Result<(), Failure> {
+        let Choice::Before(limit) = self.choice else {
+            return Ok(());
         };
-        let mut newest = BTreeMap::new();
-        for (schedule, file) in candidates(&schedules, limit) {
-            newest.entry(schedule.cluster.clone()).or_insert(file.date);
+        let patience = match limit {
+            Limit::Revision(_) => self.patience,
+            Limit::Date(date) => patience_for(date, backup::now(), self.patience),
+        };
+        if patience.is_zero() || !is_just_beyond(schedules, limit) {
+            return Ok(());
         }
-        if newest.len() > 1 {
-            let clusters = newest.into_iter().map(|(cluster, date)| {
-                let (cluster, date) = (cluster.unwrap_or_default(), date_in_seconds(date));
-                format!("{}/{cluster} (newest: {date})", folder.url)
-            });
-            let message = format!(
-                "{} has backups of several clusters; name the folder of one: {}",
-                folder.url,
-                Vec::from_iter(clusters).join(", ")
-            );
-            return Err(Failure::new(DATA, message));
-        }
-        let all = schedules.iter().flat_map(|it| &it.backups);
-        if let Some(earliest) = all.map(named).min().filter(|_| newest.is_empty()) {
-            let message = format!("{}. The earliest has {earliest}", no_backup(&folder.url));
-            return Err(Failure::new(DATA, message));
-        }
-        schedules.retain(|it| newest.contains_key(&it.cluster));
-        schedules.into_iter().map(Schedule::with_log).collect()
-    }
 
-    /// Lists the logs again while the wanted revision is just beyond their end.
-    fn await_upload(&self, mut schedules: Vec<Schedule>) -> Result<Vec<Schedule>, Failure> {
-        let Choice::Before(Limit::Revision(before)) = self.choice else {
-            return Ok(schedules);
-        };
-        let wanted = before.saturating_sub(1);
-        let is_near = |schedules: &[Schedule]| {
-            let end = schedules.iter().filter_map(Schedule::end).max();
-            let mut backups = schedules.iter().flat_map(|it| &it.backups);
-            end.is_some_and(|end| end < wanted && wanted - end <= MAX_LAG)
-                && backups.all(|file| file.revision != wanted)
-        };
-        if is_near(&schedules) && !self.patience.is_zero() {
-            let seconds = self.patience.as_secs();
-            let _ = writeln!(
-                io::stderr(),
-                "waiting up to {seconds} s for the upload of revision {wanted}"
-            );
-        }
+        let seconds = patience.as_secs_f64().ceil();
+        let _ = writeln!(
+            io::stderr(),
+            "waiting up to {seconds} s for the upload of the writes before {limit}"
+        );
+
         let began = Instant::now();
-        while is_near(&schedules) && began.elapsed() < self.patience {
+        while began.elapsed() < patience && is_just_beyond(schedules, limit) {
             thread::sleep(LIST_EVERY);
-            let listed = schedules.into_iter().map(Schedule::with_log);
-            schedules = listed.collect::<Result<_, _>>()?;
+            for schedule in &mut *schedules {
+                schedule.files = schedule.folder.archive()?;
+            }
         }
-        Ok(schedules)
+        Ok(())
     }
 
     /// Fails if the limit is a revision beyond the `end` of the log, or a date that has occurred twice.
@@ -204,10 +255,11 @@ impl Search<'_> {
     /// Replays the log of the schedule that gets furthest. If that fails, another one may have the same entries.
     fn replay(
         &self,
+        folder: &Folder,
         schedules: &[Schedule],
         limit: Limit,
         plain: Option<Plain>,
-    ) -> Result<Found, Failure> {
+    ) -> Result<Attempt, Failure> {
         let mut sorted = Vec::from_iter(schedules);
         sorted.sort_by_cached_key(|it| Reverse(reach(it, limit)));
         let (mut problems, mut last_good) = (Vec::new(), None);
@@ -220,13 +272,13 @@ impl Search<'_> {
             let is_first = last_good.is_none();
             last_good = last_good.max(Some(reached));
             match ending {
-                Ending::Exact => return self.accept(replay, schedule, limit, problems),
+                Ending::Exact => return self.accept(replay, schedule, limit, problems).map(Ok),
                 Ending::Short if is_first && matches!(self.choice, Choice::Before(_)) => {
                     if let Some((source, mark)) = plain.filter(|(_, it)| *it > reached) {
-                        return Ok(instead(source, mark, limit, problems));
+                        return Ok(Ok(instead(source, mark, limit, problems)));
                     }
                     problems.push(nearest(limit, reached));
-                    return self.accept(replay, schedule, limit, problems);
+                    return self.accept(replay, schedule, limit, problems).map(Ok);
                 }
                 Ending::Short => {}
                 Ending::Broken(problem) => problems.push(problem),
@@ -239,10 +291,10 @@ impl Search<'_> {
         }
         match plain {
             Some((source, mark)) if problems.is_empty() => {
-                Ok(instead(source, mark, limit, problems))
+                Ok(Ok(instead(source, mark, limit, problems)))
             }
-            None if problems.is_empty() => Err(no_backup("the storage")),
-            _ => Err(self.broken(&problems, last_good.max(plain.map(|(_, mark)| mark)))),
+            None if problems.is_empty() => Err(no_backup(folder, &[])),
+            _ => Ok(Err((problems, last_good.max(plain.map(|(_, mark)| mark))))),
         }
     }
 
@@ -253,12 +305,15 @@ impl Search<'_> {
         limit: Limit,
         problems: &mut Vec<String>,
     ) -> Result<Option<Replay>, Failure> {
-        for base in schedule.bases().filter(|it| limit.admits(named(it))) {
+        for base in schedule
+            .files
+            .bases()
+            .filter(|it| limit.admits(Mark::of(it)))
+        {
             let source = schedule.folder.source(&base.name);
-            (self.check)(&source)?;
             let loaded = match state_of(&source, base) {
                 Ok(mark) if !limit.admits_state(mark) => continue,
-                Ok(mark) => Replay::load(&schedule.folder, base, mark)?,
+                Ok(mark) => Replay::load(&schedule.folder, base, mark, self.workplace)?,
                 Err(failure) => Err(failure.to_string()),
             };
             match loaded {
@@ -289,23 +344,8 @@ impl Search<'_> {
             source: replay.finish(&mut warnings)?,
             reached: Some(reached),
             warnings,
+            omitted: String::new(),
         })
-    }
-
-    fn broken(&self, problems: &[String], last_good: Option<Mark>) -> Failure {
-        let advice = match last_good {
-            Some(mark) => format!(
-                "The last good state is {mark}: {}",
-                self.command_for(mark.revision.saturating_add(1))
-            ),
-            None => "Without a sound copy, `raftnoded extract FILE --namespace NS --salvage` prints the keys that are still readable"
-                .to_owned(),
-        };
-        let problems: String = problems.iter().map(|it| format!("\n- {it}")).collect();
-        let message = format!(
-            "the state cannot be restored, and nothing was written, because:{problems}\n{advice}"
-        );
-        Failure::new(DATA, message)
     }
 
     /// `passes` has the first revision after each time that the clocks passed the limit.
@@ -320,16 +360,63 @@ impl Search<'_> {
     }
 
     fn command_for(&self, before: u64) -> String {
-        format!("{} --before {before}", self.command)
+        self.command
+            .with_choice(Choice::Before(Limit::Revision(before)))
     }
 }
 
-/// Returns what the name of a backup says about its state. The date may be too early.
-fn named(file: &BackupFile) -> Mark {
-    Mark {
-        revision: file.revision,
-        date: file.date,
+/// Returns the last revision in the bases and their logs, if there is a base.
+fn end_of_logs(schedules: &[Schedule]) -> Option<u64> {
+    schedules.iter().filter_map(|it| it.files.end()).max()
+}
+
+/// Returns the revision that `--latest` means. A log without a base counts only if there is nothing else.
+fn newest_revision(schedules: &[Schedule]) -> u64 {
+    let backups = schedules.iter().filter_map(|it| it.files.backups.first());
+    let usable = backups
+        .map(|file| file.revision)
+        .max()
+        .max(end_of_logs(schedules));
+    let traces = schedules.iter().filter_map(|it| it.files.last_write());
+    usable
+        .or(traces.map(|mark| mark.revision).max())
+        .unwrap_or(0)
+}
+
+/// Returns how long from `now` the writes before a date may still take to arrive. A date in the future is a mistake,
+/// which gets a warning instead.
+fn patience_for(date: u64, now: u64, upload_time: Duration) -> Duration {
+    let ahead = Duration::from_millis(date.saturating_sub(now));
+    let past = Duration::from_millis(now.saturating_sub(date));
+    match ahead > MAX_CLOCK_SKEW {
+        true => Duration::ZERO,
+        false => (upload_time + ahead).saturating_sub(past),
     }
+}
+
+/// Returns whether the logs end before a limit, but not so far before it that no upload could close the distance.
+fn is_just_beyond(schedules: &[Schedule], limit: Limit) -> bool {
+    let Some(end) = end_of_logs(schedules) else {
+        return false;
+    };
+
+    match limit {
+        Limit::Revision(before) => {
+            let wanted = before.saturating_sub(1);
+            let mut backups = schedules.iter().flat_map(|it| &it.files.backups);
+            end < wanted && wanted - end <= MAX_LAG && backups.all(|file| file.revision != wanted)
+        }
+        Limit::Date(date) => !schedules.iter().any(|it| clocks::has_passed(it, date)),
+    }
+}
+
+/// Returns a warning for each log that has no base.
+fn unused_logs(schedules: &[Schedule]) -> impl Iterator<Item = String> {
+    let is_unused = |it: &&Schedule| it.files.end().is_none() && !it.files.log.is_empty();
+    schedules.iter().filter(is_unused).map(|schedule| {
+        let url = &schedule.folder.url;
+        format!("the log in {url} is not used, because the backups there are no bases for it")
+    })
 }
 
 /// Reads the date of a backup's state. Only the name has a date if the state has none, or if it is damaged.
@@ -343,8 +430,14 @@ fn state_of(source: &Source, file: &BackupFile) -> Result<Mark, Failure> {
 /// Returns the backups whose names are before the limit, the nearest first.
 fn candidates(schedules: &[Schedule], limit: Limit) -> Vec<(&Schedule, &BackupFile)> {
     let all = schedules.iter();
-    let all = all.flat_map(|schedule| schedule.backups.iter().map(move |file| (schedule, file)));
-    let mut found = Vec::from_iter(all.filter(|(_, file)| limit.admits(named(file))));
+    let all = all.flat_map(|schedule| {
+        schedule
+            .files
+            .backups
+            .iter()
+            .map(move |file| (schedule, file))
+    });
+    let mut found = Vec::from_iter(all.filter(|(_, file)| limit.admits(Mark::of(file))));
     found.sort_by_key(|(_, file)| match limit {
         Limit::Date(_) => Reverse((file.date, file.revision)),
         Limit::Revision(_) => Reverse((file.revision, file.date)),
@@ -352,14 +445,23 @@ fn candidates(schedules: &[Schedule], limit: Limit) -> Vec<(&Schedule, &BackupFi
     found
 }
 
-/// Returns the last plain backup whose state is before the limit.
-fn newest_plain(schedules: &[Schedule], limit: Limit) -> Result<Option<Plain>, Failure> {
+/// Returns the last plain backup whose state is before the limit. Warns of those that belong to another cluster.
+fn newest_plain(
+    schedules: &[Schedule],
+    limit: Limit,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Plain>, Failure> {
     let candidates = candidates(schedules, limit).into_iter();
     for (schedule, file) in candidates.filter(|(_, file)| !is_base(&file.name)) {
         let source = schedule.folder.source(&file.name);
+        if let Some(cluster) = schedule.folder.foreign_cluster_of(file) {
+            warnings.push(foreign(&source.to_string(), cluster));
+            continue;
+        }
+
         let mark = match limit {
             Limit::Date(_) => state_of(&source, file)?,
-            Limit::Revision(_) => named(file),
+            Limit::Revision(_) => Mark::of(file),
         };
         if limit.admits_state(mark) {
             return Ok(Some((source, mark)));
@@ -370,9 +472,11 @@ fn newest_plain(schedules: &[Schedule], limit: Limit) -> Result<Option<Plain>, F
 
 /// Returns the revision up to which the log of a schedule continues its last wanted base, by the names of the files.
 fn reach(schedule: &Schedule, limit: Limit) -> Option<u64> {
-    let base = schedule.bases().find(|it| limit.admits(named(it)))?;
-    let chain = log::chain(&schedule.log, base.revision);
-    Some(chain.last().map_or(base.revision, |file| file.last))
+    let base = schedule
+        .files
+        .bases()
+        .find(|it| limit.admits(Mark::of(it)))?;
+    Some(schedule.files.reach(base.revision))
 }
 
 /// Returns a plain backup for a moment that no log has.
@@ -391,7 +495,23 @@ fn nearest(limit: Limit, mark: Mark) -> String {
     )
 }
 
-fn no_backup(place: &str) -> Failure {
-    let message = format!("{place} has no such backup; --list shows all");
-    Failure::new(DATA, message)
+fn no_backup(folder: &Folder, skipped: &[String]) -> Failure {
+    let skipped: String = skipped.iter().map(|it| format!("\n- {it}")).collect();
+    let (url, list) = (&folder.url, advice::list(&folder.url));
+    Failure::new(
+        DATA,
+        format!("{url} has no such backup; `{list}` shows all{skipped}"),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_date_that_has_just_passed_is_waited_for() {
+        let seconds =
+            |date: u64| patience_for(date * 1000, 100_000, Duration::from_secs(20)).as_secs();
+        assert_eq!([70, 80, 95, 103, 200].map(seconds), [0, 0, 15, 23, 0]);
+    }
 }

@@ -16,7 +16,10 @@ use common::{
 };
 use serde::Serialize;
 
-use super::{Source, rejected, scratch::Scratch};
+use super::{
+    Source, rejected,
+    scratch::{Scratch, Workplace},
+};
 use crate::{
     engine::Reader,
     limits::PAGE_BYTES,
@@ -29,6 +32,8 @@ use crate::{
 pub(crate) struct Wanted<'a> {
     pub(crate) namespace: &'a str,
     pub(crate) has_settings: bool,
+    /// The places for a state that does not fit into memory.
+    pub(crate) workplace: &'a Workplace,
 }
 
 /// Writes the keys of a namespace.
@@ -38,7 +43,7 @@ pub(crate) fn extract(
     output: &mut impl Write,
 ) -> Result<(), Failure> {
     let namespace = wanted.namespace;
-    let scratch = Scratch::load(source, namespace)?;
+    let scratch = Scratch::load(source, namespace, wanted.workplace)?;
     let state = &*scratch.engine;
     if !state_machine::exists(state, namespace)? {
         let all = state_machine::namespaces(state)?;

@@ -1,16 +1,17 @@
 //! Folders with backups and logs, in external storage or on this machine.
 
-use std::{collections::BTreeMap, fs, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fs, io::Read, path::Path, sync::Arc, time::Duration};
 
-use common::types::{BackupFile, RestorablePeriod};
+use bytes::Bytes;
+use common::{snapshot::SnapshotReader, types::BackupFile};
 use futures::{StreamExt, stream};
 use tokio::runtime::{Builder, Runtime};
-use tokio_util::task::AbortOnDropHandle;
+use tokio_util::{io::SyncIoBridge, task::AbortOnDropHandle};
 
 use super::source::{Source, unusable};
 use crate::{
     backup::{
-        Folders, Storage, is_base, is_cluster,
+        self, Archive, Catalog, Folders, Storage, StorageError,
         log::{self, LogContent, LogFile},
     },
     process::failure::{Failure, SETTINGS},
@@ -23,7 +24,11 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const READ_AHEAD: u64 = 8;
 const READ_AHEAD_BYTES: u64 = 24 << 20;
 
+/// The bytes of a backup that have its header, unless the cluster has hundreds of members.
+const HEADER_BYTES: u64 = 64 << 10;
+
 /// A folder that may have backups.
+#[derive(Clone)]
 pub(crate) struct Folder {
     pub(crate) url: String,
     storage: Storage,
@@ -54,48 +59,87 @@ impl Folder {
         })
     }
 
-    /// Lists this folder and those in it. Omits the ones without a backup. The logs are not listed yet.
-    pub(crate) fn schedules(&self) -> Result<Vec<Schedule>, Failure> {
-        let found = self.runtime.block_on(self.storage.search());
-        let mut backups = BTreeMap::<_, Vec<_>>::new();
-        for (path, file) in found.map_err(|error| unusable(&self.url, &error))? {
-            backups.entry(path).or_default().push(file);
-        }
-        let schedules = backups.into_iter().map(|(path, backups)| {
-            let cluster = path.split('/').find(|name| is_cluster(name));
-            Schedule {
-                folder: self.below(&path),
-                cluster: cluster.map(str::to_owned),
-                backups,
-                log: Vec::new(),
-            }
-        });
-        Ok(schedules.collect())
+    /// Lists this folder and those in it.
+    pub(crate) fn catalog(&self) -> Result<Catalog, Failure> {
+        self.wait_for(self.storage.catalog(&self.url))
     }
 
-    fn below(&self, path: &str) -> Self {
-        let separator = if path.is_empty() { "" } else { "/" };
+    /// Lists the backups in this folder, and their log.
+    pub(super) fn archive(&self) -> Result<Archive, Failure> {
+        self.wait_for(self.storage.archive())
+    }
+
+    /// Returns the clusters that have a folder in this one.
+    pub(super) fn clusters(&self) -> Result<BTreeSet<u128>, Failure> {
+        self.wait_for(self.storage.clusters())
+    }
+
+    fn wait_for<T>(
+        &self,
+        request: impl Future<Output = Result<T, StorageError>>,
+    ) -> Result<T, Failure> {
+        let result = self.runtime.block_on(request);
+        result.map_err(|error| unusable(&self.url, &error))
+    }
+
+    /// Returns a folder that a [catalog](Self::catalog) of this one names.
+    pub(super) fn at(&self, url: &str) -> Self {
+        let below = url.strip_prefix(&self.url).unwrap_or_default();
         Self {
-            url: format!("{}{separator}{path}", self.url),
-            storage: self.storage.folder(path),
+            url: url.to_owned(),
+            storage: self.storage.folder(below),
             runtime: Arc::clone(&self.runtime),
         }
+    }
+
+    /// Returns the folder above the cluster of this schedule.
+    pub(super) fn above_cluster(&self) -> Option<Self> {
+        let url = self.url.rsplitn(3, '/').nth(2)?;
+        Some(Self {
+            url: url.to_owned(),
+            storage: Storage::open(&format!("{url}/"), Folders::Any, Duration::ZERO).ok()?,
+            runtime: Arc::clone(&self.runtime),
+        })
     }
 
     /// Returns the backup with this name.
     pub(crate) fn source(&self, name: &str) -> Source {
         Source::Stored {
             url: format!("{}/{name}", self.url),
-            storage: self.storage.clone(),
+            folder: self.clone(),
             name: name.to_owned(),
-            runtime: Arc::clone(&self.runtime),
         }
+    }
+
+    /// Opens a backup at its beginning.
+    pub(super) fn read(&self, name: &str) -> Result<impl Read + use<>, StorageError> {
+        let file = self.runtime.block_on(self.storage.read(name))?;
+        Ok(SyncIoBridge::new_with_handle(
+            file,
+            self.runtime.handle().clone(),
+        ))
     }
 
     /// Returns the id of the cluster that the URL of a schedule names.
     pub(super) fn cluster_id(&self) -> Option<u128> {
-        let name = self.url.rsplit('/').nth(1).filter(|it| is_cluster(it))?;
-        u128::from_str_radix(name, 16).ok()
+        backup::cluster_id(self.url.rsplit('/').nth(1)?)
+    }
+
+    /// Returns the clusters in the headers of some backups in this folder. It skips those that it cannot read.
+    pub(super) fn clusters_of(&self, backups: &[BackupFile]) -> Vec<u128> {
+        let reads = stream::iter(backups).map(async |backup| {
+            let start = self.storage.read_start(backup, HEADER_BYTES).await.ok()?;
+            Some(SnapshotReader::new(&start[..]).ok()?.header().cluster_id)
+        });
+        let ids = reads.buffered(READ_AHEAD as usize).collect::<Vec<_>>();
+        self.runtime.block_on(ids).into_iter().flatten().collect()
+    }
+
+    /// Returns the cluster of a backup, if that is not the one that the URL of this schedule names.
+    pub(super) fn foreign_cluster_of(&self, backup: &BackupFile) -> Option<u128> {
+        let expected = self.cluster_id()?;
+        let found = self.clusters_of(std::slice::from_ref(backup)).pop()?;
+        (found != expected).then_some(found)
     }
 
     /// Returns the URL of a log file.
@@ -108,13 +152,31 @@ impl Folder {
         &'a self,
         files: &'a [&'a LogFile],
     ) -> impl Iterator<Item = Result<LogContent, String>> + 'a {
-        let reads = stream::iter(files).map(|&file| {
+        self.read_ahead(files, |file, bytes| LogContent::decode(file, &bytes))
+    }
+
+    /// Returns the bytes of each log file, or why it cannot be read.
+    pub(super) fn download<'a>(
+        &'a self,
+        files: &'a [&'a LogFile],
+    ) -> impl Iterator<Item = Result<Bytes, String>> + 'a {
+        self.read_ahead(files, |_, bytes| Ok(bytes))
+    }
+
+    /// Reads and decodes log files on another thread, while the caller works on the earlier ones.
+    fn read_ahead<'a, T: Send + 'static>(
+        &'a self,
+        files: &'a [&'a LogFile],
+        decode: fn(&LogFile, Bytes) -> Result<T, String>,
+    ) -> impl Iterator<Item = Result<T, String>> + 'a {
+        let reads = stream::iter(files).map(move |&file| {
             let (storage, file) = (self.storage.clone(), file.clone());
             AbortOnDropHandle::new(self.runtime.spawn(async move {
                 let bytes = storage.read_log(&file).await;
-                LogContent::decode(&file, &bytes.map_err(|error| error.to_string())?)
+                decode(&file, bytes.map_err(|error| error.to_string())?)
             }))
         });
+
         let largest = files.iter().map(|file| file.bytes).fold(1, u64::max);
         let ahead = (READ_AHEAD_BYTES / largest).clamp(2, READ_AHEAD);
         let mut reads = reads.buffered(ahead as usize);
@@ -125,39 +187,8 @@ impl Folder {
     }
 }
 
-/// The files of one schedule.
-pub(crate) struct Schedule {
-    pub(crate) folder: Folder,
-    /// The folder of its cluster, if that is below the listed one.
-    pub(super) cluster: Option<String>,
-    /// Newest first.
-    pub(crate) backups: Vec<BackupFile>,
-    /// Sorted by the first index.
-    pub(super) log: Vec<LogFile>,
-}
-
-impl Schedule {
-    /// Adds the files of its log.
-    pub(crate) fn with_log(self) -> Result<Self, Failure> {
-        let folder = &self.folder;
-        let log = folder.runtime.block_on(folder.storage.list_log(0));
-        let log = log.map_err(|error| unusable(&folder.url, &error))?;
-        Ok(Self { log, ..self })
-    }
-
-    /// Returns the backups on which the log can be replayed, newest first.
-    pub(super) fn bases(&self) -> impl Iterator<Item = &BackupFile> {
-        self.backups.iter().filter(|file| is_base(&file.name))
-    }
-
-    /// Returns the last revision in its bases and their log, unless it has no base.
-    pub(super) fn end(&self) -> Option<u64> {
-        let base = self.bases().next()?.revision;
-        Some(self.log.iter().map(|file| file.last).fold(base, u64::max))
-    }
-
-    /// Returns the periods that can be restored, newest first.
-    pub(crate) fn periods(&self) -> Vec<RestorablePeriod> {
-        log::periods(&self.backups, &self.log)
-    }
+/// The files of one schedule, and their place.
+pub(super) struct Schedule {
+    pub(super) folder: Folder,
+    pub(super) files: Archive,
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use common::json::time;
 
-use crate::limits::DATE_JITTER_MS;
+use crate::{backup::Mark, limits::DATE_JITTER_MS};
 
 /// The first moment that is not wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,19 +42,5 @@ impl fmt::Display for Limit {
             Self::Date(date) => f.write_str(&time::date(date)),
             Self::Revision(revision) => write!(f, "revision {revision}"),
         }
-    }
-}
-
-/// The revision and the date of a state or a log entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Mark {
-    pub(super) revision: u64,
-    pub(super) date: u64,
-}
-
-impl fmt::Display for Mark {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let date = time::date_in_seconds(self.date);
-        write!(f, "revision {} of {date}", self.revision)
     }
 }

@@ -26,15 +26,19 @@
 //!
 //! # Invariants
 //!
-//! - A backup is verified to its end before anything is written.
-//! - The identity file appears last, after everything else is synced. A member does not start
-//!   without it.
+//! - A backup is verified to its end before it is copied.
+//! - The identity file appears last, after everything else is synced. Until then, the [`Draft`] keeps members away.
 //! - Only the data directory must be writable. It may be a mount point.
 //! - Files that root creates belong to the owner of the directory.
 
+mod advice;
 mod choice;
+mod clusters;
+mod draft;
 mod extract;
 mod folder;
+mod found;
+mod later;
 mod limit;
 mod recovery;
 mod replay;
@@ -46,18 +50,22 @@ mod swap;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use choice::{Choice, Found, Search};
+pub(crate) use advice::CommandLine;
+pub(crate) use choice::{Broken, Choice, Outcome, Search};
+pub(crate) use clusters::describe as describe_cluster;
+pub(crate) use draft::Draft;
 pub(crate) use extract::{Wanted, extract};
 pub(crate) use folder::Folder;
+pub(crate) use found::Found;
 pub(crate) use limit::Limit;
 pub(crate) use recovery::Recovery;
 pub(crate) use revision::Bump;
-pub(crate) use salvage::{salvage, salvage_backup};
+pub(crate) use salvage::{salvage, salvage_backup, salvage_schedule};
+pub(crate) use scratch::Workplace;
 pub(crate) use source::Source;
 pub(crate) use swap::resume_recovery;
 
 use std::{
-    ffi::OsStr,
     fmt::Display,
     fs::{self, File},
     io::{self, BufWriter, Read, Write},
@@ -72,7 +80,7 @@ use crate::{
     config::{Options, Store, remembered},
     data_dir::{
         compat,
-        identity::{DataDirectory, Identity, LOST_AND_FOUND, Membership, OwnAddresses, is_vacant},
+        identity::{DRAFT, DataDirectory, Identity, LOST_AND_FOUND, Membership, OwnAddresses},
         open,
     },
     engine::{Batch, Engine, Memory},
@@ -90,9 +98,6 @@ const BUFFER: usize = 1 << 20;
 
 /// The highest feature level of the backups that raftnode 0.3 can restore.
 const LEVEL_OF_0_3: FeatureLevel = 2;
-
-/// A directory inside the data directory, for files that are not complete.
-const DRAFT: &str = ".draft";
 
 /// Creates a new cluster of one in an empty data directory. Returns its id, too.
 pub(crate) fn init(
@@ -131,15 +136,20 @@ pub(crate) fn init_beyond(
     store: Option<Store>,
     bump: Bump,
 ) -> Result<(Identity, u128), Failure> {
-    fs::create_dir_all(data_dir).map_err(Failure::io("create", data_dir))?;
-    require_no_cluster(data_dir)?;
+    // This command may repeat itself after an interruption.
+    if data_dir.join("identity.toml").exists() {
+        require_no_cluster(data_dir)?;
+    }
+    open::check_store(store.unwrap_or_default())?;
+    let draft = Draft::begin(data_dir, None)?;
+
     let write = || -> Result<_, Box<dyn std::error::Error>> {
         let engine = Memory::new();
         let mut batch = Batch::new(&engine);
         state_machine::initialize(&mut batch)?;
         engine.write(batch.into_writes())?;
         let mut writer = SnapshotWriter::new(engine.snapshot(), rand::random())?;
-        let mut file = tempfile::NamedTempFile::new_in(data_dir)?;
+        let mut file = tempfile::NamedTempFile::new_in(draft.workplace())?;
         while let Some(chunk) = writer.next_chunk()? {
             file.write_all(&chunk)?;
         }
@@ -154,12 +164,15 @@ pub(crate) fn init_beyond(
     let source = Source::from(empty.path());
     let restored = restore(
         &source,
-        data_dir,
+        &draft,
         name,
         store.unwrap_or_default(),
         u64::MAX,
         bump,
     )?;
+    drop(empty);
+    draft.commit()?;
+
     let identity = DataDirectory::open(data_dir)?.identity(Some(name), name, store)?;
     Ok((identity, restored.cluster_id))
 }
@@ -258,17 +271,22 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Like [`rejected`], and names the last resort if the backup is damaged.
-fn unreadable(error: SnapshotError, source: &Source) -> Failure {
+/// Like [`rejected`], and names the alternatives if the backup is damaged. The last resort prints `namespace`.
+fn unreadable(error: SnapshotError, source: &Source, namespace: &str) -> Failure {
     let failure = rejected(&error, source);
-    if let SnapshotError::Format(FormatError::Corrupt { .. } | FormatError::Truncated { .. }) =
-        error
-    {
-        let advice = "Without a sound copy, `raftnoded extract FILE --namespace NS --salvage` prints the keys that \
-                      are still readable";
-        return Failure::new(DATA, format!("{failure}. {advice}"));
-    }
-    failure
+    let SnapshotError::Format(FormatError::Corrupt { .. } | FormatError::Truncated { .. }) = error
+    else {
+        return failure;
+    };
+
+    let others = source
+        .schedule()
+        .map(|(folder, _)| format!("`{}` shows the other backups.\n", advice::list(&folder.url)));
+    let salvage = advice::salvage_file(&source.place(), namespace);
+    Failure::new(
+        DATA,
+        format!("{failure}.\n{}{salvage}", others.unwrap_or_default()),
+    )
 }
 
 fn rejected(error: impl Display, from: &dyn Display) -> Failure {
@@ -291,25 +309,25 @@ pub(crate) struct Restored {
     pub(crate) may_fall: bool,
 }
 
-/// Creates a new cluster of one from a backup, in an empty or missing data directory. `max_memory` is the limit of
+/// Creates a new cluster of one from a backup, in a draft. The source must not be a pipe. `max_memory` is the limit of
 /// its member. Blocks.
 pub(crate) fn restore(
     source: &Source,
-    data_dir: &Path,
+    draft: &Draft,
     name: &str,
     store: Store,
     max_memory: u64,
     bump: Bump,
 ) -> Result<Restored, Failure> {
-    require_target(source, data_dir, store)?;
-    let backup = source.entry_in(data_dir);
-    let buffered = source.buffered(data_dir)?;
-    let source = buffered.as_ref().unwrap_or(source);
+    // Check the backup.
     let verified = state_machine::verify(source.open()?);
-    let (saved, size) = verified.map_err(|error| unreadable(error, source))?;
+    let (saved, size) =
+        verified.map_err(|error| unreadable(error, source, advice::ANY_NAMESPACE))?;
     if store == Store::Memory {
         check_memory(size, max_memory, source)?;
     }
+
+    // Copy it.
     let mut plan = Plan::new(name, store, saved.cluster_id, saved.applied, bump)?;
     plan.closed = saved
         .membership
@@ -317,33 +335,8 @@ pub(crate) fn restore(
     let level = state_machine::level_of_snapshot(source.open()?);
     let may_fall = plan.successor.beyond() < revision::LONG
         && level.map_err(|error| rejected(error, source))? <= LEVEL_OF_0_3;
-    if backup.is_some() {
-        // This file marks a data directory.
-        let lock = data_dir.join("LOCK");
-        fs::write(&lock, "").map_err(Failure::io("create", &lock))?;
-    }
-    let _lock = DataDirectory::open(data_dir)?;
-    let draft = data_dir.join(DRAFT);
-    remove(&draft)?;
-    let filled = plan.fill(&draft, source.open()?, source);
-    let summary = match filled {
-        Ok(summary) => summary,
-        Err(failure) => {
-            let _ = fs::remove_dir_all(draft);
-            return Err(failure);
-        }
-    };
-    let place = || -> io::Result<()> {
-        for part in ["snapshot", "db", "identity.toml"] {
-            if draft.join(part).exists() {
-                fs::rename(draft.join(part), data_dir.join(part))?;
-                File::open(data_dir)?.sync_all()?;
-            }
-        }
-        fs::remove_dir_all(&draft)
-    };
-    place().map_err(Failure::io("write", data_dir))?;
-    give_to_owner(data_dir)?;
+    let summary = plan.fill(&draft.new_files(), source.open()?, source)?;
+
     Ok(Restored {
         cluster_id: plan.cluster_id(),
         from: saved.cluster_id,
@@ -354,31 +347,6 @@ pub(crate) fn restore(
         closed: plan.closed,
         may_fall,
     })
-}
-
-/// Fails unless a backup can be restored into this directory and store. It does not read the backup.
-pub(crate) fn require_target(
-    source: &Source,
-    data_dir: &Path,
-    store: Store,
-) -> Result<(), Failure> {
-    // The volume of a container may be the only place for the backup.
-    let backup = source.entry_in(data_dir);
-    let is_expected = |name: &OsStr| name == DRAFT || Some(name) == backup.as_deref();
-    match is_vacant(data_dir, is_expected) {
-        Ok(true) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(Failure::io("read", data_dir)(error)),
-        Ok(false) => {
-            let message = format!(
-                "{} is not empty, and a restore makes a new data directory; name one that does not \
-                 exist, or move the files in this one away",
-                data_dir.display()
-            );
-            return Err(Failure::new(DATA, message));
-        }
-    }
-    open::check_store(store)
 }
 
 /// Fails if the memory store cannot hold a backup. That of a full cluster may exceed the limit a little.

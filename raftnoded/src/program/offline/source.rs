@@ -1,21 +1,16 @@
 //! The source of a backup: a file, a pipe, external storage, or a replayed log.
 
 use std::{
-    ffi::{OsStr, OsString},
     fmt,
-    fs::{self, File},
+    fs::File,
     io::{self, BufReader, Cursor, IsTerminal, Read, Seek, Write},
     os::unix::fs::FileTypeExt,
-    path::{self, Path, PathBuf},
-    sync::Arc,
+    path::{Path, PathBuf},
 };
 
-use tokio::runtime::Runtime;
-use tokio_util::io::SyncIoBridge;
-
-use super::{BUFFER, folder::Folder, rejected, scratch::Scratch, unreadable};
+use super::{BUFFER, advice, folder::Folder, rejected, scratch::Scratch, unreadable};
 use crate::{
-    backup::{Storage, StorageError},
+    backup::{self, Mark, StorageError},
     data_dir::compat,
     process::failure::{DATA, Failure, SETTINGS},
     state_machine::{self, FormatError, SnapshotError, SnapshotWriter},
@@ -33,14 +28,13 @@ pub(crate) enum Source {
     Stored {
         /// Its URL.
         url: String,
-        storage: Storage,
+        folder: Folder,
         name: String,
-        runtime: Arc<Runtime>,
     },
     /// The state that a base and its log have given.
     Replayed {
-        /// The URL of the base.
-        base: String,
+        /// The folder of the schedule.
+        folder: Folder,
         revision: u64,
         cluster_id: u128,
         scratch: Scratch,
@@ -83,7 +77,10 @@ impl Source {
                 Ok(Folder::open(folder)?.source(name))
             }
             _ => {
-                let message = format!("{place} is a folder; add --latest, --before TIME or --list");
+                let message = format!(
+                    "{place} is a folder; add --latest or --before TIME. `{}` shows what it has",
+                    advice::list(place)
+                );
                 Err(Failure::new(SETTINGS, message))
             }
         }
@@ -100,41 +97,53 @@ impl Source {
         }
     }
 
-    /// Copies a pipe to a file without a name, so that it can be opened twice. Returns `None` for other sources.
-    ///
-    /// The file is on the disk of the data directory. The directory for temporary files may be in memory, or lack the
-    /// protection that a decrypted backup needs.
-    pub(super) fn buffered(&self, data_dir: &Path) -> Result<Option<Self>, Failure> {
-        let is_pipe = |path: &Path| path.metadata().is_ok_and(|it| it.file_type().is_fifo());
+    /// Returns whether it can be read only once.
+    pub(crate) fn is_pipe(&self) -> bool {
         match self {
-            Self::Input => {}
-            Self::File(path) if is_pipe(path) => {}
-            Self::File(_) | Self::Piped(..) | Self::Stored { .. } | Self::Replayed { .. } => {
-                return Ok(None);
-            }
+            Self::Input => true,
+            Self::File(path) => path.metadata().is_ok_and(|it| it.file_type().is_fifo()),
+            Self::Piped(..) | Self::Stored { .. } | Self::Replayed { .. } => false,
         }
-        let data_dir = path::absolute(data_dir).map_err(Failure::io("find", data_dir))?;
-        let existing = data_dir.ancestors().find(|it| it.exists());
-        let copy = tempfile::tempfile_in(existing.unwrap_or(&data_dir));
-        let copy = copy.map_err(Failure::io("create", &data_dir))?;
-        // Anything but a backup fails at once, instead of filling the disk.
-        let verified = common::snapshot::verify(Copying(self.open_file()?, &copy));
-        verified.map_err(|error| unreadable(error.into(), self))?;
-        Ok(Some(Self::Piped(self.to_string(), copy)))
     }
 
-    /// Returns the name of the entry of a directory that is or contains this backup.
-    pub(super) fn entry_in(&self, directory: &Path) -> Option<OsString> {
-        let path = match self {
-            Self::File(path) => path,
-            Self::Input | Self::Piped(..) => return None,
-            Self::Stored { url, .. } | Self::Replayed { base: url, .. } => {
-                Path::new(url.strip_prefix("file://")?)
+    /// Copies a pipe to a file without a name in a directory, so that it can be opened twice. Other sources stay as
+    /// they are.
+    ///
+    /// The directory is on the disk of the data. That for temporary files may be in memory, or lack the protection that
+    /// a decrypted backup needs.
+    pub(crate) fn buffered(self, directory: &Path) -> Result<Self, Failure> {
+        if !self.is_pipe() {
+            return Ok(self);
+        }
+
+        let copy = tempfile::tempfile_in(directory).map_err(Failure::io("write", directory))?;
+        // Anything but a backup fails at once, instead of filling the disk.
+        let verified = common::snapshot::verify(Copying(self.open_file()?, &copy));
+        verified.map_err(|error| unreadable(error.into(), &self, advice::ANY_NAMESPACE))?;
+        Ok(Self::Piped(self.to_string(), copy))
+    }
+
+    /// Returns the folder of the schedule that has made this backup, and what its name says about its state.
+    pub(super) fn schedule(&self) -> Option<(Folder, Option<Mark>)> {
+        let named = |name: &str| backup::parse_file_name(name, 0).map(|file| Mark::of(&file));
+        match self {
+            Self::File(path) => {
+                let path = path.canonicalize().ok()?;
+                let mark = named(path.file_name()?.to_str()?)?;
+                Some((Folder::open(path.parent()?.to_str()?).ok()?, Some(mark)))
             }
-        };
-        let path = fs::canonicalize(path).ok()?;
-        let below = path.strip_prefix(fs::canonicalize(directory).ok()?).ok()?;
-        below.iter().next().map(OsStr::to_owned)
+            Self::Stored { folder, name, .. } => Some((folder.clone(), Some(named(name)?))),
+            Self::Replayed { folder, .. } => Some((folder.clone(), None)),
+            Self::Input | Self::Piped(..) => None,
+        }
+    }
+
+    /// Returns the argument that names this backup. A pipe must be filled again.
+    pub(super) fn place(&self) -> String {
+        match self {
+            Self::Input | Self::Piped(..) => "-".to_owned(),
+            _ => self.to_string(),
+        }
     }
 
     /// Opens the backup at its beginning, in the current layout.
@@ -155,16 +164,9 @@ impl Source {
                 reader.rewind().map_err(|error| rejected(error, self))?;
                 Ok(Box::new(reader))
             }
-            Self::Stored {
-                storage,
-                name,
-                runtime,
-                ..
-            } => {
-                let opened = runtime.block_on(storage.read(name));
-                let file = opened.map_err(|error| unusable(&self.to_string(), &error))?;
-                let handle = runtime.handle().clone();
-                Ok(Box::new(SyncIoBridge::new_with_handle(file, handle)))
+            Self::Stored { url, folder, name } => {
+                let file = folder.read(name).map_err(|error| unusable(url, &error))?;
+                Ok(Box::new(file))
             }
             Self::Replayed {
                 cluster_id,

@@ -50,15 +50,10 @@ fn a_restored_state_equals_the_saved_one_on_every_engine() {
         let saved = Position { term: 3, index: 20 };
         let hash = backup(&file, Some(saved));
         let data_dir = directory.path().join("data");
-        let restored = restore(
-            &Source::from(&*file),
-            &data_dir,
-            "n1",
-            kind,
-            u64::MAX,
-            by(100),
-        )
-        .unwrap();
+        let draft = Draft::begin(&data_dir, None).unwrap();
+        let restored =
+            restore(&Source::from(&*file), &draft, "n1", kind, u64::MAX, by(100)).unwrap();
+        draft.commit().unwrap();
         assert_eq!((restored.from, restored.saved), (7, Some(saved)));
         assert_eq!((restored.beyond, restored.may_fall), (120, true));
 

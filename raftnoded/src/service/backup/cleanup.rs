@@ -1,11 +1,19 @@
-//! Deletes what a schedule no longer keeps, after it has verified a new backup.
+//! Records a new backup in the inventory of its schedule, and deletes what the schedule no longer keeps.
 
 use std::time::{Duration, Instant};
 
-use common::types::{BackupFile, Retention, Schedule};
+use common::{Error, protocol::Inventory, types::BackupFile};
 use futures::{StreamExt, stream};
 
-use crate::backup::{self, Storage, StorageError, is_base, log};
+use super::stock::Records;
+use crate::{
+    backup::{
+        Archive, Mark, Storage, StorageError, inventory,
+        log::{self, LogFile},
+        retention::{self, Policy},
+    },
+    service::{Replica, Service},
+};
 
 /// After this long, the deletion of old backups ends at the next error.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -13,38 +21,85 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of log files that are deleted at a time. A day has thousands.
 const DELETES: usize = 8;
 
-/// Deletes old backups, and the log before the first base that needs it. Returns the first error.
-pub(super) async fn delete_old(
-    storage: &Storage,
-    schedule: &Schedule,
-    keep_log: Option<Duration>,
-    verified: &BackupFile,
-) -> Result<(), String> {
-    let keep = schedule.settings.keep;
-    if keep == Retention::default() && keep_log.is_none() {
-        return Ok(());
+/// The pause before the inventory is stored again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+impl Service {
+    /// Cleans up after a backup was verified in a storage. Returns the first error.
+    pub(super) async fn clean_up(
+        &self,
+        replica: &Replica,
+        storage: &Storage,
+        records: &Records,
+        verified: &BackupFile,
+    ) -> Result<(), String> {
+        let (name, policy) = (&records.schedule.name, records.policy);
+        if !policy.deletes() {
+            return Ok(());
+        }
+        let listed = storage.archive().await.map_err(|error| error.to_string())?;
+
+        // The inventory forgets old files before they go, so they are never taken for lost. An operator may have
+        // changed it during the backup.
+        let current = Records::read(replica, name).map_err(|error| error.to_string())?;
+        let old = match current.inventory.url == records.inventory.url {
+            true => &current.inventory,
+            false => return Ok(()),
+        };
+        let inventory = inventory::revise(old, &listed, policy, verified, verified.date);
+        let stored = self.insist_on_inventory(replica, name, &inventory).await;
+        stored.map_err(|error| error.to_string())?;
+
+        let (expired, start_of_log) = plan(policy, &listed, &inventory, Mark::of(verified));
+        let deleted = delete_backups(storage, name, expired).await;
+        let Some(start_of_log) = start_of_log else {
+            return deleted;
+        };
+        let trimmed = delete_log(storage, listed.log, start_of_log).await;
+        deleted.and(trimmed.map_err(|error| format!("their log: {error}")))
     }
-    let files = storage.list().await.map_err(|error| error.to_string())?;
-    let mut expired = backup::expired(keep, files.clone(), verified.revision);
-    let first_needed = match keep_log {
-        Some(keep) => {
-            let first = backup::first_needed_base(keep, &files, verified);
-            expired.retain(|file| !is_base(&file.name) || Some(file.revision) < first);
-            first
+
+    /// Stores an inventory, even if that has to wait for an election.
+    async fn insist_on_inventory(
+        &self,
+        replica: &Replica,
+        name: &str,
+        inventory: &Inventory,
+    ) -> Result<(), Error> {
+        loop {
+            match self.store_inventory(replica, name, inventory.clone()).await {
+                result @ (Ok(())
+                | Err(
+                    Error::Rejected(_) | Error::Invalid { .. } | Error::TooLarge { .. },
+                )) => {
+                    return result;
+                }
+                Err(_) => tokio::time::sleep(RETRY_AFTER).await,
+            }
         }
-        // The schedule has kept the log before. That log goes with its bases.
-        None if expired.iter().any(|file| is_base(&file.name)) => {
-            let stays = |file: &&BackupFile| is_base(&file.name) && !expired.contains(file);
-            Some(files.iter().rfind(stays).unwrap_or(verified).revision)
-        }
-        None => None,
-    };
-    let deleted = delete_backups(storage, &schedule.name, expired).await;
-    let Some(revision) = first_needed else {
-        return deleted;
-    };
-    let trimmed = delete_log(storage, revision).await;
-    deleted.and(trimmed.map_err(|error| format!("their log: {error}")))
+    }
+}
+
+/// Returns the backups to delete, and the revision before which the log is deleted.
+fn plan(
+    policy: Policy,
+    listed: &Archive,
+    inventory: &Inventory,
+    verified: Mark,
+) -> (Vec<BackupFile>, Option<u64>) {
+    // A damaged backup displaces no sound one. It goes when it would have expired anyway.
+    let sound = listed.sound(&inventory.damaged).backups;
+    let mut expired = retention::expired(policy, &listed.backups, verified);
+    expired.retain(|file| !sound.contains(file));
+    expired.extend(retention::expired(policy, &sound, verified));
+
+    // A base that is lost may be put back, and then needs its log.
+    let promised = Vec::from_iter(inventory.backups.iter().map(|item| item.file.clone()));
+    let promised_start = retention::first_needed_base(policy, &promised, verified);
+    let start_of_log = retention::start_of_log(policy, &sound, verified);
+    let start_of_log = start_of_log.map(|start| start.min(promised_start.unwrap_or(start)));
+
+    (expired, start_of_log)
 }
 
 async fn delete_backups(
@@ -70,8 +125,11 @@ async fn delete_backups(
 }
 
 /// Deletes the log files that end before a revision, oldest first. So an interruption leaves no gap.
-async fn delete_log(storage: &Storage, before: u64) -> Result<(), StorageError> {
-    let mut files = storage.list_log(0).await?;
+async fn delete_log(
+    storage: &Storage,
+    mut files: Vec<LogFile>,
+    before: u64,
+) -> Result<(), StorageError> {
     files.retain(|file| file.last < before);
     let folder = &storage.folder(log::FOLDER);
     let deletes = stream::iter(files).map(|file| async move { folder.delete(&file.name()).await });
@@ -80,4 +138,37 @@ async fn delete_log(storage: &Storage, before: u64) -> Result<(), StorageError> 
         deleted?;
     }
     folder.remove_unfinished(before).await
+}
+
+#[cfg(test)]
+mod tests {
+    use common::types::Retention;
+
+    use super::*;
+
+    #[test]
+    fn a_lost_or_damaged_base_costs_no_other_file() {
+        let policy = Policy {
+            keep: Retention {
+                last: 1,
+                ..Retention::default()
+            },
+            keep_log: Some(Duration::from_secs(15)),
+            log_since: 0,
+        };
+        let all = Archive::sample(&[10, 20, 30, 40], &[]);
+        let verified = &all.backups[0];
+        let mut inventory =
+            inventory::revise(&Inventory::default(), &all, policy, verified, verified.date);
+        let planned = |listed: &Archive, inventory: &Inventory| {
+            let (expired, start) = plan(policy, listed, inventory, Mark::of(verified));
+            (Vec::from_iter(expired.iter().map(|it| it.revision)), start)
+        };
+
+        assert_eq!(planned(&all, &inventory), (vec![10], Some(20)));
+        let shrunk = Archive::sample(&[30, 40], &[]);
+        assert_eq!(planned(&shrunk, &inventory), (vec![], Some(20)));
+        inventory.damaged.push(all.backups[2].name.clone());
+        assert_eq!(planned(&all, &inventory), (vec![], Some(10)));
+    }
 }

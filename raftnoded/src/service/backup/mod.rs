@@ -2,12 +2,28 @@
 //!
 //! The view is encoded only as far as the client has read, so a slow client costs the memory of one
 //! piece.
+//!
+//! The submodules serve the schedules:
+//!
+//! | module | job |
+//! | --- | --- |
+//! | [`schedules`] | Makes the backups that are due. |
+//! | [`cleanup`] | Deletes old ones afterwards. |
+//! | [`shipping`] | Uploads the log. |
+//! | [`monitor`] | Runs the next two for each schedule. |
+//! | [`losses`] | Reports what has vanished from a storage. |
+//! | [`reach`] | Reports that this member cannot use a storage. |
+//! | [`verification`] | Reads the stored files on request. |
+//! | [`stock`] | Lists a storage, and reads what it should have. |
 
 mod cleanup;
-pub(super) mod missing;
+pub(super) mod losses;
+mod monitor;
+pub(super) mod reach;
 pub(super) mod schedules;
 pub(super) mod shipping;
-pub(super) mod stored_log;
+mod stock;
+mod verification;
 
 use std::{sync::Arc, time::Instant};
 
@@ -30,6 +46,11 @@ pub(super) const PER_KEY: u64 = 48;
 /// Returns the pool of open backups.
 pub(super) fn backups() -> Pool<Arc<Mutex<Stream>>> {
     Pool::new(MAX_BACKUPS, BACKUP_IDLE, "backups")
+}
+
+/// Returns whether the URL of a schedule names a folder. Requests to it are free, but cannot be cancelled.
+fn is_local(url: &str) -> bool {
+    url.starts_with("file:")
 }
 
 /// Converts an error of a stream, so that a client tries another member if this one is damaged.

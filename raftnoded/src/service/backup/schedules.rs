@@ -2,6 +2,7 @@
 //! uploads its own state, reads the file back and verifies it.
 //!
 //! - Followers go first, because the leader has the most work. The leader waits for [`LEADER_PAUSE`].
+//! - A member that [cannot use](super::reach) the storage goes last. Its backup could land on an empty mount point.
 //! - A member that fails reports why, and another one takes over. It tries again after [`RETRY_AFTER`],
 //!   or at the next scheduled time.
 //! - A member that dies renews its claim no more, so another one takes over. See
@@ -31,13 +32,13 @@ use common::{
 };
 use futures::FutureExt;
 use tokio::sync::mpsc;
-use tokio_util::{io::SyncIoBridge, sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Pinned, cleanup::delete_old, pin};
+use super::{Pinned, pin, stock::Records, verification::read_backup};
 use crate::{
-    backup::{self, Folders, Kind, Storage, StorageError},
+    backup::{self, Kind, Storage, StorageError},
     service::{Call, Identity, Replica, Service, internal},
-    state_machine::{self, Header, Summary},
+    state_machine,
 };
 
 /// How often a member looks for backups that are due.
@@ -49,6 +50,9 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// How long a leader leaves a backup to other members.
 const LEADER_PAUSE: Duration = Duration::from_secs(5);
 
+/// How long a member that cannot use the storage leaves it to all others.
+const DOUBT_PAUSE: Duration = Duration::from_secs(8);
+
 /// How long a member waits after it failed.
 const RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
 
@@ -59,7 +63,7 @@ const MAX_TIME: Duration = Duration::from_secs(6 * 3600);
 const CATCH_UP: Duration = Duration::from_secs(60);
 
 /// The timeout of a change of the schedule.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long failed requests to the storage are repeated, for a backup and for a user who waits.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * 60);
@@ -98,7 +102,11 @@ impl Service {
                 };
                 if running.len() < limit
                     && !running.contains_key(&schedule.name)
-                    && let Some(due) = turn(replica, &schedule)
+                    && let Some(due) = turn(
+                        replica,
+                        &schedule,
+                        self.unreachable_storage.contains(&schedule.name),
+                    )
                 {
                     let (service, name) = (Arc::clone(&self), schedule.name.clone());
                     // A second request may replace this one before the claim.
@@ -204,9 +212,8 @@ impl Service {
             return Err("the member is too far behind the leader".to_owned());
         }
         let describe = |error: StorageError| error.to_string();
-        let storage = self
-            .storage(replica, schedule, RETRY_TIMEOUT)
-            .map_err(describe)?;
+        let storage = self.open_folder(replica, schedule, RETRY_TIMEOUT);
+        let storage = storage.await.map_err(describe)?;
         let Pinned {
             writer,
             revision,
@@ -216,9 +223,11 @@ impl Service {
         } = pin(replica, Instant::now() + LARGE_CHANGE_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
-        let log = state_machine::kept_log(&*replica.engine, &schedule.name);
-        let keep_log = log.map_err(|error| error.to_string())?.map(|log| log.keep);
-        let (mut writer, kind) = match keep_log {
+        let records = Records::read(replica, &schedule.name).map_err(|error| error.to_string())?;
+        if records.schedule.settings != schedule.settings {
+            return Err("the schedule was changed".to_owned());
+        }
+        let (mut writer, kind) = match records.policy.keep_log {
             Some(_) => (writer, Kind::Base(hash_at(replica, revision).await?)),
             None => (writer.for_backup(), Kind::Plain),
         };
@@ -240,7 +249,9 @@ impl Service {
             // After an error, the storage has a truncated file.
             let encoded = encoding.await.map_err(|error| error.to_string())?;
             encoded.map_err(|error| error.to_string())?;
-            verify(&storage, &name).await
+            read_backup(&storage, &name)
+                .await
+                .map_err(|fault| fault.to_string())
         };
         let Some(verified) = stop.run_until_cancelled(checking).await else {
             return Err("the verification was stopped".to_owned());
@@ -268,7 +279,7 @@ impl Service {
                     member: self.node.name.clone(),
                     bytes: summary.bytes,
                 };
-                let deleting = delete_old(&storage, schedule, keep_log, &file);
+                let deleting = self.clean_up(replica, &storage, &records, &file);
                 let deleted = stop.run_until_cancelled(deleting).await.unwrap_or(Ok(()));
                 Ok((file, deleted.and(cleaned.map_err(describe)).err()))
             }
@@ -281,21 +292,32 @@ impl Service {
         }
     }
 
-    /// Returns the folder of a schedule.
-    pub(super) fn storage(
+    /// Opens the folder of a schedule.
+    pub(super) async fn open_folder(
         &self,
         replica: &Replica,
         schedule: &Schedule,
         retry_timeout: Duration,
     ) -> Result<Storage, StorageError> {
-        let storage = self.open_storage(&schedule.settings.url, retry_timeout)?;
-        let cluster = format!("{:032x}", replica.cluster_id);
-        Ok(storage.folder(&cluster).folder(&schedule.name))
+        let cluster = self.open_cluster(replica, &schedule.settings.url, retry_timeout);
+        Ok(cluster.await?.folder(&schedule.name))
     }
 
-    fn open_storage(&self, url: &str, retry_timeout: Duration) -> Result<Storage, StorageError> {
-        let directory = self.node.config.backup_dir.as_deref();
-        Storage::open(url, Folders::Below(directory), retry_timeout)
+    /// Opens the folder of this cluster below a URL.
+    pub(super) async fn open_cluster(
+        &self,
+        replica: &Replica,
+        url: &str,
+        retry_timeout: Duration,
+    ) -> Result<Storage, StorageError> {
+        let directory = self.node.config.backup_dir.clone();
+        let storage = Storage::open_below(url.to_owned(), directory, retry_timeout).await?;
+        Ok(storage.folder(&format!("{:032x}", replica.cluster_id)))
+    }
+
+    /// Returns the name of the file with which this member tests a storage.
+    pub(super) fn test_file(&self) -> String {
+        format!("test-{}", self.node.name)
     }
 
     async fn change_schedule(&self, name: &str, change: ScheduleChange) -> Result<Schedule, Error> {
@@ -310,23 +332,20 @@ impl Service {
 
     /// Checks that this member can use the URL of a schedule.
     pub(crate) async fn test_storage(&self, replica: &Replica, url: &str) -> Result<(), Error> {
-        let storage = self.open_storage(url, SHORT_RETRY_TIMEOUT)?;
-        let cluster = format!("{:032x}", replica.cluster_id);
-        let name = format!("test-{}", self.node.name);
-        Ok(storage.folder(&cluster).test(&name).await?)
+        let storage = self.open_cluster(replica, url, SHORT_RETRY_TIMEOUT).await?;
+        Ok(storage.test(&self.test_file()).await?)
     }
 
-    /// Returns the folder of a schedule, and the backups in it, newest first.
-    pub(crate) async fn stored_backups(
+    /// Opens the folder of a schedule for a user who waits.
+    pub(crate) async fn folder_of(
         &self,
         replica: &Replica,
         schedule: &str,
-    ) -> Result<(Storage, Vec<BackupFile>), Error> {
+    ) -> Result<Storage, Error> {
         let schedule = state_machine::schedule(&*replica.engine, schedule)?;
-        let storage = self.storage(replica, &schedule, SHORT_RETRY_TIMEOUT)?;
-        let files = storage.list().await?;
-        self.missing_backups.note(replica, &schedule, &files);
-        Ok((storage, files))
+        Ok(self
+            .open_folder(replica, &schedule, SHORT_RETRY_TIMEOUT)
+            .await?)
     }
 }
 
@@ -338,14 +357,20 @@ impl From<StorageError> for Error {
     }
 }
 
-/// Returns the time of a backup that this member should make now.
-fn turn(replica: &Replica, schedule: &Schedule) -> Option<u64> {
+/// Returns the time of a backup that this member should make now. `is_doubtful` says whether it has failed to use the
+/// storage.
+fn turn(replica: &Replica, schedule: &Schedule, is_doubtful: bool) -> Option<u64> {
     let (consensus, now) = (&replica.consensus, replica.consensus.date().millis());
     let id = consensus.node_id();
     let due = backup::due(schedule, now)?;
-    let pause = match consensus.view().role == Role::Leader && consensus.members().len() > 1 {
-        true => millis(LEADER_PAUSE),
-        false => 0,
+    let pause = if consensus.members().len() == 1 {
+        0
+    } else if is_doubtful {
+        millis(DOUBT_PAUSE)
+    } else if consensus.view().role == Role::Leader {
+        millis(LEADER_PAUSE)
+    } else {
+        0
     };
     let clock = consensus.clock().saturating_sub(pause);
     let is_my_turn = consensus.date().is_known()
@@ -378,17 +403,6 @@ pub(super) async fn hash_at(replica: &Replica, index: u64) -> Result<Option<u32>
     let entries = replica.consensus.log().read_raw(index, index + 1, 0).await;
     let entries = entries.map_err(|error| format!("cannot read the log of the member: {error}"))?;
     Ok(entries.first().map(backup::log::hash))
-}
-
-/// Reads a file and verifies it.
-pub(crate) async fn verify(storage: &Storage, name: &str) -> Result<(Header, Summary), String> {
-    let file = storage
-        .read(name)
-        .await
-        .map_err(|error| error.to_string())?;
-    let reading = tokio::task::spawn_blocking(|| state_machine::verify(SyncIoBridge::new(file)));
-    let verified = reading.await.map_err(|error| error.to_string())?;
-    verified.map_err(|error| error.to_string())
 }
 
 /// Returns the schedules of a cluster.

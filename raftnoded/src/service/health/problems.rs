@@ -29,6 +29,7 @@ impl Service {
             problems.extend(erasure(replica.raft.eraser().erase_status(), &status.name));
             problems.extend(lost_contact(status));
             problems.extend(unresolved_name(status));
+            problems.extend(self.unreachable_storage.problems(&status.name));
         } else if let Some(problem) = self.lifecycle.start_problem() {
             problems.push(problem);
         } else if self.node.disk.level() == Level::Exhausted {
@@ -51,8 +52,8 @@ impl Service {
         // These concern the whole cluster, so one member is enough to report them.
         if let Some(replica) = self.lifecycle.leading() {
             problems.extend(schedules::problems(replica));
-            problems.extend(self.missing_backups.problems(replica));
-            problems.extend(self.shipping.problems());
+            problems.extend(self.backup_losses.problems(replica));
+            problems.extend(self.shipping.problems(replica));
             problems.extend(usage.alarms);
         }
         problems

@@ -453,7 +453,9 @@ impl Service {
             "How far a restore with the kept log would reach, in seconds since 1970. Only the leader reports it.",
         );
         for ScheduleInfo { schedule, .. } in &schedules {
-            if let Some(date) = self.shipping.restorable_until(&schedule.name) {
+            if let Some(date) =
+                leader.and_then(|it| self.shipping.restorable_until(it, &schedule.name))
+            {
                 reach.add(&[("schedule", schedule.name.as_str())], date / 1000);
             }
         }

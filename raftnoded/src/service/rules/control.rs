@@ -2,7 +2,10 @@
 
 use common::{Error, protocol::ControlRequest, types::Grant};
 
-use super::Audit;
+use super::{
+    Audit,
+    schedule::{check_name, check_url},
+};
 use crate::{config::check_address, service::limits::invalid};
 
 /// The rules of a control request.
@@ -38,6 +41,18 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
         },
         // Members ask each other, after they have checked the rights of their client.
         ControlRequest::Topics { .. } => needing(Grant::Admin),
+        // Only the leader sends it.
+        ControlRequest::ShipLog { request } => ControlRules {
+            limits: check_name(&request.schedule).and_then(|()| check_url(&request.url)),
+            ..needing(Grant::Admin)
+        },
+        ControlRequest::CheckStorage { request } => ControlRules {
+            limits: check_name(&request.schedule),
+            audit: request
+                .accept_loss
+                .then(|| Audit::before("accept loss of backups", &request.schedule)),
+            ..needing(Grant::Backup)
+        },
         ControlRequest::SetLogLevel { request } => {
             let level = request.level.as_deref().unwrap_or("default");
             ControlRules {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use common::{
     Error,
-    protocol::{ChangeKeptLog, KeptLogChange, ListKeptLogs},
+    protocol::{ChangeKeptLog, Inventory, KeptLogChange, ListKeptLogs, SetInventory},
     types::{ChangeSchedule, Grant, ListSchedules, ScheduleChange, ScheduleSettings, Timing},
 };
 
@@ -87,12 +87,33 @@ impl CommandPayload for Box<ChangeKeptLog> {
     };
 }
 
+impl CommandPayload for Box<SetInventory> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |set, _| {
+            check_name(&set.name)?;
+            let inventory = &set.inventory;
+            if inventory.backups.len().max(inventory.damaged.len()) > Inventory::MAX_FILES {
+                let most = Inventory::MAX_FILES;
+                return Err(invalid(format!("an inventory has at most {most} files")));
+            }
+            Ok(0)
+        },
+        // Only members send it, after a backup or a request that has its own audit line.
+        rights: |_, user| user.has(&Grant::Admin),
+        cost: |_, _| Cost::NO_GROWTH,
+        shape: |_| Shape::Plain,
+        prerequisite: |_| None,
+        audit: |_| None,
+        activity: |_| Label::write("backup schedule", Place::Cluster),
+    };
+}
+
 impl QueryPayload for ListKeptLogs {
     const RULES: QueryRules<Self> =
         QueryRules::of_cluster(|_, user| user.has(&Grant::Backup), |_| Plan::Lookup);
 }
 
-fn check_name(name: &str) -> Result<(), Error> {
+pub(super) fn check_name(name: &str) -> Result<(), Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.len() > MAX_NAME_BYTES
         || !name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -106,15 +127,21 @@ fn check_name(name: &str) -> Result<(), Error> {
     Ok(())
 }
 
+pub(super) fn check_url(url: &str) -> Result<(), Error> {
+    check_text("the URL", url)
+}
+
+fn check_text(what: &str, text: &str) -> Result<(), Error> {
+    if text.len() > MAX_TEXT_BYTES {
+        return Err(invalid(format!("{what} may have {MAX_TEXT_BYTES} bytes")));
+    }
+    Ok(())
+}
+
 fn check_settings(settings: &ScheduleSettings) -> Result<(), Error> {
-    let cron = match &settings.timing {
-        Timing::Cron(expression) => expression.len(),
-        Timing::Every(_) => 0,
-    };
-    if cron.max(settings.url.len()) > MAX_TEXT_BYTES {
-        return Err(invalid(format!(
-            "the URL and the cron expression may have {MAX_TEXT_BYTES} bytes"
-        )));
+    check_url(&settings.url)?;
+    if let Timing::Cron(expression) = &settings.timing {
+        check_text("the cron expression", expression)?;
     }
     check_timing(&settings.timing).map_err(invalid)
 }

@@ -102,7 +102,9 @@ pub use commands::collections::{
 };
 pub use commands::lease::{describe_lease, leased_outside, leases};
 pub use commands::run::{read_large, read_steps};
-pub use commands::schedule::{KeptLogRecord, is_free, is_wanted, kept_log, schedule, schedules};
+pub use commands::schedule::{
+    KeptLogRecord, inventory, is_free, is_wanted, kept_log, schedule, schedules,
+};
 pub use commands::script::{ScriptId, script_id};
 pub use commands::settings::{describe_settings, preview_settings};
 pub use commands::undo::{
@@ -156,8 +158,8 @@ pub use refusal::{Refusal, Reply, StoreError, StoredReply};
 pub use snapshot::digest::{Digest, digest, hash, hash_bytes};
 pub use snapshot::{
     CopyError, Excerpt, FormatError, Header, SnapshotError, SnapshotWriter, Successor, Summary,
-    copy_as, date_of_snapshot, level_of_snapshot, load_draft, records_of, restore, restore_as,
-    verify,
+    copy_as, date_of_snapshot, level_of_snapshot, load_draft, namespaces_of_snapshot, records_of,
+    restore, restore_as, verify,
 };
 pub use store::net::NetEffect;
 

@@ -173,6 +173,15 @@ pub fn is_closed(membership: &[u8]) -> bool {
         .any(|(_, info)| info.key.is_some())
 }
 
+/// Returns the name and the client address of each member in a stored membership.
+pub fn stored_members(membership: &[u8]) -> Vec<(String, String)> {
+    let members = decode_applied_members(membership).unwrap_or_default();
+    let nodes = members.membership.nodes();
+    nodes
+        .map(|(_, info)| (info.name.clone(), info.client_address.clone()))
+        .collect()
+}
+
 /// Returns an entry's kind and payload.
 pub(crate) fn payload_of(entry: &Entry) -> (u8, Cow<'_, Bytes>) {
     match &entry.payload {

@@ -9,9 +9,9 @@ use common::json::time::date_in_seconds;
 
 use super::date_of;
 use crate::{
-    backup::log::LogFile,
+    backup::{Mark, log::LogFile},
     limits::MAX_CLOCK_SKEW,
-    program::offline::{folder::Schedule, limit::Mark},
+    program::offline::folder::Schedule,
 };
 
 /// The date in a name is rounded down by up to this many milliseconds.
@@ -33,16 +33,21 @@ pub(in crate::program::offline) fn passes(schedule: &Schedule, date: u64) -> Vec
         }
     }
     if latest.is_none() {
-        passes.extend(schedule.log.iter().map(|file| file.last + 1).max());
+        passes.extend(schedule.files.log.iter().map(|file| file.last + 1).max());
     }
     passes
+}
+
+/// Returns whether an entry is at least as late as a date. No later upload can then have an earlier write.
+pub(in crate::program::offline) fn has_passed(schedule: &Schedule, date: u64) -> bool {
+    marks(schedule, date).iter().any(|mark| mark.date >= date)
 }
 
 /// Returns dates of the log, in order: all near a date and near a step back, and otherwise one for each file.
 fn marks(schedule: &Schedule, date: u64) -> Vec<Mark> {
     let is_late = |file: &LogFile| file.date.saturating_add(ROUNDING) >= date;
     let (mut marks, mut previous) = (Vec::new(), None::<&LogFile>);
-    for file in &schedule.log {
+    for file in &schedule.files.log {
         let next = previous.map_or(0, |it| it.last + 1).max(file.first);
         if file.last < next {
             continue;
@@ -72,8 +77,8 @@ fn marks(schedule: &Schedule, date: u64) -> Vec<Mark> {
 
 /// Returns a warning if the file with the highest revision is not the latest one.
 pub(in crate::program::offline) fn later_than_end(schedule: &Schedule) -> Option<String> {
-    let last = schedule.log.iter().max_by_key(|file| file.last)?;
-    let latest = schedule.log.iter().max_by_key(|file| file.date)?;
+    let last = schedule.files.log.iter().max_by_key(|file| file.last)?;
+    let latest = schedule.files.log.iter().max_by_key(|file| file.date)?;
     goes_back(latest.date, last.date).then(|| {
         format!(
             "revision {} has a later date than the end of the log: {}. Either the clocks were set back, or the \

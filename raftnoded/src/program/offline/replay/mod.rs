@@ -20,17 +20,17 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::{
     folder::{Folder, Schedule},
-    limit::{Limit, Mark},
-    scratch::{Scratch, no_room},
+    limit::Limit,
+    scratch::{Scratch, Workplace, no_room},
     source::Source,
 };
 use crate::{
     backup::{
-        Kind,
+        Kind, Mark,
         log::{self, LogContent, LogFile},
     },
     limits::PIECE_KEYS,
-    process::{failure::Failure, memory},
+    process::failure::Failure,
     raft::{RawEntry, salvage::apply_stored},
     state_machine::{
         self, Action, Applier, Author, Decision, Proposal, SUPPORTED_LEVEL, SnapshotError, Upkeep,
@@ -55,11 +55,8 @@ pub(super) enum Ending {
 /// A state on its way from a base to a limit.
 pub(super) struct Replay {
     scratch: Scratch,
-    /// The memory for data on this machine.
-    memory: u64,
     cluster_id: u128,
-    /// The URL of the base.
-    base: String,
+    folder: Folder,
     reached: Mark,
     /// The hash of the last applied entry, if it is known.
     hash: Option<u32>,
@@ -73,6 +70,7 @@ impl Replay {
         folder: &Folder,
         base: &BackupFile,
         mark: Mark,
+        workplace: &Workplace,
     ) -> Result<Result<Self, String>, Failure> {
         let source = folder.source(&base.name);
         let Kind::Base(hash) = Kind::of(&base.name) else {
@@ -82,8 +80,7 @@ impl Replay {
             Ok(stream) => progress("reading the backup", base.bytes).wrap_read(stream),
             Err(failure) => return Ok(Err(failure.to_string())),
         };
-        let memory = memory::default_limit(memory::available());
-        let scratch = Scratch::for_state(base.bytes, memory)?;
+        let scratch = Scratch::for_state(base.bytes, workplace)?;
         let header = match state_machine::restore(stream, &*scratch.engine, folder.cluster_id()) {
             Ok((header, _)) => header,
             Err(SnapshotError::Engine(error)) => return Err(no_room(error)),
@@ -103,9 +100,8 @@ impl Replay {
         }
         Ok(Ok(Self {
             scratch,
-            memory,
             cluster_id: header.cluster_id,
-            base: source.to_string(),
+            folder: folder.clone(),
             reached: mark,
             hash,
             pending: VecDeque::new(),
@@ -119,7 +115,7 @@ impl Replay {
     /// Applies the log of a schedule up to a limit, or as far as it is sound.
     pub(super) fn run(&mut self, schedule: &Schedule, limit: Limit) -> Result<Ending, Failure> {
         let (folder, start) = (&schedule.folder, self.reached.revision);
-        let files = Vec::from_iter(schedule.log.iter().filter(|file| file.last > start));
+        let files = Vec::from_iter(schedule.files.log.iter().filter(|file| file.last > start));
         let bar = progress("replaying the log", wanted_bytes(&files, limit));
         let mut contents = folder.read_log(&files);
         // The last index of each file that was skipped, and the reason. Another file may have its entries.
@@ -133,7 +129,7 @@ impl Replay {
             };
             let next = self.reached.revision + 1;
             if file.first > next {
-                let is_oldest = schedule.log.first() == Some(file);
+                let is_oldest = schedule.files.log.first() == Some(file);
                 if is_oldest && begins_after(limit, file, content.ok()) {
                     return Ok(Ending::Short);
                 }
@@ -223,7 +219,7 @@ impl Replay {
                 let entry = format!("the log entry of revision {}", unknown.revision);
                 return Ok(Some(Ending::Broken(newer(&entry))));
             }
-            self.scratch.make_room(self.memory)?;
+            self.scratch.make_room()?;
         }
         Ok(Some(Ending::Exact))
     }
@@ -255,7 +251,7 @@ impl Replay {
             self.perform(step)?;
         }
         Ok(Source::Replayed {
-            base: self.base,
+            folder: self.folder,
             revision: self.reached.revision,
             cluster_id: self.cluster_id,
             scratch: self.scratch,
@@ -276,8 +272,8 @@ impl Replay {
         applier.limit_events(0);
         // Upkeep is never refused.
         let _ = applier.apply(self.reached.revision, proposal)?;
-        engine.write(applier.finish(None).writes).map_err(no_room)?;
-        self.scratch.make_room(self.memory)
+        let writes = applier.finish(None).writes;
+        self.scratch.write(writes)
     }
 }
 
@@ -323,7 +319,7 @@ fn forked(url: &str, revision: u64) -> Ending {
     ))
 }
 
-fn foreign(url: &str, cluster_id: u128) -> String {
+pub(super) fn foreign(url: &str, cluster_id: u128) -> String {
     format!("{url} belongs to another cluster, {cluster_id:032x}")
 }
 

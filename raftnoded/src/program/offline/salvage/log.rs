@@ -7,7 +7,7 @@ use common::types::Rejection;
 use super::{Report, describe};
 use crate::{
     data_dir::{damage::DamageFiles, identity::Identity},
-    engine::{Batch, Reader, Writes, remains::Remains},
+    engine::{Batch, EngineError, Reader, Writes, remains::Remains},
     raft::{log::damaged::DamagedLog, salvage::for_each_command},
     state_machine::{
         self, Action, Applier, Position, Proposal, Refusal, SUPPORTED_LEVEL,
@@ -28,18 +28,7 @@ pub(super) fn replay(
         // A write could happen twice.
         return Err(describe(loss).into());
     }
-    // Without these records, a write could reuse an id, or be refused.
-    for (key, substitute) in [
-        (Key::NextNamespaceId, record::encode(&(u32::MAX / 2))),
-        (Key::NextPartsId, record::encode(&(u64::MAX / 2))),
-        (Key::Level, record::encode(&SUPPORTED_LEVEL)),
-    ] {
-        state.get(&key.encode())?;
-        if let Some(loss) = remains.take_losses().first() {
-            report.add(describe(loss));
-            state.put(key.encode(), substitute);
-        }
-    }
+    substitute_globals(remains, state, report)?;
     if applied.is_none() {
         state_machine::initialize(state)?;
     }
@@ -51,19 +40,70 @@ pub(super) fn replay(
         check_log(&log, identity, report)?;
     }
     let first_lost = report_lost_entries(&log, applied, report);
-    // The entry that has raised the level of a new cluster may be among them.
+
+    let mut lenient = Lenient::default();
     if first_lost.is_some() && applied.is_none() {
-        state.put(Key::Level.encode(), record::encode(&SUPPORTED_LEVEL));
+        assume_latest_level(state);
     }
-    let (mut doubtful, mut first_cause) = (0, None);
     let visited = for_each_command(&log, |at, command| {
+        if first_lost.is_some_and(|lost| lost < at.index) {
+            lenient.note_loss();
+        }
+        lenient.apply(remains, state, at, command);
+    });
+    lenient.finish(report);
+    Ok(visited?)
+}
+
+/// Replaces lost records without which a write could reuse an id, or be refused.
+pub(super) fn substitute_globals(
+    remains: &Remains,
+    state: &mut Batch<'_>,
+    report: &Report,
+) -> Result<(), EngineError> {
+    for (key, substitute) in [
+        (Key::NextNamespaceId, record::encode(&(u32::MAX / 2))),
+        (Key::NextPartsId, record::encode(&(u64::MAX / 2))),
+        (Key::Level, record::encode(&SUPPORTED_LEVEL)),
+    ] {
+        state.get(&key.encode())?;
+        if let Some(loss) = remains.take_losses().first() {
+            report.add(describe(loss));
+            state.put(key.encode(), substitute);
+        }
+    }
+    Ok(())
+}
+
+/// Sets the level of a state that starts empty. The entry that has raised it may be lost.
+pub(super) fn assume_latest_level(state: &mut Batch<'_>) {
+    state.put(Key::Level.encode(), record::encode(&SUPPORTED_LEVEL));
+}
+
+/// Applies commands whatever is lost, and counts those whose results are in doubt.
+#[derive(Default)]
+pub(super) struct Lenient {
+    /// Whether something before the next command is lost.
+    follows_loss: bool,
+    doubtful: u64,
+    first_cause: Option<String>,
+}
+
+impl Lenient {
+    pub(super) fn note_loss(&mut self) {
+        self.follows_loss = true;
+    }
+
+    /// Applies a command to the `state` that lies over the `remains`.
+    pub(super) fn apply(
+        &mut self,
+        remains: &Remains,
+        state: &mut Batch<'_>,
+        at: Position,
+        command: &[u8],
+    ) {
         let mut cause = None;
-        match apply(
-            &*state,
-            at,
-            command,
-            first_lost.is_some_and(|it| it < at.index),
-        ) {
+        match apply(&*state, at, command, self.follows_loss) {
             Ok(writes) => {
                 for (key, value) in writes {
                     match value {
@@ -74,18 +114,31 @@ pub(super) fn replay(
             }
             Err(error) => cause = Some(error.to_string()),
         }
+
         if let Some(cause) = remains.take_losses().first().map(describe).or(cause) {
-            doubtful += 1;
-            first_cause.get_or_insert(cause);
+            self.doubtful += 1;
+            self.first_cause.get_or_insert(cause);
         }
-    });
-    if let Some(cause) = first_cause {
-        report.add(format!(
-            "{doubtful} of the latest writes depend on lost records, so their results may be missing or wrong \
-             (first: {cause})"
-        ));
     }
-    Ok(visited?)
+
+    pub(super) fn finish(self, report: &Report) {
+        if let Some(cause) = self.first_cause {
+            report.add(format!(
+                "{} of the latest writes depend on lost records, so their results may be missing or wrong \
+                 (first: {cause})",
+                self.doubtful
+            ));
+        }
+    }
+}
+
+/// Names a range of lost entries.
+pub(super) fn describe_lost(first: u64, last: u64) -> String {
+    let missing = match first == last {
+        true => format!("the write of revision {first} is"),
+        false => format!("the writes of the revisions {first} to {last} are"),
+    };
+    format!("{missing} missing, so later writes may have other results")
 }
 
 /// Compares the log with what the identity file says about it.
@@ -128,14 +181,7 @@ fn report_lost_entries(
             .filter(|(first, last)| first <= last),
     );
     for (first, last) in &lost {
-        let missing = if first == last {
-            format!("the write of revision {first} is")
-        } else {
-            format!("the writes of the revisions {first} to {last} are")
-        };
-        report.add(format!(
-            "{missing} missing, so later writes may have other results"
-        ));
+        report.add(describe_lost(*first, *last));
     }
     if !log.knows_end() {
         report.add(

@@ -1,15 +1,16 @@
-//! Prints what is left of a namespace in a data directory or a backup, which may be damaged.
+//! Prints what is left of a namespace in a data directory, a backup or the storage of a schedule, which may be damaged.
 //!
 //! A state with gaps would break the invariants of a member. So its keys are only [printed](mod@super::extract), for
 //! an import into another cluster.
 //!
 //! # Invariants
 //!
-//! - No file of the directory changes. The log is applied in memory.
+//! - No file of the directory changes. The log is applied to a copy.
 //! - If anything may be missing or wrong, the command says what, and fails. Its output is still a valid export.
 
 mod log;
 mod snapshot;
+mod stored;
 
 use std::{
     cell::RefCell,
@@ -22,9 +23,9 @@ use std::{
 };
 
 use super::{
-    Source,
+    Broken, Source,
     extract::{Wanted, print, settings, warn_of_omitted},
-    scratch::Scratch,
+    scratch::{Scratch, Workplace},
 };
 use crate::{
     config::Store,
@@ -34,8 +35,8 @@ use crate::{
         open,
     },
     engine::{
-        Batch, Engine, EngineError, Memory, RawKey, Reader,
-        remains::{Loss, Remains},
+        Batch, EngineError, RawKey, Reader,
+        remains::{Gap, Loss, Remains},
     },
     process::failure::{DATA, Failure},
     state_machine::{
@@ -48,6 +49,7 @@ use crate::{
 };
 use log::replay;
 use snapshot::{LenientFile, SoundRecords};
+use stored::Rebuild;
 
 /// Writes the readable keys of a namespace in a data directory. Blocks.
 pub(crate) fn salvage(
@@ -70,10 +72,12 @@ pub(crate) fn salvage(
         || data_dir.join("db").exists(),
         |it| it.store == Store::Rocksdb,
     );
+    let snapshot;
     let remains = if has_tables {
         open_tables(data_dir, &report)?
     } else {
-        open_snapshot(data_dir, &report)?
+        snapshot = open_snapshot(data_dir, wanted.workplace, &report)?;
+        snapshot.remains()
     };
     let mut state = Batch::new(&remains);
     if let Err(error) = replay(data_dir, identity.as_ref(), &remains, &mut state, &report) {
@@ -105,10 +109,9 @@ pub(crate) fn salvage_backup(
         ),
         _ => source.open_file()?,
     };
-    let mut records = SoundRecords::new(stream).map_err(|error| unsupported(error, source))?;
-    let scratch = Scratch::of(records.by_ref().map(Ok))?;
     let report = Report::default();
-    let remains = with_gaps(&*scratch.engine, records, &report);
+    let loaded = load(stream, source, wanted.workplace, &report)?;
+    let remains = loaded.remains();
     print_remains(
         &remains,
         Batch::new(&remains),
@@ -117,6 +120,44 @@ pub(crate) fn salvage_backup(
         &report,
         output,
     )
+}
+
+/// Writes the readable keys of a namespace in a state that cannot be replayed. Blocks.
+pub(crate) fn salvage_schedule(
+    broken: Broken,
+    wanted: Wanted<'_>,
+    output: &mut impl Write,
+) -> Result<(), Failure> {
+    // A schedule without a log has nothing that the search has not found.
+    let with_log = broken
+        .schedules
+        .iter()
+        .filter(|it| it.files.end().is_some() || !it.files.log.is_empty());
+    let Some(schedule) = with_log.max_by_key(|it| it.files.last_write()) else {
+        return Err(broken.into());
+    };
+
+    let report = Report::default();
+    for problem in &broken.problems {
+        report.add(problem.clone());
+    }
+    let rebuild = Rebuild::start(schedule, broken.limit, wanted.workplace, &report)?;
+    let (scratch, gaps) = rebuild.run(schedule, broken.limit)?;
+
+    let remains = Remains::with_gaps(scratch.engine.snapshot(), gaps);
+    let place = &schedule.folder.url;
+    let printed = print_remains(
+        &remains,
+        Batch::new(&remains),
+        place,
+        wanted,
+        &report,
+        output,
+    );
+    printed.map_err(|failure| match &broken.last_good {
+        Some(last_good) => Failure::new(failure.exit_code, format!("{failure}\n{last_good}")),
+        None => failure,
+    })
 }
 
 /// Prints a namespace of the `state` that lies over the `remains`, and fails if anything may be lost.
@@ -221,29 +262,59 @@ fn lock(
     ))
 }
 
-fn open_snapshot(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {
-    let (path, memory) = (data_dir.join("snapshot/current.snap"), Memory::new());
-    let file = match File::open(&path).and_then(LenientFile::new) {
-        // The member has taken no snapshot yet.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok(Remains::with_gaps(memory.snapshot(), Vec::new()));
-        }
-        file => file.map_err(Failure::io("read", &path))?,
-    };
-    let mut records =
-        SoundRecords::new(file).map_err(|error| unsupported(error, &path.display()))?;
-    let loaded = memory.replace(&mut records.by_ref().map(Ok));
-    loaded.map_err(|error| Failure::new(DATA, error))?;
-    Ok(with_gaps(&memory, records, report))
+/// The sound records of a snapshot.
+struct Loaded {
+    scratch: Scratch,
+    /// The ranges of records that are lost.
+    gaps: Vec<Gap>,
+    /// Whether anything after the header was readable.
+    has_blocks: bool,
 }
 
-/// Returns the remains of a snapshot whose `records` are in an engine now.
-fn with_gaps(engine: &dyn Engine, records: SoundRecords<impl Read>, report: &Report) -> Remains {
+impl Loaded {
+    fn remains(&self) -> Remains {
+        Remains::with_gaps(self.scratch.engine.snapshot(), self.gaps.clone())
+    }
+}
+
+/// Loads what is left of a snapshot. `name` stands for it in errors.
+fn load(
+    stream: impl Read,
+    name: &dyn Display,
+    workplace: &Workplace,
+    report: &Report,
+) -> Result<Loaded, Failure> {
+    let mut records = SoundRecords::new(stream).map_err(|error| unsupported(error, name))?;
+    let scratch = Scratch::of(records.by_ref().map(Ok), workplace)?;
+
+    let has_blocks = records.has_blocks();
     let (gaps, error) = records.finish();
     if let Some(error) = error {
         report.add(format!("the end of the snapshot cannot be read: {error}"));
     }
-    Remains::with_gaps(engine.snapshot(), gaps)
+    Ok(Loaded {
+        scratch,
+        gaps,
+        has_blocks,
+    })
+}
+
+fn open_snapshot(
+    data_dir: &Path,
+    workplace: &Workplace,
+    report: &Report,
+) -> Result<Loaded, Failure> {
+    let path = data_dir.join("snapshot/current.snap");
+    match File::open(&path).and_then(LenientFile::new) {
+        Ok(file) => load(file, &path.display(), workplace, report),
+        // The member has taken no snapshot yet.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Loaded {
+            scratch: Scratch::empty(workplace),
+            gaps: Vec::new(),
+            has_blocks: false,
+        }),
+        Err(error) => Err(Failure::io("read", &path)(error)),
+    }
 }
 
 fn open_tables(data_dir: &Path, report: &Report) -> Result<Remains, Failure> {

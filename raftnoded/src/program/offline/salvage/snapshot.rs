@@ -36,6 +36,7 @@ pub(super) struct SoundRecords<R> {
     /// Whether the first of them is that of a trailer.
     skips_trailer: bool,
     gaps: Vec<Gap>,
+    has_blocks: bool,
 }
 
 impl<R: Read> SoundRecords<R> {
@@ -70,7 +71,13 @@ impl<R: Read> SoundRecords<R> {
             skipped: 0,
             skips_trailer: false,
             gaps: Vec::new(),
+            has_blocks: false,
         })
+    }
+
+    /// Returns whether any block so far was sound.
+    pub(super) fn has_blocks(&self) -> bool {
+        self.has_blocks
     }
 
     /// Returns the ranges of keys that are lost, and the error that has ended the stream early, if any.
@@ -101,6 +108,7 @@ impl<R: Read> SoundRecords<R> {
             self.pending.push_back((key[..].into(), value));
         }
         self.last = self.pending.back().map(|it| it.0.clone());
+        self.has_blocks = true;
         self.input.consume(end as usize - self.header.len());
         Some(())
     }

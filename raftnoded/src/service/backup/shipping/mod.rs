@@ -1,4 +1,7 @@
-//! The upload of the log, for the schedules that keep it. The leader runs one [`Shipper`] for each.
+//! The upload of the log, for the schedules that keep it.
+//!
+//! The leader runs one [`task`] for each. The pure [`shipper`] decides when to list and upload. The [`courier`] finds a
+//! member that can reach the storage, usually the leader itself, and that member does the [`upload`].
 //!
 //! - Only applied entries are uploaded, so a former leader that is still at work does no harm.
 //! - The storage is the only record of the progress. A new leader lists it.
@@ -6,27 +9,35 @@
 //!   the stored log has a gap, and the leader requests a new base.
 //! - A log that ends is uploaded once more, so that it has the writes before a pause, too.
 
-mod progress;
+mod courier;
 mod shipper;
+mod task;
+mod upload;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use common::{
     protocol::{ChangeKeptLog, Command, KeptLogChange, Outcome},
-    types::{KeptLog, Problem, Schedule},
+    types::{KeptLog, Problem},
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::is_local;
 use crate::{
     engine::{EngineError, Reader},
     service::{Call, Identity, Replica, Service},
     state_machine,
 };
-use progress::Progress;
 use shipper::Shipper;
+use task::Task;
+use upload::Links;
 
 /// How often a member looks whether it must start or stop a shipper.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -37,32 +48,60 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of a request for a base.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The progress of each shipper, by the name of its schedule.
+/// How often a folder and cloud storage are listed again.
+const LIST_LOCAL_EVERY: Duration = Duration::from_secs(30);
+const LIST_CLOUD_EVERY: Duration = Duration::from_secs(300);
+
+/// The uploads of this member.
 #[derive(Default)]
-pub(in crate::service) struct Shipping(Mutex<BTreeMap<String, Arc<Mutex<Progress>>>>);
+pub(in crate::service) struct Shipping {
+    /// The state of each shipper, by the name of its schedule. Only the leader has any.
+    shippers: Mutex<BTreeMap<String, Arc<Mutex<Shipper>>>>,
+    links: Links,
+}
 
 impl Shipping {
-    pub(in crate::service) fn problems(&self) -> Vec<Problem> {
-        let all = self.0.lock();
-        let problems = all.iter().map(|(name, it)| it.lock().problem(name));
+    pub(in crate::service) fn problems(&self, replica: &Replica) -> Vec<Problem> {
+        let (now, date) = present(replica);
+        let shippers = self.shippers.lock();
+        let problems = shippers
+            .iter()
+            .map(|(name, shipper)| shipper.lock().problem(name, now, date));
         problems.flatten().collect()
     }
 
     /// Returns the date up to which a restore has every write.
-    pub(in crate::service) fn restorable_until(&self, schedule: &str) -> Option<u64> {
-        self.0.lock().get(schedule)?.lock().restorable_until
+    pub(in crate::service) fn restorable_until(
+        &self,
+        replica: &Replica,
+        schedule: &str,
+    ) -> Option<u64> {
+        let (now, date) = present(replica);
+        self.shippers
+            .lock()
+            .get(schedule)?
+            .lock()
+            .restorable_until(now, date)
     }
 
     /// Adds what only the leader knows.
-    pub(in crate::service) fn add_progress(&self, logs: &mut [KeptLog]) {
-        let all = self.0.lock();
+    pub(in crate::service) fn add_progress(&self, replica: &Replica, logs: &mut [KeptLog]) {
+        let (now, date) = present(replica);
+        let shippers = self.shippers.lock();
         for log in logs {
-            if let Some(progress) = all.get(&log.schedule).map(|it| it.lock()) {
-                log.restorable_until = progress.restorable_until;
-                log.problem = progress.problem(&log.schedule).map(|it| it.message);
+            if let Some(shipper) = shippers.get(&log.schedule).map(|it| it.lock()) {
+                log.restorable_until = shipper.restorable_until(now, date);
+                log.problem = shipper
+                    .problem(&log.schedule, now, date)
+                    .map(|it| it.message);
             }
         }
     }
+}
+
+/// Returns this moment, and its date in the cluster.
+fn present(replica: &Replica) -> (Instant, u64) {
+    (Instant::now(), replica.consensus.date().millis())
 }
 
 /// Returns the logs that the schedules keep, without their progress.
@@ -82,65 +121,101 @@ pub(in crate::service) fn kept_logs(state: &dyn Reader) -> Result<Vec<KeptLog>, 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Job {
     schedule: String,
-    /// The first entry to store. It changes with the URL.
+    url: String,
+    /// The first entry to store.
     since: u64,
     /// Another leader may have uploaded entries in between two terms of this one.
     term: u64,
 }
 
-fn jobs(replica: &Replica) -> BTreeMap<Job, Schedule> {
-    let (state, term) = (&*replica.engine, replica.consensus.term());
-    // If the state cannot be read, the member stops elsewhere.
-    let schedules = state_machine::schedules(state).unwrap_or_default();
-    let active = schedules.into_iter().filter(|it| !it.paused);
-    let jobs = active.filter_map(|schedule| {
-        let job = Job {
-            since: state_machine::kept_log(state, &schedule.name).ok()??.since,
-            schedule: schedule.name.clone(),
-            term,
+impl Job {
+    fn new_shipper(&self) -> Shipper {
+        let list_every = match is_local(&self.url) {
+            true => LIST_LOCAL_EVERY,
+            false => LIST_CLOUD_EVERY,
         };
-        Some((job, schedule))
+        Shipper::new(self.since, list_every, Instant::now())
+    }
+}
+
+fn jobs(replica: &Replica) -> Vec<Job> {
+    let (state, term) = (replica.engine.snapshot(), replica.consensus.term());
+    // If the state cannot be read, the member stops elsewhere.
+    let schedules = state_machine::schedules(&*state).unwrap_or_default();
+
+    let active = schedules.into_iter().filter(|schedule| !schedule.paused);
+    let jobs = active.filter_map(|schedule| {
+        Some(Job {
+            since: state_machine::kept_log(&*state, &schedule.name)
+                .ok()??
+                .since,
+            schedule: schedule.name,
+            url: schedule.settings.url,
+            term,
+        })
     });
     jobs.collect()
+}
+
+/// The task of a job, and the state of its shipper.
+struct Running {
+    shipper: Arc<Mutex<Shipper>>,
+    task: AbortOnDropHandle<()>,
 }
 
 impl Service {
     /// Uploads the log while this member leads. Never returns.
     pub(in crate::service) async fn ship_logs(self: Arc<Self>) {
-        let mut running = BTreeMap::<Job, (Arc<Mutex<Progress>>, AbortOnDropHandle<()>)>::new();
-        let (mut wanted, mut ending) = (BTreeMap::new(), JoinSet::new());
+        let mut running = BTreeMap::<Job, Running>::new();
+        let mut ending = JoinSet::new();
+
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let Some(replica) = self.lifecycle.joined() else {
                 continue;
             };
-            let current = self.lifecycle.leading().map(|it| jobs(it));
-            let term = current.is_some().then(|| replica.consensus.term());
-            let previous = std::mem::replace(&mut wanted, current.unwrap_or_default());
-            running.retain(|job, _| wanted.contains_key(job));
+            let leads = self.lifecycle.leading().is_some();
+            let mut wanted = jobs(replica);
+
+            let is_kept = |name: &str, url: &str| {
+                wanted
+                    .iter()
+                    .any(|job| job.schedule == name && job.url == url)
+            };
+            self.shipping.links.retain(is_kept);
+            wanted.retain(|_| leads);
+
+            // A log that has ended is uploaded once more. After a change of the leader, the next one continues it.
             while ending.try_join_next().is_some() {}
-            for (job, schedule) in previous {
-                // After a change of the leader, the next one continues the log.
-                if !wanted.contains_key(&job) && term == Some(job.term) {
-                    ending.spawn(Arc::clone(&self).finish_log(job, schedule));
+            running.retain(|job, _| {
+                let has_ended = !wanted.contains(job);
+                if has_ended && leads && job.term == replica.consensus.term() {
+                    ending.spawn(Arc::clone(&self).finish_log(job.clone()));
                 }
-            }
-            for job in wanted.keys() {
-                let progress = match running.get(job) {
-                    Some((_, task)) if !task.is_finished() => continue,
-                    // `object_store` panics at some replies and credentials. The alarm must still come.
-                    Some((progress, _)) => Arc::clone(progress),
-                    None => Arc::new(Mutex::new(Progress::new())),
+                !has_ended
+            });
+
+            for job in wanted {
+                let shipper = match running.get(&job) {
+                    Some(old) if !old.task.is_finished() => continue,
+                    // After a panic, the alarm must still come.
+                    Some(old) => Arc::clone(&old.shipper),
+                    None => Arc::new(Mutex::new(job.new_shipper())),
                 };
-                let shipper = Shipper::new(&self, replica, job.clone(), Arc::clone(&progress));
-                let task = AbortOnDropHandle::new(tokio::spawn(shipper.run()));
-                running.insert(job.clone(), (progress, task));
+                let task = Task::new(&self, replica, job.clone()).run(Arc::clone(&shipper));
+                let task = AbortOnDropHandle::new(tokio::spawn(task));
+                running.insert(job, Running { shipper, task });
             }
-            let next = running.values().map(|(it, _)| it.lock().next).min();
-            replica.raft.eraser().set_next_upload(next);
-            let shown = running.iter();
-            let shown = shown.map(|(job, (it, _))| (job.schedule.clone(), Arc::clone(it)));
-            *self.shipping.0.lock() = shown.collect();
+
+            // Publish the progress.
+            let unstored = running
+                .values()
+                .map(|it| it.shipper.lock().first_unstored());
+            replica.raft.eraser().set_next_upload(unstored.min());
+            let shippers = running.iter();
+            let shippers =
+                shippers.map(|(job, it)| (job.schedule.clone(), Arc::clone(&it.shipper)));
+            *self.shipping.shippers.lock() = shippers.collect();
         }
     }
 
@@ -149,23 +224,21 @@ impl Service {
         let Some(replica) = self.lifecycle.joined() else {
             return;
         };
-        let finish = |(job, schedule)| Arc::clone(self).finish_log(job, schedule);
+        let finish = |job| Arc::clone(self).finish_log(job);
         join_all(jobs(replica).into_iter().map(finish)).await;
     }
 
     /// Uploads the entries that a log lacks now.
-    async fn finish_log(self: Arc<Self>, job: Job, schedule: Schedule) {
+    async fn finish_log(self: Arc<Self>, job: Job) {
         let Some(replica) = self.lifecycle.joined() else {
             return;
         };
         let name = job.schedule.clone();
-        let progress = Arc::new(Mutex::new(Progress::new()));
-        let shipper = Shipper::new(&self, replica, job, progress);
-        let task = AbortOnDropHandle::new(tokio::spawn(shipper.finish(schedule)));
-        let reason = match tokio::time::timeout(FINISH_TIMEOUT, task).await {
-            Ok(Ok(Ok(()))) => return,
-            Ok(Ok(Err(failure))) => failure.to_string(),
-            Ok(Err(panic)) => panic.to_string(),
+        let finishing = Task::new(&self, replica, job).finish();
+
+        let reason = match tokio::time::timeout(FINISH_TIMEOUT, finishing).await {
+            Ok(Ok(())) => return,
+            Ok(Err(failure)) => failure.to_string(),
             Err(_) => "the storage is too slow".to_owned(),
         };
         tracing::warn!(schedule = name, reason, "cannot upload the end of the log");

@@ -83,6 +83,9 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::LoadFilter(load) => Outcome::Put(bloom::load(store, load)?),
         Command::ChangeSchedule(change) => Outcome::Schedule(schedule::change(store, change)?),
         Command::ChangeKeptLog(change) => Outcome::Schedule(schedule::change_log(store, change)?),
+        Command::SetInventory(set) => {
+            schedule::set_inventory(store, set).map(|()| Outcome::Done)?
+        }
         Command::ChangeAccess(change) => Outcome::Access(access::change(store, change)?),
         Command::RaiseLevel(to) => Outcome::Level(level::raise(store, *to)?),
         Command::Undo(undo) => undo::undo(store, undo)?,

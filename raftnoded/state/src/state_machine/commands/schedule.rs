@@ -8,12 +8,12 @@
 //! which is the leader's.
 //!
 //! A schedule that keeps the log also has a [`KeptLogRecord`]. Only the storage knows how much of the log it has, because
-//! an entry about each upload would cause the next one.
+//! an entry about each upload would cause the next one. The [`Inventory`] changes once for each backup.
 
 use std::time::Duration;
 
 use common::{
-    protocol::{ChangeKeptLog, Feature, KeptLogChange},
+    protocol::{ChangeKeptLog, Feature, Inventory, KeptLogChange, SetInventory},
     types::{
         ChangeSchedule, FailedBackup, FeatureLevel, FinishedBackup, Rejection, RunningBackup,
         Schedule, ScheduleChange, ScheduleSettings,
@@ -43,6 +43,22 @@ pub struct KeptLogRecord {
 /// Returns the log that a schedule keeps, if it keeps one.
 pub fn kept_log(reader: &dyn Reader, name: &str) -> Result<Option<KeptLogRecord>, EngineError> {
     record::find(reader, Key::KeptLog(name))
+}
+
+/// Returns what a schedule has put into its storage, if a member has recorded that.
+pub fn inventory(reader: &dyn Reader, name: &str) -> Result<Option<Inventory>, EngineError> {
+    record::find(reader, Key::Inventory(name))
+}
+
+pub(crate) fn set_inventory(
+    store: &mut Store<'_>,
+    SetInventory { name, inventory }: &SetInventory,
+) -> Result<(), StoreError> {
+    // Nothing would ever remove the inventory of a deleted schedule.
+    schedule(&store.batch, name)?;
+
+    record::put(&mut store.batch, Key::Inventory(name), inventory);
+    Ok(())
 }
 
 /// Returns all schedules, ordered by name.
@@ -121,6 +137,7 @@ pub(crate) fn change(
         }
         ScheduleChange::Delete => {
             store.batch.delete(Key::Schedule(name).encode());
+            store.batch.delete(Key::Inventory(name).encode());
             return Ok(Box::new(schedule));
         }
         ScheduleChange::Run => schedule.requested = Some(date),

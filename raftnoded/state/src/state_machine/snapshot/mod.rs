@@ -29,7 +29,7 @@ use crate::engine::{Aborted, Draft, Engine, EngineError, Reader, Record, Replace
 use crate::state_machine::commands::schedule;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals::{SUPPORTED_LEVEL, applied, membership};
-use crate::state_machine::layout::keys::Key;
+use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::{record, time::Epoch};
 pub use common::snapshot::{FormatError, Header, Summary};
 pub use excerpt::Excerpt;
@@ -145,6 +145,31 @@ pub fn date_of_snapshot(stream: impl Read) -> Result<Option<u64>, SnapshotError>
         }
     }
     Ok(None)
+}
+
+/// Returns the header of a snapshot, and the name and the number of keys of each namespace. It reads only the first
+/// records.
+///
+/// # Errors
+/// [`SnapshotError`]
+pub fn namespaces_of_snapshot(
+    stream: impl Read,
+) -> Result<(Header, Vec<(String, u64)>), SnapshotError> {
+    let reader = read(stream)?;
+    let header = reader.header().clone();
+
+    let mut namespaces = Vec::new();
+    for found in reader {
+        let (place, value) = found?;
+        if place[..] >= [keys::BULK.start][..] {
+            break;
+        }
+        if let key @ Key::Namespace(name) = Key::decode(&place)? {
+            let namespace: record::NamespaceRecord = record::decode(key, &value)?;
+            namespaces.push((name.to_owned(), namespace.keys));
+        }
+    }
+    Ok((header, namespaces))
 }
 
 /// Replaces the content of `engine` with a snapshot, durably. If `expected_cluster` is given, the

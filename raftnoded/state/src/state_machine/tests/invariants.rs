@@ -272,6 +272,7 @@ fn read(reader: &dyn Reader) -> Walk {
             }
             Key::Schedule(_)
             | Key::KeptLog(_)
+            | Key::Inventory(_)
             | Key::Recent(..)
             | Key::RecentReclaimed
             | Key::Erasure

@@ -1,6 +1,6 @@
 //! Schedules of backups.
 
-use common::protocol::{ChangeKeptLog, KeptLogChange};
+use common::protocol::{ChangeKeptLog, Inventory, KeptLogChange, SetInventory};
 
 use super::*;
 
@@ -226,4 +226,28 @@ fn a_kept_log_starts_with_a_backup_whenever_it_cannot_continue() {
         change(store, 9, ending).unwrap();
         assert_eq!(log(store), None);
     }
+}
+
+#[test]
+fn an_inventory_ends_with_its_schedule() {
+    let mut store = Store::new(TestEngine::memory());
+    let store = &mut store;
+    store.apply(&[raise(SUPPORTED_LEVEL)]);
+    let record = |store: &mut Store| {
+        let set = SetInventory {
+            name: "nightly".to_owned(),
+            inventory: Inventory::default(),
+        };
+        store.apply(&[work(Command::SetInventory(Box::new(set)))]);
+    };
+    let exists = |store: &Store| inventory(&**store.engine(), "nightly").unwrap().is_some();
+
+    change(store, 1, set("s3://a")).unwrap();
+    record(store);
+    assert!(exists(store));
+
+    change(store, 2, ScheduleChange::Delete).unwrap();
+    assert!(!exists(store));
+    record(store);
+    assert!(!exists(store));
 }

@@ -181,6 +181,8 @@ table! {
     [0x61 as SCRIPT] Script(id: [u8; 20]) => "script {}", hex(id);
     /// The `KeptLogRecord` of a schedule that keeps the log.
     [0x62] KeptLog(name: &'a str) => "kept log of schedule {name}";
+    /// The `Inventory` of a schedule.
+    [0x63] Inventory(name: &'a str) => "inventory of schedule {name}";
 
     /// The `GranteeRecord` of a user.
     [0x70 as USER] User(name: &'a str) => "user {name}";

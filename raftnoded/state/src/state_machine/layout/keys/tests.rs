@@ -259,6 +259,7 @@ fn later_kinds_keep_their_bytes() {
         (Key::Erased(1), format!("58{one}")),
         (Key::Script([7; 20]), format!("61{}", "07".repeat(20))),
         (Key::KeptLog("a"), "6261".to_owned()),
+        (Key::Inventory("a"), "6361".to_owned()),
     ] {
         assert_eq!(hex(&key.encode()), bytes, "{key:?}");
         assert_eq!(Key::decode(&key.encode()).unwrap(), key);

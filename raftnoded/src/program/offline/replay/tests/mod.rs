@@ -1,9 +1,13 @@
 //! Searches in a folder that a cluster of one has written.
 
+mod salvage;
+mod storages;
+
 use std::{
     collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -20,7 +24,7 @@ use super::*;
 use crate::{
     backup::{file_name, log::LogWriter},
     engine::{Batch, Engine, Memory},
-    program::offline::{Choice, Found, Search},
+    program::offline::{Choice, CommandLine, Found, Outcome, Search},
     state_machine::{Policy, Position, SnapshotWriter},
 };
 
@@ -38,7 +42,8 @@ struct Live {
     hashes: BTreeMap<u64, u64>,
     clock: u64,
     date: u64,
-    root: TempDir,
+    cluster: u128,
+    root: Arc<TempDir>,
     schedule: &'static str,
 }
 
@@ -58,7 +63,8 @@ impl Live {
             hashes: BTreeMap::new(),
             clock: 0,
             date: START,
-            root: TempDir::new().unwrap(),
+            cluster: CLUSTER,
+            root: Arc::new(TempDir::new().unwrap()),
             schedule: "nightly",
         };
         live.write(Command::RaiseLevel(level));
@@ -110,14 +116,14 @@ impl Live {
     }
 
     fn folder(&self) -> PathBuf {
-        let path = format!("{CLUSTER:032x}/{}", self.schedule);
+        let path = format!("{:032x}/{}", self.cluster, self.schedule);
         let folder = self.root.path().join(path);
         fs::create_dir_all(folder.join(log::FOLDER)).unwrap();
         folder
     }
 
     fn back_up(&self, kind: Kind, date: u64) -> PathBuf {
-        let mut writer = SnapshotWriter::new(self.engine.snapshot(), CLUSTER).unwrap();
+        let mut writer = SnapshotWriter::new(self.engine.snapshot(), self.cluster).unwrap();
         if kind == Kind::Plain {
             writer = writer.for_backup();
         }
@@ -133,7 +139,7 @@ impl Live {
     }
 
     fn ship(&self, first: u64, last: u64) -> PathBuf {
-        self.store(CLUSTER, &self.log[first as usize - 1..=last as usize])
+        self.store(self.cluster, &self.log[first as usize - 1..=last as usize])
     }
 
     /// Writes a log file. The first of the entries is only its link.
@@ -153,14 +159,12 @@ impl Live {
         date_of(&self.log[revision as usize]).unwrap()
     }
 
+    fn url(&self) -> &str {
+        self.root.path().to_str().unwrap()
+    }
+
     fn search(&self, choice: Choice) -> Result<Found, Failure> {
-        let search = Search {
-            choice,
-            command: "restore",
-            patience: Duration::ZERO,
-            check: &|_| Ok(()),
-        };
-        search.run(&Folder::open(self.root.path().to_str().unwrap())?)
+        outcome(self.url(), choice)?.found()
     }
 
     /// Returns the revision of the found backup and the warnings. A replayed state must be that of the cluster.
@@ -199,10 +203,25 @@ impl Live {
             revision: last_good,
             date: self.date_at(last_good),
         };
-        let advice = format!("{mark}: restore --before {}", last_good + 1);
+        let advice = format!("{mark}: raftnoded restore URL --before {}", last_good + 1);
         assert!(error.contains(cause) && error.ends_with(&advice), "{error}");
         assert_eq!(self.find(before(last_good + 1)).0, last_good);
     }
+}
+
+fn command_line() -> CommandLine {
+    let words = ["restore", "URL"].map(str::to_owned);
+    CommandLine::new(words.into_iter(), "URL", None)
+}
+
+fn outcome(url: &str, choice: Choice) -> Result<Outcome, Failure> {
+    let search = Search {
+        choice,
+        command: &command_line(),
+        patience: Duration::ZERO,
+        workplace: &Workplace(Vec::new()),
+    };
+    search.run(&Folder::open(url)?)
 }
 
 fn encode(command: &Command) -> Vec<u8> {
@@ -429,7 +448,7 @@ fn a_date_that_has_occurred_twice_is_refused() {
     live.ship(41, 50);
     live.ship(51, 70);
     let error = live.error(before_date(twice));
-    let commands = "restore --before 35\nrestore --before 55";
+    let commands = "raftnoded restore URL --before 35\nraftnoded restore URL --before 55";
     assert!(error.ends_with(commands), "{error}");
     live.assert_finds(before_date(once), 14);
     live.assert_finds(before_date(live.date_at(65)), 64);
@@ -439,7 +458,7 @@ fn a_date_that_has_occurred_twice_is_refused() {
     live.put_until(80);
     live.ship(71, 80);
     let error = live.error(before_date(live.date_at(75)));
-    let commands = "restore --before 71\nrestore --before 75";
+    let commands = "raftnoded restore URL --before 71\nraftnoded restore URL --before 75";
     assert!(error.ends_with(commands), "{error}");
 }
 

@@ -1,0 +1,235 @@
+//! Applies all that is readable of a stored log to all that is readable of its base.
+//!
+//! Unlike a [replay](crate::program::offline::replay), it continues after a loss. So its state may be one that the
+//! cluster has never had.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::snapshot::SnapshotReader;
+
+use super::{
+    Report, load,
+    log::{Lenient, assume_latest_level, describe_lost, substitute_globals},
+    snapshot::SoundRecords,
+};
+use crate::{
+    backup::{
+        Mark,
+        log::{self, LogFile},
+    },
+    engine::{
+        Batch,
+        remains::{Gap, Remains},
+    },
+    process::failure::Failure,
+    program::offline::{
+        folder::Schedule,
+        limit::Limit,
+        scratch::{Scratch, Workplace},
+    },
+    raft::RawEntry,
+    state_machine,
+};
+
+/// A state with gaps, on its way from a base to a limit.
+pub(super) struct Rebuild<'a> {
+    scratch: Scratch,
+    /// The ranges of records that the base has lost.
+    gaps: Vec<Gap>,
+    /// The last revision that was applied or given up.
+    reached: u64,
+    lenient: Lenient,
+    report: &'a Report,
+}
+
+impl<'a> Rebuild<'a> {
+    /// Loads the newest base before a limit of which anything is left. Without one, the state starts empty.
+    pub(super) fn start(
+        schedule: &Schedule,
+        limit: Limit,
+        workplace: &Workplace,
+        report: &'a Report,
+    ) -> Result<Self, Failure> {
+        let bases = schedule.files.bases();
+        for base in bases.filter(|base| limit.admits(Mark::of(base))) {
+            let source = schedule.folder.source(&base.name);
+            let date = source.date().ok().flatten().unwrap_or(base.date);
+            if !limit.admits_state(Mark {
+                date,
+                ..Mark::of(base)
+            }) {
+                continue;
+            }
+            if schedule.folder.foreign_cluster_of(base).is_some() {
+                continue;
+            }
+
+            // The search has reported why a base cannot be opened.
+            let Ok(stream) = source.open_file() else {
+                continue;
+            };
+            let loaded = load(stream, &source, workplace, report)?;
+            if loaded.has_blocks {
+                return Self::new(loaded.scratch, loaded.gaps, base.revision, report);
+            }
+        }
+
+        report.add(
+            "no base is readable, so each key is missing that the log has not written".to_owned(),
+        );
+        let first = schedule.files.log.first().map_or(1, |file| file.first);
+        let mut empty = Self::new(
+            Scratch::empty(workplace),
+            Vec::new(),
+            first.saturating_sub(1),
+            report,
+        )?;
+        empty.write(|_, state, lenient| {
+            lenient.note_loss();
+            assume_latest_level(state);
+            state_machine::initialize(state).map_err(|error| Failure::new(1, error))
+        })?;
+        Ok(empty)
+    }
+
+    fn new(
+        scratch: Scratch,
+        gaps: Vec<Gap>,
+        reached: u64,
+        report: &'a Report,
+    ) -> Result<Self, Failure> {
+        let mut rebuild = Self {
+            scratch,
+            lenient: Lenient::default(),
+            gaps,
+            reached,
+            report,
+        };
+        if !rebuild.gaps.is_empty() {
+            rebuild.lenient.note_loss();
+            rebuild.write(|remains, state, _| Ok(substitute_globals(remains, state, report)?))?;
+        }
+        Ok(rebuild)
+    }
+
+    /// Applies the log of a schedule up to a limit. Returns the state, and its gaps.
+    pub(super) fn run(
+        mut self,
+        schedule: &Schedule,
+        limit: Limit,
+    ) -> Result<(Scratch, Vec<Gap>), Failure> {
+        let start = self.reached;
+        let files = Vec::from_iter(schedule.files.log.iter().filter(|file| file.last > start));
+
+        // Entries wait until the next file begins, because an overlapping one may fill a hole among them.
+        let mut pending = BTreeMap::new();
+        let mut is_done = false;
+        for (file, bytes) in files.iter().zip(schedule.folder.download(&files)) {
+            let later = pending.split_off(&file.first);
+            is_done = self.apply(std::mem::replace(&mut pending, later), limit)?;
+            if is_done {
+                break;
+            }
+
+            for entry in readable_entries(schedule, file, bytes.unwrap_or_default()) {
+                let index = entry.position.index;
+                if *pending.entry(index).or_insert_with(|| entry.clone()) != entry {
+                    self.report.add(format!(
+                        "the files of the log disagree, because disks were cloned or rolled back; {} is one of them",
+                        schedule.folder.url_of(file)
+                    ));
+                }
+            }
+        }
+
+        // The names of the files tell whether the end of the log is lost, too.
+        if !is_done && !self.apply(pending, limit)? {
+            let end = files.iter().map(|file| file.last).max().unwrap_or(start);
+            self.give_up_before(end + 1, limit);
+        }
+        self.lenient.finish(self.report);
+        Ok((self.scratch, self.gaps))
+    }
+
+    /// Applies the new and wanted ones among some entries. Returns whether the limit is reached.
+    fn apply(
+        &mut self,
+        mut entries: BTreeMap<u64, RawEntry>,
+        limit: Limit,
+    ) -> Result<bool, Failure> {
+        let mut wanted = Vec::new();
+        let mut is_done = false;
+
+        for (index, entry) in entries.split_off(&self.reached.saturating_add(1)) {
+            let follows_loss = self.give_up_before(index, limit);
+            let date = entry.command().and_then(|it| state_machine::date_of(it));
+            is_done = !limit.admits(Mark {
+                revision: index,
+                date: date.unwrap_or(0),
+            });
+            if is_done {
+                break;
+            }
+            self.reached = index;
+            wanted.push((entry, follows_loss));
+        }
+
+        self.write(|remains, state, lenient| {
+            for (entry, follows_loss) in &wanted {
+                if *follows_loss {
+                    lenient.note_loss();
+                }
+                if let Some(command) = entry.command() {
+                    lenient.apply(remains, state, entry.position, command);
+                }
+            }
+            Ok(())
+        })?;
+        Ok(is_done || limit.follows(self.reached))
+    }
+
+    /// Reports the wanted entries before an index that were not applied. Returns whether there are any.
+    fn give_up_before(&mut self, index: u64, limit: Limit) -> bool {
+        let end = match limit {
+            Limit::Revision(revision) => index.min(revision),
+            Limit::Date(_) => index,
+        };
+        let (first, last) = (self.reached + 1, end.saturating_sub(1));
+        if first > last {
+            return false;
+        }
+
+        self.report.add(describe_lost(first, last));
+        self.reached = last;
+        true
+    }
+
+    /// Makes some changes, and moves them into the engine. So the memory does not grow with the log.
+    fn write(
+        &mut self,
+        change: impl FnOnce(&Remains, &mut Batch<'_>, &mut Lenient) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let remains = Remains::with_gaps(self.scratch.engine.snapshot(), self.gaps.clone());
+        let mut state = Batch::new(&remains);
+        change(&remains, &mut state, &mut self.lenient)?;
+
+        let writes = state.into_writes();
+        drop(remains);
+        self.scratch.write(writes)
+    }
+}
+
+/// Returns the entries in the sound blocks of a log file, unless it belongs to another cluster.
+fn readable_entries(schedule: &Schedule, file: &LogFile, bytes: Bytes) -> Vec<RawEntry> {
+    let cluster = SnapshotReader::new(&bytes[..]).map(|it| it.header().cluster_id);
+    let clusters = cluster.ok().zip(schedule.folder.cluster_id());
+    if clusters.is_some_and(|(found, expected)| found != expected) {
+        return Vec::new();
+    }
+
+    let records = SoundRecords::new(&bytes[..]).into_iter().flatten();
+    let entries = records.filter_map(|(key, value)| log::entry_of(&key, &value));
+    let is_named = |entry: &RawEntry| (file.first..=file.last).contains(&entry.position.index);
+    entries.filter(is_named).collect()
+}
