@@ -155,7 +155,10 @@ async fn one_template_replaces_a_volume_grows_shrinks_and_restores_a_backup() {
     set.exec("backup schedule ls", "a restore reaches").await;
     set.exec("put shop order shipped", "").await;
     wait_for("the storage has the write", async || {
-        let extracted = finish(daemon().args(["extract", &url, "--latest", "--namespace", "shop"]), None);
+        let extracted = finish(
+            daemon().args(["extract", &url, "--latest", "--namespace", "shop"]),
+            None,
+        );
         extracted.text().contains("shipped").then_some(())
     })
     .await;

@@ -188,7 +188,7 @@ impl Archive {
 }
 
 /// Returns `false` if the size alone shows that a backup is damaged. It has the same framing as a log file.
-fn is_whole(backup: &BackupFile) -> bool {
+pub(crate) fn is_whole(backup: &BackupFile) -> bool {
     backup.bytes >= log::MIN_BYTES
 }
 

@@ -458,6 +458,11 @@ fn newest_plain(
             warnings.push(foreign(&source.to_string(), cluster));
             continue;
         }
+        if !backup::is_whole(file) {
+            let list = advice::list(&schedule.folder.url);
+            let message = format!("{source} is truncated; `{list}` shows the other backups");
+            return Err(Failure::new(DATA, message));
+        }
 
         let mark = match limit {
             Limit::Date(_) => state_of(&source, file)?,

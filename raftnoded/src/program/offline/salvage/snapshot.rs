@@ -75,6 +75,13 @@ impl<R: Read> SoundRecords<R> {
         })
     }
 
+    /// Omits the records that stand for the header of a state. A log file has none, and its keys sort before them.
+    pub(super) fn without_header(mut self) -> Self {
+        self.pending.clear();
+        self.last = None;
+        self
+    }
+
     /// Returns whether any block so far was sound.
     pub(super) fn has_blocks(&self) -> bool {
         self.has_blocks

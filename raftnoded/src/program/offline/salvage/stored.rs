@@ -228,7 +228,8 @@ fn readable_entries(schedule: &Schedule, file: &LogFile, bytes: Bytes) -> Vec<Ra
         return Vec::new();
     }
 
-    let records = SoundRecords::new(&bytes[..]).into_iter().flatten();
+    let records = SoundRecords::new(&bytes[..]).map(SoundRecords::without_header);
+    let records = records.into_iter().flatten();
     let entries = records.filter_map(|(key, value)| log::entry_of(&key, &value));
     let is_named = |entry: &RawEntry| (file.first..=file.last).contains(&entry.position.index);
     entries.filter(is_named).collect()
