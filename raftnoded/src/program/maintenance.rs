@@ -333,7 +333,7 @@ pub(super) fn run_extract(arguments: &ExtractArguments, given: &Options) -> Resu
         return salvage(path, wanted, &mut output);
     }
 
-    let found = match source.find(Some(wanted.namespace), &workplace)? {
+    let found = match source.find(Some(wanted.namespace), arguments.salvage, &workplace)? {
         Outcome::Broken(broken) if arguments.salvage => {
             return salvage_schedule(broken, wanted, &mut output);
         }
@@ -371,7 +371,7 @@ pub(super) fn run_restore(
 
     // Find the state.
     let workplace = Workplace(vec![draft.workplace(), std::env::temp_dir()]);
-    let mut found = arguments.source.find(None, &workplace)?.found()?;
+    let mut found = arguments.source.find(None, false, &workplace)?.found()?;
     found.source = found.source.buffered(&draft.workplace())?;
     let description = found.describe();
 

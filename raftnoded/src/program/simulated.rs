@@ -109,7 +109,7 @@ pub fn find(arguments: &[&str]) -> Result<State, String> {
         let workplace = Workplace(vec![std::env::temp_dir()]);
         let state = line
             .source
-            .find(None, &workplace)?
+            .find(None, false, &workplace)?
             .found()?
             .source
             .whole_state()?;

@@ -61,6 +61,7 @@ impl SourceArguments {
     pub(super) fn find(
         &self,
         namespace: Option<&str>,
+        salvages: bool,
         workplace: &Workplace,
     ) -> Result<Outcome, Failure> {
         let words = std::env::args_os().skip(1);
@@ -83,6 +84,7 @@ impl SourceArguments {
             command,
             patience: PATIENCE,
             workplace,
+            salvages,
         };
         let mut outcome = search.run(&folder)?;
 

@@ -36,6 +36,7 @@ pub(crate) struct Member {
     settings: Vec<String>,
     environment: BTreeMap<String, OsString>,
     memory_limit: Option<u64>,
+    working_directory: Option<PathBuf>,
     process: Option<Box<dyn Process>>,
     paused: bool,
     /// The process id, shared with background tasks. 0 if there is no process.
@@ -55,6 +56,7 @@ impl Member {
             settings: Vec::new(),
             environment: BTreeMap::new(),
             memory_limit: None,
+            working_directory: None,
             process: None,
             paused: false,
             shared_pid: Arc::default(),
@@ -123,6 +125,11 @@ impl Member {
         self.environment.insert(name.to_owned(), value.into());
     }
 
+    /// Changes the working directory from the next start on.
+    pub(crate) fn set_working_directory(&mut self, directory: &Path) {
+        self.working_directory = Some(directory.to_owned());
+    }
+
     /// Changes the program from the next start on: one of this workspace, or an absolute path.
     pub(crate) fn set_program(&mut self, name: impl Into<PathBuf>) {
         self.program = name.into();
@@ -166,6 +173,9 @@ impl Member {
             .args(&self.settings)
             .envs([ELECTION_TIMEOUT])
             .envs(&self.environment);
+        if let Some(directory) = &self.working_directory {
+            command.current_dir(directory);
+        }
         command
     }
 

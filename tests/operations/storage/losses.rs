@@ -119,6 +119,41 @@ async fn the_log_continues_under_a_leader_that_cannot_reach_the_storage() {
     assert_restorable(cluster, kill, &url, &[]).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_base_lands_on_an_empty_mount_point() {
+    // This path leads each member to its own working directory, so they have one URL and share nothing.
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let mut cluster = Cluster::prepare(2, &["--backup-dir", "/proc/self/cwd"]);
+    let folders = ["share", "mount point"].map(|name| directory.path().join(name));
+    for (index, folder) in folders.iter().enumerate() {
+        fs::create_dir(folder).expect("folder");
+        cluster.member(index).set_working_directory(folder);
+    }
+    let cluster = cluster.started().await;
+
+    let set = [
+        "backup",
+        "schedule",
+        "set",
+        "nightly",
+        "file:///proc/self/cwd",
+    ];
+    ok(
+        &cluster.raftctl(0),
+        &[&set[..], &["--every", "366d", "--keep-log", "3d"]].concat(),
+    );
+    let client = cluster.client().await;
+    let failed = wait_for("both members have given up", async || {
+        Some(schedule(&client).await?.schedule).filter(|it| it.failures.len() == 2)
+    });
+    let failed = failed.await;
+
+    assert!(
+        failed.last.is_none() && failed.failures[0].reason.contains("mounted"),
+        "{failed:?}"
+    );
+}
+
 #[tokio::test]
 async fn a_client_that_knows_no_kept_log_does_not_end_it() {
     let (cluster, _shared, url) = start_with_folder(1, &[]).await;
@@ -137,6 +172,28 @@ async fn a_client_that_knows_no_kept_log_does_not_end_it() {
     let changed = schedule(&client).await.expect("schedule").schedule;
     assert_eq!(changed.settings, settings);
     assert_eq!(client.kept_logs().await.expect("logs").len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "test-all: needs Python"]
+async fn a_member_gives_up_a_base_if_its_storage_hangs() {
+    let server = Server::start().await;
+    let wire = Wire::to(server.port).await;
+    let cluster = start(1, &[], &s3_environment(wire.port())).await;
+    wire.set(Fault::Hold);
+
+    let url = format!("s3://{BUCKET}/a");
+    let set = ["backup", "schedule", "set", "nightly", &url, "--no-test"];
+    ok(
+        &cluster.raftctl(0),
+        &[&set[..], &["--every", "366d", "--keep-log", "3d"]].concat(),
+    );
+    for code in [
+        ProblemCode::BackupStorageUnusable,
+        ProblemCode::BackupFailed,
+    ] {
+        cluster.await_problem(0, code, true).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,7 +20,7 @@ const READS: &str = "get, ls, count, hll count, bloom check, bloom info, watch, 
 const ONE_CHANGE: &str = "put, touch, incr, hll add, hll merge, bloom create, edit, history purge, txn, lease grant, \
     lease keepalive, lease revoke, ns delete, tui, members add, members invite, members remove, members promote, \
     members demote, members replace, members update, user rm, role rm, token new, token rm, leader transfer, \
-    upgrade finish";
+    upgrade finish, backup accept-loss";
 
 /// The subcommands that print a result for each member.
 const EACH_MEMBER: &str = "log-level, snapshot trigger";

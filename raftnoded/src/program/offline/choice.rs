@@ -32,6 +32,7 @@ use crate::{
     backup::{self, Mark, is_base},
     limits::MAX_CLOCK_SKEW,
     process::failure::{DATA, Failure},
+    state_machine,
 };
 
 /// The most entries that a running cluster has yet to upload. They would fill two files.
@@ -47,6 +48,16 @@ pub(crate) enum Choice {
     Latest,
     /// The last one before a date or a revision.
     Before(Limit),
+}
+
+impl Choice {
+    /// Returns the first moment that is not wanted.
+    pub(super) fn limit(self) -> Limit {
+        match self {
+            Self::Latest => Limit::Revision(u64::MAX),
+            Self::Before(limit) => limit,
+        }
+    }
 }
 
 impl fmt::Display for Choice {
@@ -68,6 +79,8 @@ pub(crate) struct Search<'a> {
     /// How long the upload of a write may take.
     pub(crate) patience: Duration,
     pub(crate) workplace: &'a Workplace,
+    /// Whether a salvage follows, which can also use a log that has lost its bases.
+    pub(crate) salvages: bool,
 }
 
 /// The result of a search.
@@ -88,13 +101,14 @@ impl Outcome {
 
 /// A wanted state that the storage should have, but cannot give. Only a salvage gets further.
 pub(crate) struct Broken {
-    /// The schedules of the cluster.
+    /// The folder of the cluster, and its schedules.
+    pub(super) url: String,
     pub(super) schedules: Vec<Schedule>,
     pub(super) limit: Limit,
     /// What is wrong with the files.
     pub(super) problems: Vec<String>,
-    /// The command for the last state that can be restored, if there is one.
-    pub(super) last_good: Option<String>,
+    /// The last state that can be restored, and the sentence with its command.
+    pub(super) last_good: Option<(Mark, String)>,
     /// The advice to salvage it.
     salvage: String,
     pub(crate) warnings: Vec<String>,
@@ -107,7 +121,7 @@ impl From<Broken> for Failure {
             .iter()
             .map(|it| format!("\n- {it}"))
             .collect();
-        let last_good = broken.last_good.map(|it| format!("\n{it}"));
+        let last_good = broken.last_good.map(|(_, advice)| format!("\n{advice}"));
         let message = format!(
             "the state cannot be restored, and nothing was written, because:{problems}\n{}{}",
             broken.salvage,
@@ -141,24 +155,61 @@ impl Search<'_> {
             Choice::Before(limit) => limit,
             Choice::Latest => Limit::Revision(newest_revision(&schedules).saturating_add(1)),
         };
-        match self.find(folder, &schedules, limit, &mut warnings)? {
+        let mut attempt = self.find(folder, &schedules, limit, &mut warnings)?;
+
+        // Only a salvage can use the later writes in a log without a base.
+        if let Ok(found) = &mut attempt
+            && let Some(mark) = found.mark()
+        {
+            let unused = Vec::from_iter(self.unused_logs(&schedules, mark));
+            if self.salvages && !unused.is_empty() {
+                attempt = Err((unused, Some(mark)));
+            } else {
+                let salvage = self.command.salvage(self.choice);
+                found
+                    .warnings
+                    .extend(unused.iter().map(|it| format!("{it}. {salvage}")));
+            }
+        }
+
+        match attempt {
             Ok(mut found) => {
                 found.warnings.splice(..0, warnings);
-                found.warnings.extend(unused_logs(&schedules));
                 Ok(Outcome::Found(found))
             }
             Err((problems, last_good)) => Ok(Outcome::Broken(Broken {
+                url: cluster.url().to_owned(),
                 schedules,
-                limit,
+                limit: self.choice.limit(),
                 problems,
                 last_good: last_good.map(|mark| {
                     let command = self.command_for(mark.revision.saturating_add(1));
-                    format!("The last good state is {mark}: {command}")
+                    (mark, format!("The last good state is {mark}: {command}"))
                 }),
                 salvage: self.command.salvage(self.choice),
                 warnings,
             })),
         }
+    }
+
+    /// Returns a sentence for each log that has no base, and may have wanted writes after a state.
+    fn unused_logs(&self, schedules: &[Schedule], state: Mark) -> impl Iterator<Item = String> {
+        let next = Mark {
+            revision: state.revision.saturating_add(1),
+            ..state
+        };
+        let wants_more = self.choice.limit().admits(next);
+
+        let without_base = schedules
+            .iter()
+            .filter(move |it| wants_more && it.files.end().is_none());
+        without_base.filter_map(move |schedule| {
+            let last = schedule.files.log.iter().map(Mark::at_end_of).max()?;
+            let url = &schedule.folder.url;
+            (last.revision > state.revision).then(|| {
+                format!("the log in {url} has writes up to {last}, but is not used, because it has no base")
+            })
+        })
     }
 
     /// Takes a plain backup if no log gets further, and otherwise replays one.
@@ -175,8 +226,21 @@ impl Search<'_> {
         }
 
         let end = end_of_logs(schedules);
-        let plain = match newest_plain(schedules, limit, warnings) {
-            // It may be archived, and the log may have the moment.
+        let is_enough = |mark: Mark| end <= Some(mark.revision) || limit.follows(mark.revision);
+
+        let plain = newest_plain(schedules, limit, warnings).and_then(|plain| match plain {
+            // Find damage now, while a log can still take its place.
+            Some((source, mark)) if end >= Some(mark.revision) && is_enough(mark) => {
+                let verified = state_machine::verify(source.open()?);
+                verified.map_err(|error| {
+                    Failure::new(DATA, format!("{source} cannot be read: {error}"))
+                })?;
+                Ok(Some((source, mark)))
+            }
+            plain => Ok(plain),
+        });
+        let plain = match plain {
+            // It may be archived or damaged, and the log may have the moment.
             Err(failure) if end.is_some() => {
                 warnings.push(failure.to_string());
                 None
@@ -184,7 +248,6 @@ impl Search<'_> {
             plain => plain?,
         };
 
-        let is_enough = |mark: Mark| end <= Some(mark.revision) || limit.follows(mark.revision);
         match (plain, end) {
             (Some((source, mark)), _) if is_enough(mark) => {
                 let mut found = Found::from(source);
@@ -370,17 +433,11 @@ fn end_of_logs(schedules: &[Schedule]) -> Option<u64> {
     schedules.iter().filter_map(|it| it.files.end()).max()
 }
 
-/// Returns the revision that `--latest` means. A log without a base counts only if there is nothing else.
+/// Returns the revision that `--latest` means. A log without a base does not count.
 fn newest_revision(schedules: &[Schedule]) -> u64 {
     let backups = schedules.iter().filter_map(|it| it.files.backups.first());
-    let usable = backups
-        .map(|file| file.revision)
-        .max()
-        .max(end_of_logs(schedules));
-    let traces = schedules.iter().filter_map(|it| it.files.last_write());
-    usable
-        .or(traces.map(|mark| mark.revision).max())
-        .unwrap_or(0)
+    let newest_backup = backups.map(|file| file.revision).max();
+    newest_backup.max(end_of_logs(schedules)).unwrap_or(0)
 }
 
 /// Returns how long from `now` the writes before a date may still take to arrive. A date in the future is a mistake,
@@ -408,15 +465,6 @@ fn is_just_beyond(schedules: &[Schedule], limit: Limit) -> bool {
         }
         Limit::Date(date) => !schedules.iter().any(|it| clocks::has_passed(it, date)),
     }
-}
-
-/// Returns a warning for each log that has no base.
-fn unused_logs(schedules: &[Schedule]) -> impl Iterator<Item = String> {
-    let is_unused = |it: &&Schedule| it.files.end().is_none() && !it.files.log.is_empty();
-    schedules.iter().filter(is_unused).map(|schedule| {
-        let url = &schedule.folder.url;
-        format!("the log in {url} is not used, because the backups there are no bases for it")
-    })
 }
 
 /// Reads the date of a backup's state. Only the name has a date if the state has none, or if it is damaged.

@@ -7,7 +7,7 @@
 //! cluster 41c09a01d4e5b26f0cde5ce4a7f9d3b1
 //!   origin   a restore or a recovery, related to cluster 9f2c5d…; that one took later writes
 //!   members  trial (127.0.0.1:7420)
-//!   keys     shop 1204, default 3
+//!   keys     in its last backup: shop 1204, default 3
 //!   newest   revision 3197500010417 of 2027-01-05T09:12:40Z
 //! ```
 
@@ -18,7 +18,6 @@ use common::protocol::Lineage;
 use super::{
     Choice, Folder, Source,
     advice::{self, CommandLine},
-    limit::Limit,
 };
 use crate::{
     backup::{Catalog, Cluster, Mark},
@@ -37,10 +36,7 @@ pub(super) fn choose<'a>(
     choice: Choice,
     command: &CommandLine,
 ) -> Result<(&'a Cluster, Vec<String>), Failure> {
-    let limit = match choice {
-        Choice::Latest => Limit::Revision(u64::MAX),
-        Choice::Before(limit) => limit,
-    };
+    let limit = choice.limit();
     let has_state = |cluster: &&Cluster| {
         let mut backups = cluster.archives.values().flat_map(|it| &it.backups);
         backups.any(|file| limit.admits(Mark::of(file)))
@@ -152,7 +148,9 @@ pub(crate) fn describe(folder: &Folder, catalog: &Catalog, cluster: &Cluster) ->
     };
     text += &ancestry(catalog, cluster);
     text += "\n";
-    text += &portrait.map(|it| it.contents()).unwrap_or_default();
+    text += &portrait
+        .map(|it| it.contents("in its last backup: "))
+        .unwrap_or_default();
 
     let _ = match (cluster.newest(), cluster.last_write()) {
         (Some((newest, _)), Some(last)) if last.revision > newest.revision => writeln!(
@@ -216,7 +214,7 @@ impl Portrait {
 
     /// Returns some lines about the state, which is at `mark` if that is known.
     pub(crate) fn describe(&self, mark: Option<Mark>) -> String {
-        let (id, contents) = (self.id, self.contents());
+        let (id, contents) = (self.id, self.contents(""));
         let state = mark.map(|mark| format!("  state    {mark}\n"));
         let state = state.unwrap_or_default();
         format!(
@@ -225,8 +223,9 @@ impl Portrait {
         )
     }
 
-    /// Returns a line with the members, and one with the keys. The texts come from a file, so they are escaped.
-    fn contents(&self) -> String {
+    /// Returns a line with the members, and one with the keys after a remark. The texts come from a file, so they are
+    /// escaped.
+    fn contents(&self, remark: &str) -> String {
         let members = self
             .members
             .iter()
@@ -241,6 +240,6 @@ impl Portrait {
         }
 
         let (members, keys) = (Vec::from_iter(members).join(", "), keys.join(", "));
-        format!("  members  {members}\n  keys     {keys}\n")
+        format!("  members  {members}\n  keys     {remark}{keys}\n")
     }
 }

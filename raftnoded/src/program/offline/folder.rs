@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs, io::Read, path::Path, sync::Arc, time::Dura
 
 use bytes::Bytes;
 use common::{snapshot::SnapshotReader, types::BackupFile};
-use futures::{StreamExt, stream};
+use futures::{StreamExt, executor::block_on_stream, stream};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::{io::SyncIoBridge, task::AbortOnDropHandle};
 
@@ -152,39 +152,29 @@ impl Folder {
         &'a self,
         files: &'a [&'a LogFile],
     ) -> impl Iterator<Item = Result<LogContent, String>> + 'a {
-        self.read_ahead(files, |file, bytes| LogContent::decode(file, &bytes))
+        let files = files.iter().map(|&file| (self, file)).collect();
+        read_ahead(files, |file, bytes| LogContent::decode(file, &bytes))
     }
+}
 
-    /// Returns the bytes of each log file, or why it cannot be read.
-    pub(super) fn download<'a>(
-        &'a self,
-        files: &'a [&'a LogFile],
-    ) -> impl Iterator<Item = Result<Bytes, String>> + 'a {
-        self.read_ahead(files, |_, bytes| Ok(bytes))
-    }
+/// Reads and decodes log files on another thread, while the caller works on the earlier ones.
+pub(super) fn read_ahead<'a, T: Send + 'static>(
+    files: Vec<(&'a Folder, &'a LogFile)>,
+    decode: fn(&LogFile, Bytes) -> Result<T, String>,
+) -> impl Iterator<Item = Result<T, String>> + 'a {
+    let largest = files.iter().map(|(_, file)| file.bytes).fold(1, u64::max);
+    let ahead = (READ_AHEAD_BYTES / largest).clamp(2, READ_AHEAD);
 
-    /// Reads and decodes log files on another thread, while the caller works on the earlier ones.
-    fn read_ahead<'a, T: Send + 'static>(
-        &'a self,
-        files: &'a [&'a LogFile],
-        decode: fn(&LogFile, Bytes) -> Result<T, String>,
-    ) -> impl Iterator<Item = Result<T, String>> + 'a {
-        let reads = stream::iter(files).map(move |&file| {
-            let (storage, file) = (self.storage.clone(), file.clone());
-            AbortOnDropHandle::new(self.runtime.spawn(async move {
-                let bytes = storage.read_log(&file).await;
-                decode(&file, bytes.map_err(|error| error.to_string())?)
-            }))
-        });
+    let reads = stream::iter(files).map(move |(folder, file)| {
+        let (storage, file) = (folder.storage.clone(), file.clone());
+        AbortOnDropHandle::new(folder.runtime.spawn(async move {
+            let bytes = storage.read_log(&file).await;
+            decode(&file, bytes.map_err(|error| error.to_string())?)
+        }))
+    });
 
-        let largest = files.iter().map(|file| file.bytes).fold(1, u64::max);
-        let ahead = (READ_AHEAD_BYTES / largest).clamp(2, READ_AHEAD);
-        let mut reads = reads.buffered(ahead as usize);
-        std::iter::from_fn(move || {
-            let read = self.runtime.block_on(reads.next())?;
-            Some(read.unwrap_or_else(|error| Err(error.to_string())))
-        })
-    }
+    let reads = block_on_stream(reads.buffered(ahead as usize));
+    reads.map(|read| read.unwrap_or_else(|error| Err(error.to_string())))
 }
 
 /// The files of one schedule, and their place.

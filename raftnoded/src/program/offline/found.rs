@@ -39,7 +39,7 @@ impl Found {
     }
 
     /// Returns the revision and the date of the state, if it has a date.
-    fn mark(&self) -> Option<Mark> {
+    pub(super) fn mark(&self) -> Option<Mark> {
         let of_content = || {
             let date = self.source.date().ok()??;
             let (header, _) =

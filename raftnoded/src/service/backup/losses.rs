@@ -14,7 +14,7 @@ use common::{
 };
 use parking_lot::Mutex;
 
-use super::{is_local, stock::Records};
+use super::{is_local, sharing::Sighting, stock::Records};
 use crate::{
     backup::inventory,
     service::{Replica, Service},
@@ -117,6 +117,16 @@ impl Service {
         request: &CheckStorage,
     ) -> Result<StorageCheck, Error> {
         let stock = self.take_stock(replica, &request.schedule).await?;
+
+        // An empty mount point here is no loss.
+        if let (Some(_), Some(last)) = (stock.missing_last(), &stock.records.last)
+            && !stock.listed.has(last)
+            && let Sighting::By(other) = self.ask_others_for(replica, &stock.records, last).await
+        {
+            let reason = self.blind_reason(&other);
+            return Err(Error::StorageFailed { reason });
+        }
+
         let check = StorageCheck {
             missing_last: stock.missing_last(),
             losses: Vec::from_iter(stock.older_losses().iter().map(ToString::to_string)),

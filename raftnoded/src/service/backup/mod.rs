@@ -13,6 +13,7 @@
 //! | [`monitor`] | Runs the next two for each schedule. |
 //! | [`losses`] | Reports what has vanished from a storage. |
 //! | [`reach`] | Reports that this member cannot use a storage. |
+//! | [`sharing`] | Keeps bases off an empty mount point. |
 //! | [`verification`] | Reads the stored files on request. |
 //! | [`stock`] | Lists a storage, and reads what it should have. |
 
@@ -21,6 +22,7 @@ pub(super) mod losses;
 mod monitor;
 pub(super) mod reach;
 pub(super) mod schedules;
+mod sharing;
 pub(super) mod shipping;
 mod stock;
 mod verification;

@@ -20,22 +20,37 @@ use crate::{
 /// How often a member looks whether a test is due.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The time between two tests of a folder, or of a storage that has failed.
+/// The time between two tests of a folder, of a storage that has failed, or of one that this member makes a backup in.
 const SOON: Duration = Duration::from_secs(10);
 
 /// The time between two tests of cloud storage, which charges for each request.
 const CLOUD_EVERY: Duration = Duration::from_secs(300);
 
-/// A test that takes longer counts as failed until it ends.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A storage that takes longer for a test counts as hanging.
+const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Why this member cannot use the storage, by the name of the schedule.
+/// Why this member cannot use a storage.
+#[derive(Debug, thiserror::Error)]
+enum Obstacle {
+    #[error(transparent)]
+    Failed(#[from] StorageError),
+    #[error("it does not respond")]
+    Hangs,
+    #[error("it does not find the last backup there; is the storage mounted?")]
+    NoBackup,
+}
+
+/// The obstacles of this member, by the name of the schedule.
 #[derive(Default)]
-pub(in crate::service) struct Unreachable(Mutex<BTreeMap<String, String>>);
+pub(in crate::service) struct Unreachable(Mutex<BTreeMap<String, Obstacle>>);
 
 impl Unreachable {
     pub(super) fn contains(&self, schedule: &str) -> bool {
         self.0.lock().contains_key(schedule)
+    }
+
+    pub(super) fn hangs(&self, schedule: &str) -> bool {
+        matches!(self.0.lock().get(schedule), Some(Obstacle::Hangs))
     }
 
     /// Forgets the schedules that are no longer tested.
@@ -43,16 +58,17 @@ impl Unreachable {
         self.0.lock().retain(|schedule, _| is_tested(schedule));
     }
 
-    fn note(&self, schedule: &str, failure: Option<String>) {
+    fn note(&self, schedule: &str, obstacle: Option<Obstacle>) {
         let mut all = self.0.lock();
-        let Some(reason) = failure else {
+        let Some(obstacle) = obstacle else {
             all.remove(schedule);
             return;
         };
 
-        if all.insert(schedule.to_owned(), reason.clone()).is_none() {
-            tracing::warn!(schedule, reason, "cannot use the storage of backups");
+        if !all.contains_key(schedule) {
+            tracing::warn!(schedule, reason = %obstacle, "cannot use the storage of backups");
         }
+        all.insert(schedule.to_owned(), obstacle);
     }
 
     /// Returns the problems of this member, which has this name.
@@ -69,70 +85,71 @@ impl Unreachable {
 impl Service {
     /// Tests the storage of a schedule regularly, and after each backup, while it keeps the log.
     pub(super) async fn watch_reach(self: Arc<Self>, name: String) {
-        // The last backup at the last test, and the time of the next test.
-        let mut tested = None;
+        // The last backup at the last test, and the end of that test.
+        let mut tested: Option<(_, Instant)> = None;
 
         while let Some(replica) = self.lifecycle.joined()
             && let Ok(records) = Records::read(replica, &name)
         {
+            let schedule = &records.schedule;
+            let maker = schedule.running.as_ref().map(|running| running.member);
+            let is_urgent = self.unreachable_storage.contains(&name)
+                || maker == Some(replica.consensus.node_id());
+            let pause = match is_urgent || is_local(&schedule.settings.url) {
+                true => SOON,
+                false => CLOUD_EVERY,
+            };
             let is_due = tested
                 .as_ref()
-                .is_none_or(|(last, next)| *last != records.last || Instant::now() >= *next);
+                .is_none_or(|(last, ended)| *last != records.last || ended.elapsed() >= pause);
 
             if records.policy.keep_log.is_none() {
                 self.unreachable_storage.note(&name, None);
             } else if is_due {
-                let failure = self.test_patiently(replica, &records).await;
-                let is_cheap = failure.is_some() || is_local(&records.schedule.settings.url);
-                let pause = if is_cheap { SOON } else { CLOUD_EVERY };
-
-                self.unreachable_storage.note(&name, failure);
-                tested = Some((records.last, Instant::now() + pause));
+                let obstacle = self.test_patiently(replica, &records).await.err();
+                self.unreachable_storage.note(&name, obstacle);
+                tested = Some((records.last, Instant::now()));
             }
             sleep(LOOK_EVERY).await;
         }
     }
 
     /// Waits for a test however long it takes, because each further request to a folder that hangs would block a thread.
-    async fn test_patiently(&self, replica: &Replica, records: &Records) -> Option<String> {
+    async fn test_patiently(&self, replica: &Replica, records: &Records) -> Result<(), Obstacle> {
+        let (schedule, name) = (&records.schedule, &records.schedule.name);
         let mut testing = std::pin::pin!(self.test_reach(replica, records));
-        let result = match timeout(PATIENCE, &mut testing).await {
-            Ok(result) => result,
-            Err(_) => {
-                let reason = "it does not respond".to_owned();
-                self.unreachable_storage
-                    .note(&records.schedule.name, Some(reason));
-                testing.await
-            }
-        };
-        result.unwrap_or_else(|error| Some(error.to_string()))
+        if let Ok(result) = timeout(PATIENCE, &mut testing).await {
+            return result;
+        }
+
+        // Cloud storage may have lost only this request, so it soon gets another one.
+        if !is_local(&schedule.settings.url) {
+            let again = timeout(PATIENCE, self.test_reach(replica, records)).await;
+            return again.unwrap_or(Err(Obstacle::Hangs));
+        }
+        self.unreachable_storage.note(name, Some(Obstacle::Hangs));
+        testing.await
     }
 
-    /// Returns why a storage that responds is of no use, if so.
-    async fn test_reach(
-        &self,
-        replica: &Replica,
-        records: &Records,
-    ) -> Result<Option<String>, StorageError> {
+    async fn test_reach(&self, replica: &Replica, records: &Records) -> Result<(), Obstacle> {
         let schedule = &records.schedule;
         let storage = self.open_folder(replica, schedule, SHORT_RETRY_TIMEOUT);
         let storage = storage.await?;
 
-        // Without a backup to look for, an empty mount point would pass.
-        let Some(last) = &records.last else {
-            return Ok(None);
-        };
-        if !storage.has(last).await? {
+        // Only a backup tells a share from its empty mount point.
+        if let Some(last) = &records.last
+            && !storage.has(last).await?
+        {
             // A running backup deletes old ones before the schedule names the new one.
             let is_current =
                 |now: Records| now.last == records.last && now.schedule.running.is_none();
             let must_exist = Records::read(replica, &schedule.name).is_ok_and(is_current);
-            let reason = "it does not find the last backup there; is the storage mounted?";
-            let was_unreachable = self.unreachable_storage.contains(&schedule.name);
-            return Ok((must_exist || was_unreachable).then(|| reason.to_owned()));
+            return match must_exist || self.unreachable_storage.contains(&schedule.name) {
+                true => Err(Obstacle::NoBackup),
+                false => Ok(()),
+            };
         }
 
-        storage.test_access(&self.test_file()).await?;
-        Ok(None)
+        Ok(storage.test_access(&self.test_file()).await?)
     }
 }

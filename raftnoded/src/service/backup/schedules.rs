@@ -2,7 +2,7 @@
 //! uploads its own state, reads the file back and verifies it.
 //!
 //! - Followers go first, because the leader has the most work. The leader waits for [`LEADER_PAUSE`].
-//! - A member that [cannot use](super::reach) the storage goes last. Its backup could land on an empty mount point.
+//! - A member that [cannot use](super::reach) the storage goes last. If it stalls there, it gives the backup up.
 //! - A member that fails reports why, and another one takes over. It tries again after [`RETRY_AFTER`],
 //!   or at the next scheduled time.
 //! - A member that dies renews its claim no more, so another one takes over. See
@@ -58,6 +58,12 @@ const RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
 
 /// The longest backup. The member keeps all data that is overwritten or deleted during a backup.
 const MAX_TIME: Duration = Duration::from_secs(6 * 3600);
+
+/// How long a storage may hang after the upload has begun. The sync of a large file can block a folder for a while.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3 * 60);
+
+/// How long an upload that was stopped may take to remove its parts.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long a member may need to apply its own claim.
 const CATCH_UP: Duration = Duration::from_secs(60);
@@ -149,7 +155,7 @@ impl Service {
             made = &mut making => made,
             reason = self.renew(name, running.claim, &sent) => {
                 stop.cancel();
-                let _ = making.await;
+                let _ = tokio::time::timeout(ABORT_TIMEOUT, making).await;
                 Err(reason)
             }
         };
@@ -178,12 +184,22 @@ impl Service {
         }
     }
 
-    /// Renews a claim until it is lost, or until the backup takes too long. Returns the reason.
+    /// Renews a claim until it is lost, or until the backup stalls or takes too long. Returns the reason.
     async fn renew(&self, name: &str, claim: u64, sent: &AtomicU64) -> String {
         let began = Instant::now();
+        let (mut bytes, mut last_sign_of_life) = (0, began);
+
         while began.elapsed() < MAX_TIME {
             tokio::time::sleep(RENEW_EVERY).await;
-            let bytes = sent.load(Ordering::Relaxed);
+
+            // A backup has quiet phases, so only a separate test tells that the storage hangs.
+            let before = std::mem::replace(&mut bytes, sent.load(Ordering::Relaxed));
+            if bytes != before || !self.unreachable_storage.hangs(name) {
+                last_sign_of_life = Instant::now();
+            } else if bytes == 0 || last_sign_of_life.elapsed() > STALL_TIMEOUT {
+                return "the storage does not respond".to_owned();
+            }
+
             let progress = ScheduleChange::Progress { claim, bytes };
             if let Err(Error::Rejected(_)) = self.change_schedule(name, progress).await {
                 return "the schedule was changed, or another member took over".to_owned();
@@ -231,6 +247,9 @@ impl Service {
             Some(_) => (writer, Kind::Base(hash_at(replica, revision).await?)),
             None => (writer.for_backup(), Kind::Plain),
         };
+        let is_proven = self
+            .check_before_backup(replica, &records, &storage)
+            .await?;
         // They may take the space that this backup needs.
         let cleaned = storage.remove_unfinished(revision).await;
         let name = backup::file_name(date, revision, &self.node.name, kind, is_manual);
@@ -270,15 +289,21 @@ impl Service {
             Ok(_) => Err("the storage returned a different file than the upload".to_owned()),
             Err(error) => Err(error),
         };
-        match verified {
-            Ok(summary) => {
-                let file = BackupFile {
-                    name,
-                    date,
-                    revision,
-                    member: self.node.name.clone(),
-                    bytes: summary.bytes,
-                };
+        let accepting = async {
+            let file = BackupFile {
+                name: name.clone(),
+                date,
+                revision,
+                member: self.node.name.clone(),
+                bytes: verified?.bytes,
+            };
+            if !is_proven {
+                self.require_shared(replica, &records, &file).await?;
+            }
+            Ok(file)
+        };
+        match accepting.await {
+            Ok(file) => {
                 let deleting = self.clean_up(replica, &storage, &records, &file);
                 let deleted = stop.run_until_cancelled(deleting).await.unwrap_or(Ok(()));
                 Ok((file, deleted.and(cleaned.map_err(describe)).err()))

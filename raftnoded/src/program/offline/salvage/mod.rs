@@ -128,34 +128,24 @@ pub(crate) fn salvage_schedule(
     wanted: Wanted<'_>,
     output: &mut impl Write,
 ) -> Result<(), Failure> {
-    // A schedule without a log has nothing that the search has not found.
-    let with_log = broken
-        .schedules
-        .iter()
-        .filter(|it| it.files.end().is_some() || !it.files.log.is_empty());
-    let Some(schedule) = with_log.max_by_key(|it| it.files.last_write()) else {
-        return Err(broken.into());
-    };
-
     let report = Report::default();
     for problem in &broken.problems {
         report.add(problem.clone());
     }
-    let rebuild = Rebuild::start(schedule, broken.limit, wanted.workplace, &report)?;
-    let (scratch, gaps) = rebuild.run(schedule, broken.limit)?;
+    let rebuild = Rebuild::start(&broken, wanted.workplace, &report)?;
+    let (scratch, gaps) = rebuild.run(&broken)?;
 
     let remains = Remains::with_gaps(scratch.engine.snapshot(), gaps);
-    let place = &schedule.folder.url;
     let printed = print_remains(
         &remains,
         Batch::new(&remains),
-        place,
+        &broken.url,
         wanted,
         &report,
         output,
     );
     printed.map_err(|failure| match &broken.last_good {
-        Some(last_good) => Failure::new(failure.exit_code, format!("{failure}\n{last_good}")),
+        Some((_, last_good)) => Failure::new(failure.exit_code, format!("{failure}\n{last_good}")),
         None => failure,
     })
 }

@@ -1,12 +1,12 @@
 //! Applies all that is readable of a stored log to all that is readable of its base.
 //!
 //! Unlike a [replay](crate::program::offline::replay), it continues after a loss. So its state may be one that the
-//! cluster has never had.
+//! cluster has never had. All schedules of a cluster store the same entries, so it takes each from wherever it survives.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::Bytes;
-use common::snapshot::SnapshotReader;
+use common::{snapshot::SnapshotReader, types::BackupFile};
 
 use super::{
     Report, load,
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     backup::{
-        Mark,
+        Mark, is_base,
         log::{self, LogFile},
     },
     engine::{
@@ -24,7 +24,8 @@ use crate::{
     },
     process::failure::Failure,
     program::offline::{
-        folder::Schedule,
+        Broken,
+        folder::{Folder, read_ahead},
         limit::Limit,
         scratch::{Scratch, Workplace},
     },
@@ -44,16 +45,16 @@ pub(super) struct Rebuild<'a> {
 }
 
 impl<'a> Rebuild<'a> {
-    /// Loads the newest base before a limit of which anything is left. Without one, the state starts empty.
+    /// Loads the newest useful backup of which anything is left. Without one, the state starts empty.
     pub(super) fn start(
-        schedule: &Schedule,
-        limit: Limit,
+        broken: &Broken,
         workplace: &Workplace,
         report: &'a Report,
     ) -> Result<Self, Failure> {
-        let bases = schedule.files.bases();
-        for base in bases.filter(|base| limit.admits(Mark::of(base))) {
-            let source = schedule.folder.source(&base.name);
+        let limit = broken.limit;
+
+        for (folder, base) in starting_points(broken) {
+            let source = folder.source(&base.name);
             let date = source.date().ok().flatten().unwrap_or(base.date);
             if !limit.admits_state(Mark {
                 date,
@@ -61,7 +62,7 @@ impl<'a> Rebuild<'a> {
             }) {
                 continue;
             }
-            if schedule.folder.foreign_cluster_of(base).is_some() {
+            if folder.foreign_cluster_of(base).is_some() {
                 continue;
             }
 
@@ -70,15 +71,24 @@ impl<'a> Rebuild<'a> {
                 continue;
             };
             let loaded = load(stream, &source, workplace, report)?;
-            if loaded.has_blocks {
-                return Self::new(loaded.scratch, loaded.gaps, base.revision, report);
+            if !loaded.has_blocks {
+                continue;
             }
+
+            if !is_base(&base.name) {
+                report.add(format!(
+                    "{source} has no history, so an undo after it may have another result"
+                ));
+            }
+            return Self::new(loaded.scratch, loaded.gaps, base.revision, report);
         }
 
         report.add(
             "no base is readable, so each key is missing that the log has not written".to_owned(),
         );
-        let first = schedule.files.log.first().map_or(1, |file| file.first);
+        let first = log_after(broken, 0)
+            .first()
+            .map_or(1, |(_, file)| file.first);
         let mut empty = Self::new(
             Scratch::empty(workplace),
             Vec::new(),
@@ -113,31 +123,28 @@ impl<'a> Rebuild<'a> {
         Ok(rebuild)
     }
 
-    /// Applies the log of a schedule up to a limit. Returns the state, and its gaps.
-    pub(super) fn run(
-        mut self,
-        schedule: &Schedule,
-        limit: Limit,
-    ) -> Result<(Scratch, Vec<Gap>), Failure> {
-        let start = self.reached;
-        let files = Vec::from_iter(schedule.files.log.iter().filter(|file| file.last > start));
+    /// Applies the logs up to the limit. Returns the state, and its gaps.
+    pub(super) fn run(mut self, broken: &Broken) -> Result<(Scratch, Vec<Gap>), Failure> {
+        let (start, limit) = (self.reached, broken.limit);
+        let files = log_after(broken, start);
+        let contents = read_ahead(files.clone(), |_, bytes| Ok(bytes));
 
         // Entries wait until the next file begins, because an overlapping one may fill a hole among them.
         let mut pending = BTreeMap::new();
         let mut is_done = false;
-        for (file, bytes) in files.iter().zip(schedule.folder.download(&files)) {
+        for ((folder, file), bytes) in files.iter().zip(contents) {
             let later = pending.split_off(&file.first);
             is_done = self.apply(std::mem::replace(&mut pending, later), limit)?;
             if is_done {
                 break;
             }
 
-            for entry in readable_entries(schedule, file, bytes.unwrap_or_default()) {
+            for entry in readable_entries(folder, file, bytes.unwrap_or_default()) {
                 let index = entry.position.index;
                 if *pending.entry(index).or_insert_with(|| entry.clone()) != entry {
                     self.report.add(format!(
                         "the files of the log disagree, because disks were cloned or rolled back; {} is one of them",
-                        schedule.folder.url_of(file)
+                        folder.url_of(file)
                     ));
                 }
             }
@@ -145,7 +152,11 @@ impl<'a> Rebuild<'a> {
 
         // The names of the files tell whether the end of the log is lost, too.
         if !is_done && !self.apply(pending, limit)? {
-            let end = files.iter().map(|file| file.last).max().unwrap_or(start);
+            let end = files
+                .iter()
+                .map(|(_, file)| file.last)
+                .max()
+                .unwrap_or(start);
             self.give_up_before(end + 1, limit);
         }
         self.lenient.finish(self.report);
@@ -220,10 +231,45 @@ impl<'a> Rebuild<'a> {
     }
 }
 
+/// Returns the backups from which a salvage may start, newest first. A plain one lacks the histories, so it counts only
+/// if no replay gets further.
+fn starting_points(broken: &Broken) -> Vec<(&Folder, &BackupFile)> {
+    let last_good = broken
+        .last_good
+        .as_ref()
+        .map_or(0, |(mark, _)| mark.revision);
+    let is_useful = |file: &&BackupFile| {
+        broken.limit.admits(Mark::of(file)) && (is_base(&file.name) || file.revision >= last_good)
+    };
+
+    let mut backups = Vec::new();
+    for schedule in &broken.schedules {
+        let useful = schedule.files.backups.iter().filter(is_useful);
+        backups.extend(useful.map(|file| (&schedule.folder, file)));
+    }
+    backups.sort_by_key(|(_, file)| Reverse((file.revision, is_base(&file.name))));
+    backups
+}
+
+/// Returns the log files of all schedules that end after a revision, sorted by their first entry.
+fn log_after(broken: &Broken, revision: u64) -> Vec<(&Folder, &LogFile)> {
+    let mut files = Vec::new();
+    for schedule in &broken.schedules {
+        let later = schedule
+            .files
+            .log
+            .iter()
+            .filter(|file| file.last > revision);
+        files.extend(later.map(|file| (&schedule.folder, file)));
+    }
+    files.sort_by_key(|(_, file)| file.first);
+    files
+}
+
 /// Returns the entries in the sound blocks of a log file, unless it belongs to another cluster.
-fn readable_entries(schedule: &Schedule, file: &LogFile, bytes: Bytes) -> Vec<RawEntry> {
+fn readable_entries(folder: &Folder, file: &LogFile, bytes: Bytes) -> Vec<RawEntry> {
     let cluster = SnapshotReader::new(&bytes[..]).map(|it| it.header().cluster_id);
-    let clusters = cluster.ok().zip(schedule.folder.cluster_id());
+    let clusters = cluster.ok().zip(folder.cluster_id());
     if clusters.is_some_and(|(found, expected)| found != expected) {
         return Vec::new();
     }

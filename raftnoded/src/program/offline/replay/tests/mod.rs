@@ -215,11 +215,16 @@ fn command_line() -> CommandLine {
 }
 
 fn outcome(url: &str, choice: Choice) -> Result<Outcome, Failure> {
+    outcome_for(url, choice, false)
+}
+
+fn outcome_for(url: &str, choice: Choice, salvages: bool) -> Result<Outcome, Failure> {
     let search = Search {
         choice,
         command: &command_line(),
         patience: Duration::ZERO,
         workplace: &Workplace(Vec::new()),
+        salvages,
     };
     search.run(&Folder::open(url)?)
 }
@@ -393,6 +398,14 @@ fn an_older_base_replaces_a_damaged_one() {
     live.assert_warns(Choice::Latest, 50, "another revision");
     damage(&older);
     assert!(live.error(Choice::Latest).contains("--salvage"));
+}
+
+#[test]
+fn a_log_replaces_a_damaged_plain_backup() {
+    let (mut live, ..) = Live::with_three_files();
+    live.schedule = "monthly";
+    damage(&live.back_up(Kind::Plain, live.date));
+    live.assert_warns(Choice::Latest, 40, "cannot be read");
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::program::offline::{Wanted, salvage_schedule};
 
 /// Returns the numbers of the salvaged keys `k1`, `k2` and so on, and what the command says.
 fn salvage(live: &Live, choice: Choice) -> (Vec<u64>, String) {
-    let Ok(Outcome::Broken(broken)) = outcome(live.url(), choice) else {
+    let Ok(Outcome::Broken(broken)) = outcome_for(live.url(), choice, true) else {
         panic!("a replay does not stop at the damage");
     };
     let wanted = Wanted {
@@ -103,4 +103,23 @@ fn a_log_without_any_base_gives_its_own_writes() {
     check();
     fs::remove_file(base).unwrap();
     check();
+}
+
+#[test]
+fn another_schedule_fills_what_one_has_lost() {
+    let mut live = Live::new();
+    live.put_until(10);
+    let base = live.base();
+    live.put_until(25);
+    live.schedule = "monthly";
+    live.back_up(Kind::Plain, live.date);
+    live.put_until(50);
+    live.ship(26, 35);
+    live.schedule = "nightly";
+    live.ship(41, 50);
+
+    let expected = Vec::from_iter((1..=35).chain(41..=50));
+    assert_eq!(salvage(&live, Choice::Latest).0, expected);
+    fs::remove_file(base).unwrap();
+    assert_eq!(salvage(&live, Choice::Latest).0, expected);
 }

@@ -18,6 +18,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The time between two uploads, unless one is urgent. Cloud storage charges for each request.
 const UPLOAD_EVERY: Duration = Duration::from_secs(10);
 
+/// How often the storage is listed while it lacks the base. It may only be unmounted, and the log must follow its return.
+const SEARCH_EVERY: Duration = Duration::from_secs(5);
+
 /// The pause after a failure, and after a foreign log was found.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 const RETRY_FOREIGN_AFTER: Duration = Duration::from_secs(30);
@@ -169,7 +172,10 @@ impl Shipper {
                 self.tail = Some(*tail);
                 self.lacks_base = *lacks_base;
                 self.must_list = false;
-                self.next_listing = now + self.list_every;
+                self.next_listing = match lacks_base {
+                    true => now + SEARCH_EVERY,
+                    false => now + self.list_every,
+                };
                 self.failure.take_if(|it| matches!(it, Failure::Foreign(_)));
             }
             Event::Uploaded {

@@ -1,0 +1,121 @@
+//! Finds out whether the members see the same folder.
+//!
+//! A share that is not mounted looks like an empty folder, and takes each write. A base that lands there would draw the log
+//! after it, onto the disk of one member. So a base counts only if its folder has the backup before it, or if another
+//! member finds the new one. Then the last backup always marks the real storage.
+
+use std::time::Duration;
+
+use common::{
+    protocol::{ShipLog, ShipTask, Shipped},
+    types::BackupFile,
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+
+use super::{is_local, stock::Records};
+use crate::{
+    backup::Storage,
+    service::{Replica, Service},
+};
+
+/// How long another member may take to look for a file.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the other members say about a file.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Sighting {
+    /// The member with this name finds it.
+    By(String),
+    /// Some have looked, and none finds it.
+    Denied,
+    /// None can look, or the schedule does not need to know.
+    Unknown,
+}
+
+impl Service {
+    /// Asks the other members whether they find a backup in the folder of a schedule that keeps the log.
+    pub(super) async fn ask_others_for(
+        &self,
+        replica: &Replica,
+        records: &Records,
+        file: &BackupFile,
+    ) -> Sighting {
+        let schedule = &records.schedule;
+        if !is_local(&schedule.settings.url) || records.policy.keep_log.is_none() {
+            return Sighting::Unknown;
+        }
+
+        // A listing of the log looks for its base first.
+        let request = &ShipLog {
+            cluster: replica.cluster_id,
+            schedule: schedule.name.clone(),
+            url: schedule.settings.url.clone(),
+            base: Some(file.clone()),
+            task: ShipTask::List {
+                since: file.revision,
+            },
+        };
+        let mut others = replica.consensus.members();
+        others.retain(|member| member.id != replica.consensus.node_id());
+        let mut replies =
+            FuturesUnordered::from_iter(others.into_iter().map(|member| async move {
+                let client = self.census.client_for(&member);
+                let reply =
+                    client.ship_log_from(member.client_address.as_str(), request.clone(), TIMEOUT);
+                (reply.await, member.name)
+            }));
+
+        let mut sighting = Sighting::Unknown;
+        while let Some((reply, name)) = replies.next().await {
+            match reply {
+                Ok(Shipped::NoBase) => sighting = Sighting::Denied,
+                Ok(_) => return Sighting::By(name),
+                Err(_) => {}
+            }
+        }
+        sighting
+    }
+
+    /// Checks a storage before a backup. Returns whether it has the last backup, which proves that it is the right one.
+    pub(super) async fn check_before_backup(
+        &self,
+        replica: &Replica,
+        records: &Records,
+        storage: &Storage,
+    ) -> Result<bool, String> {
+        let Some(last) = records.last.as_ref().filter(|_| storage.is_local()) else {
+            return Ok(false);
+        };
+        if storage.has(last).await.map_err(|error| error.to_string())? {
+            return Ok(true);
+        }
+
+        match self.ask_others_for(replica, records, last).await {
+            Sighting::By(other) => Err(self.blind_reason(&other)),
+            Sighting::Denied | Sighting::Unknown => Ok(false),
+        }
+    }
+
+    /// Fails if other members look for a new backup, and none finds it.
+    pub(super) async fn require_shared(
+        &self,
+        replica: &Replica,
+        records: &Records,
+        file: &BackupFile,
+    ) -> Result<(), String> {
+        match self.ask_others_for(replica, records, file).await {
+            Sighting::Denied => Err(
+                "no other member finds its file; all must share the folder, so check that it is mounted".to_owned(),
+            ),
+            Sighting::By(_) | Sighting::Unknown => Ok(()),
+        }
+    }
+
+    /// Says that this member misses the last backup, which another one finds.
+    pub(super) fn blind_reason(&self, other: &str) -> String {
+        let own = &self.node.name;
+        format!(
+            "{own} does not find the last backup, but {other} does; check that the storage is mounted on {own}"
+        )
+    }
+}
