@@ -79,6 +79,8 @@ pub struct StorageCheck {
     pub missing_last: Option<String>,
     /// A description of each other backup and each part of the log that is missing, newest first.
     pub losses: Vec<String>,
+    /// The revision after which the log of the last base has a gap. A new base ends that, and it then is a loss.
+    pub gap_after: Option<Revision>,
     /// The number of files that were listed.
     pub files: u64,
 }

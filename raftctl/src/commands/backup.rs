@@ -274,7 +274,10 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     // A member of an earlier release cannot check that.
     let check = check.unwrap_or_default();
     let last = check.missing_last.map(|file| format!("the backup {file}"));
-    for lost in last.iter().chain(&check.losses) {
+    let gap = check
+        .gap_after
+        .map(|revision| format!("a part of the log after revision {revision}"));
+    for lost in last.iter().chain(&gap).chain(&check.losses) {
         output.shortfall(&format!("the storage lacks {lost}"));
     }
 

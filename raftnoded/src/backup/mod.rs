@@ -23,7 +23,7 @@ use chrono::{DateTime, NaiveDateTime, Utc};
 use common::types::BackupFile;
 
 pub(crate) use calendar::{check_timing, describe, due, now};
-pub(crate) use catalog::{Archive, Catalog, Cluster, Mark, is_whole, is_within};
+pub(crate) use catalog::{Archive, Catalog, Cluster, Mark, is_within};
 pub(crate) use storage::{Folders, Storage, StorageError};
 
 const EXTENSION: &str = ".snap";

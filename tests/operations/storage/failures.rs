@@ -198,7 +198,8 @@ async fn a_vanished_backup_and_a_paused_schedule_are_reported() {
         "backup schedule set nightly file://{folder} --every 24h"
     ));
     run("backup run nightly");
-    for file in state::files(shared.path()) {
+    let is_backup = |file: &std::path::PathBuf| file.extension().is_some_and(|it| it == "snap");
+    for file in state::files(shared.path()).into_iter().filter(is_backup) {
         fs::remove_file(file).expect("backup");
     }
     cluster

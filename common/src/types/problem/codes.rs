@@ -209,7 +209,7 @@ codes! {
         /// The storage lacks older backups or a part of the log, which the `--keep` options of the schedule promise.
         BackupLost = "backup_lost", Problem,
             "check that the storage is mounted, and put the files back; or run `raftctl backup accept-loss`";
-        /// The member could not upload the log of a backup schedule.
+        /// The member cannot use the storage of a backup schedule.
         BackupStorageUnusable = "backup_storage_unusable", Notice,
             "give it the --backup-dir, the mount or the credentials of the other members";
         /// Old backups were not deleted.

@@ -163,11 +163,17 @@ impl Archive {
     /// Returns the state with the highest revision that can be restored.
     pub(crate) fn newest(&self) -> Option<Mark> {
         let backup = self.backups.iter().find(|file| is_whole(file));
+        backup.map(Mark::of).max(self.newest_replayable())
+    }
+
+    /// The same without the plain backups.
+    pub(crate) fn newest_replayable(&self) -> Option<Mark> {
+        let base = self.bases().find(|file| is_whole(file));
         let replayed = self.periods().first().map(|period| Mark {
             revision: period.to_revision,
             date: period.to_date,
         });
-        backup.map(Mark::of).max(replayed)
+        base.map(Mark::of).max(replayed)
     }
 
     /// Returns the last write of which it has a trace. A gap in the log may precede it.
@@ -188,7 +194,7 @@ impl Archive {
 }
 
 /// Returns `false` if the size alone shows that a backup is damaged. It has the same framing as a log file.
-pub(crate) fn is_whole(backup: &BackupFile) -> bool {
+fn is_whole(backup: &BackupFile) -> bool {
     backup.bytes >= log::MIN_BYTES
 }
 

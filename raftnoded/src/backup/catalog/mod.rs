@@ -23,7 +23,7 @@ use super::{
     parse_file_name,
 };
 
-pub(crate) use archive::{Archive, Mark, is_whole};
+pub(crate) use archive::{Archive, Mark};
 
 /// The clusters that have files below a URL.
 #[derive(Debug, Default)]

@@ -77,8 +77,13 @@ impl CommandLine {
 
     /// Returns the advice to salvage the state that this command could not read.
     pub(super) fn salvage(&self, choice: Choice) -> String {
+        self.salvage_in(&self.place, choice)
+    }
+
+    /// The same for another place.
+    pub(super) fn salvage_in(&self, place: &str, choice: Choice) -> String {
         let namespace = self.namespace.as_deref().unwrap_or(ANY_NAMESPACE);
-        salvage(&format!("{} {choice}", argument(&self.place)), namespace)
+        salvage(&format!("{} {choice}", argument(place)), namespace)
     }
 
     pub(super) fn is_restore(&self) -> bool {

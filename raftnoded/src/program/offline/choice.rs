@@ -16,23 +16,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::BackupFile;
-
 use super::{
     advice::{self, CommandLine},
     clusters,
     folder::{Folder, Schedule},
     found::Found,
     limit::Limit,
-    replay::{Ending, Replay, clocks, foreign},
+    plain::Plains,
+    replay::{Ending, Replay, clocks},
     scratch::Workplace,
     source::Source,
 };
 use crate::{
-    backup::{self, Mark, is_base},
+    backup::{self, Mark},
     limits::MAX_CLOCK_SKEW,
     process::failure::{DATA, Failure},
-    state_machine,
 };
 
 /// The most entries that a running cluster has yet to upload. They would fill two files.
@@ -134,9 +132,6 @@ impl From<Broken> for Failure {
 /// A state, or else what is wrong with the files and the last good state.
 type Attempt = Result<Found, (Vec<String>, Option<Mark>)>;
 
-/// A plain backup, and its state.
-type Plain = (Source, Mark);
-
 impl Search<'_> {
     /// Searches a folder and those in it. Blocks.
     pub(crate) fn run(&self, folder: &Folder) -> Result<Outcome, Failure> {
@@ -226,42 +221,46 @@ impl Search<'_> {
         }
 
         let end = end_of_logs(schedules);
-        let is_enough = |mark: Mark| end <= Some(mark.revision) || limit.follows(mark.revision);
+        let mut plains = Plains::new(schedules, limit);
+        let plain = plains.take(|revision| end <= Some(revision) || limit.follows(revision));
 
-        let plain = newest_plain(schedules, limit, warnings).and_then(|plain| match plain {
-            // Find damage now, while a log can still take its place.
-            Some((source, mark)) if end >= Some(mark.revision) && is_enough(mark) => {
-                let verified = state_machine::verify(source.open()?);
-                verified.map_err(|error| {
-                    Failure::new(DATA, format!("{source} cannot be read: {error}"))
-                })?;
-                Ok(Some((source, mark)))
+        // A damaged backup may have writes that no log has. An earlier state must not pass for the wanted one then.
+        let is_lost = plains
+            .damaged
+            .iter()
+            .any(|(revision, _)| Some(*revision) > end);
+        let mut attempt = match (plain, end) {
+            (plain, _) if is_lost => {
+                let plain = plain.or_else(|| plains.take(|_| true));
+                let replayable = schedules
+                    .iter()
+                    .filter_map(|it| it.files.newest_replayable());
+                Err((
+                    Vec::new(),
+                    replayable.max().max(plain.map(|(_, mark)| mark)),
+                ))
             }
-            plain => Ok(plain),
-        });
-        let plain = match plain {
-            // It may be archived or damaged, and the log may have the moment.
-            Err(failure) if end.is_some() => {
-                warnings.push(failure.to_string());
-                None
-            }
-            plain => plain?,
-        };
-
-        match (plain, end) {
-            (Some((source, mark)), _) if is_enough(mark) => {
+            (Some((source, mark)), _) => {
                 let mut found = Found::from(source);
                 if matches!(limit, Limit::Revision(_)) && !limit.follows(mark.revision) {
                     found.warnings.push(nearest(limit, mark));
                 }
-                Ok(Ok(found))
+                Ok(found)
             }
-            (plain, Some(end)) => {
+            (None, Some(end)) => {
                 self.require_known(schedules, limit, end)?;
-                self.replay(folder, schedules, limit, plain)
+                self.replay(folder, schedules, limit, &mut plains)?
             }
-            (_, None) => Err(no_backup(folder, warnings)),
+            (None, None) => return Err(no_backup(folder, &plains.foreign)),
+        };
+
+        warnings.append(&mut plains.foreign);
+        let damaged = plains.damaged.into_iter().map(|(_, problem)| problem);
+        match &mut attempt {
+            Ok(_) => warnings.extend(damaged),
+            Err((problems, _)) => problems.extend(damaged),
         }
+        Ok(attempt)
     }
 
     /// Lists the logs again while a running cluster may be about to upload the wanted state.
@@ -321,7 +320,7 @@ impl Search<'_> {
         folder: &Folder,
         schedules: &[Schedule],
         limit: Limit,
-        plain: Option<Plain>,
+        plains: &mut Plains<'_>,
     ) -> Result<Attempt, Failure> {
         let mut sorted = Vec::from_iter(schedules);
         sorted.sort_by_cached_key(|it| Reverse(reach(it, limit)));
@@ -337,7 +336,9 @@ impl Search<'_> {
             match ending {
                 Ending::Exact => return self.accept(replay, schedule, limit, problems).map(Ok),
                 Ending::Short if is_first && matches!(self.choice, Choice::Before(_)) => {
-                    if let Some((source, mark)) = plain.filter(|(_, it)| *it > reached) {
+                    if let Some((source, mark)) =
+                        plains.take(|revision| revision > reached.revision)
+                    {
                         return Ok(Ok(instead(source, mark, limit, problems)));
                     }
                     problems.push(nearest(limit, reached));
@@ -352,11 +353,16 @@ impl Search<'_> {
                 }
             }
         }
+
+        let plain =
+            plains.take(|revision| last_good.is_none_or(|mark: Mark| revision > mark.revision));
         match plain {
             Some((source, mark)) if problems.is_empty() => {
                 Ok(Ok(instead(source, mark, limit, problems)))
             }
-            None if problems.is_empty() => Err(no_backup(folder, &[])),
+            None if problems.is_empty() && plains.damaged.is_empty() => {
+                Err(no_backup(folder, &plains.foreign))
+            }
             _ => Ok(Err((problems, last_good.max(plain.map(|(_, mark)| mark))))),
         }
     }
@@ -374,7 +380,7 @@ impl Search<'_> {
             .filter(|it| limit.admits(Mark::of(it)))
         {
             let source = schedule.folder.source(&base.name);
-            let loaded = match state_of(&source, base) {
+            let loaded = match source.state(base) {
                 Ok(mark) if !limit.admits_state(mark) => continue,
                 Ok(mark) => Replay::load(&schedule.folder, base, mark, self.workplace)?,
                 Err(failure) => Err(failure.to_string()),
@@ -465,62 +471,6 @@ fn is_just_beyond(schedules: &[Schedule], limit: Limit) -> bool {
         }
         Limit::Date(date) => !schedules.iter().any(|it| clocks::has_passed(it, date)),
     }
-}
-
-/// Reads the date of a backup's state. Only the name has a date if the state has none, or if it is damaged.
-fn state_of(source: &Source, file: &BackupFile) -> Result<Mark, Failure> {
-    Ok(Mark {
-        revision: file.revision,
-        date: source.date()?.unwrap_or(file.date),
-    })
-}
-
-/// Returns the backups whose names are before the limit, the nearest first.
-fn candidates(schedules: &[Schedule], limit: Limit) -> Vec<(&Schedule, &BackupFile)> {
-    let all = schedules.iter();
-    let all = all.flat_map(|schedule| {
-        schedule
-            .files
-            .backups
-            .iter()
-            .map(move |file| (schedule, file))
-    });
-    let mut found = Vec::from_iter(all.filter(|(_, file)| limit.admits(Mark::of(file))));
-    found.sort_by_key(|(_, file)| match limit {
-        Limit::Date(_) => Reverse((file.date, file.revision)),
-        Limit::Revision(_) => Reverse((file.revision, file.date)),
-    });
-    found
-}
-
-/// Returns the last plain backup whose state is before the limit. Warns of those that belong to another cluster.
-fn newest_plain(
-    schedules: &[Schedule],
-    limit: Limit,
-    warnings: &mut Vec<String>,
-) -> Result<Option<Plain>, Failure> {
-    let candidates = candidates(schedules, limit).into_iter();
-    for (schedule, file) in candidates.filter(|(_, file)| !is_base(&file.name)) {
-        let source = schedule.folder.source(&file.name);
-        if let Some(cluster) = schedule.folder.foreign_cluster_of(file) {
-            warnings.push(foreign(&source.to_string(), cluster));
-            continue;
-        }
-        if !backup::is_whole(file) {
-            let list = advice::list(&schedule.folder.url);
-            let message = format!("{source} is truncated; `{list}` shows the other backups");
-            return Err(Failure::new(DATA, message));
-        }
-
-        let mark = match limit {
-            Limit::Date(_) => state_of(&source, file)?,
-            Limit::Revision(_) => Mark::of(file),
-        };
-        if limit.admits_state(mark) {
-            return Ok(Some((source, mark)));
-        }
-    }
-    Ok(None)
 }
 
 /// Returns the revision up to which the log of a schedule continues its last wanted base, by the names of the files.

@@ -108,6 +108,7 @@ impl Folder {
             url: format!("{}/{name}", self.url),
             folder: self.clone(),
             name: name.to_owned(),
+            verified: None,
         }
     }
 

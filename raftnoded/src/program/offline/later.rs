@@ -5,7 +5,7 @@
 
 use common::protocol::Lineage;
 
-use super::{Choice, Folder, advice::CommandLine};
+use super::{Choice, Folder, advice::CommandLine, limit::Limit};
 use crate::backup::{Catalog, Cluster, Mark, is_within};
 
 /// The state that a command uses.
@@ -77,14 +77,28 @@ fn later_in(cluster: &Cluster, chosen: &Chosen<'_>, command: &CommandLine) -> Op
         Some(id) => format!("the related cluster {id:032x} has"),
         None => "the storage has".to_owned(),
     };
+    let lacks = format!(
+        "{holder} later writes in its backups or its log, up to {last}. This state lacks them"
+    );
+
+    // `--latest` fails if a gap precedes the last write.
+    let newest = cluster.newest().map(|(mark, _)| mark.revision);
+    if is_own && newest <= Some(chosen.mark.revision) {
+        let salvage = command.salvage_in(cluster.url(), Choice::Latest);
+        return Some(format!("{lacks}, and no restore reaches them. {salvage}"));
+    }
+    let choice = match newest {
+        Some(newest) if newest < last.revision => Choice::Before(Limit::Revision(newest + 1)),
+        _ => Choice::Latest,
+    };
+
     let condition = if command.is_restore() {
-        ", with an empty data directory"
+        ", given an empty data directory"
     } else {
         ""
     };
-    let command = command.with_place(cluster.url(), Choice::Latest);
+    let command = command.with_place(cluster.url(), choice);
     Some(format!(
-        "{holder} later writes in its backups or its log, up to {last}. This state lacks them. For the newest one, \
-         run this instead{condition}: {command}"
+        "{lacks}. This command gives the newest state{condition}: {command}"
     ))
 }

@@ -40,6 +40,7 @@ mod folder;
 mod found;
 mod later;
 mod limit;
+mod plain;
 mod recovery;
 mod replay;
 mod revision;
@@ -320,7 +321,13 @@ pub(crate) fn restore(
     bump: Bump,
 ) -> Result<Restored, Failure> {
     // Check the backup.
-    let verified = state_machine::verify(source.open()?);
+    let verified = match source {
+        Source::Stored {
+            verified: Some(verified),
+            ..
+        } => Ok((**verified).clone()),
+        _ => state_machine::verify(source.open()?),
+    };
     let (saved, size) =
         verified.map_err(|error| unreadable(error, source, advice::ANY_NAMESPACE))?;
     if store == Store::Memory {

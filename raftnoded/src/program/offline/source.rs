@@ -8,12 +8,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use common::types::BackupFile;
+
 use super::{BUFFER, advice, folder::Folder, rejected, scratch::Scratch, unreadable};
 use crate::{
     backup::{self, Mark, StorageError},
     data_dir::compat,
     process::failure::{DATA, Failure, SETTINGS},
-    state_machine::{self, FormatError, SnapshotError, SnapshotWriter},
+    state_machine::{self, FormatError, Header, SnapshotError, SnapshotWriter, Summary},
 };
 
 /// A backup.
@@ -30,6 +32,8 @@ pub(crate) enum Source {
         url: String,
         folder: Folder,
         name: String,
+        /// What a complete read has found, so that a restore need not repeat it.
+        verified: Option<Box<(Header, Summary)>>,
     },
     /// The state that a base and its log have given.
     Replayed {
@@ -95,6 +99,22 @@ impl Source {
             }
             date => Ok(date.unwrap_or_default()),
         }
+    }
+
+    /// Returns the state of a listed backup. Only the name has a date if the state has none, or if it is damaged.
+    pub(super) fn state(&self, file: &BackupFile) -> Result<Mark, Failure> {
+        Ok(Mark {
+            revision: file.revision,
+            date: self.date()?.unwrap_or(file.date),
+        })
+    }
+
+    /// Notes that a stored backup was read to its end.
+    pub(super) fn verified(mut self, read: (Header, Summary)) -> Self {
+        if let Self::Stored { verified, .. } = &mut self {
+            *verified = Some(Box::new(read));
+        }
+        self
     }
 
     /// Returns whether it can be read only once.
@@ -164,7 +184,9 @@ impl Source {
                 reader.rewind().map_err(|error| rejected(error, self))?;
                 Ok(Box::new(reader))
             }
-            Self::Stored { url, folder, name } => {
+            Self::Stored {
+                url, folder, name, ..
+            } => {
                 let file = folder.read(name).map_err(|error| unusable(url, &error))?;
                 Ok(Box::new(file))
             }

@@ -34,51 +34,82 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The most losses that a message names.
 const NAMED_LOSSES: usize = 3;
 
-/// The result of the latest check of each schedule, with the records that it was made for.
+/// The result of a check.
+struct Checked {
+    /// The records that it was made for.
+    records: Records,
+    check: StorageCheck,
+    ended: Instant,
+}
+
+/// The latest check of each schedule.
 #[derive(Default)]
-pub(in crate::service) struct Losses(Mutex<BTreeMap<String, (Records, StorageCheck)>>);
+pub(in crate::service) struct Losses(Mutex<BTreeMap<String, Checked>>);
 
 impl Losses {
     fn note(&self, records: Records, check: StorageCheck) {
         let schedule = records.schedule.name.clone();
         let mut all = self.0.lock();
 
-        let known = all.get(&schedule).map(|(_, known)| &known.losses);
+        let known = all.get(&schedule).map(|known| &known.check.losses);
         if !check.losses.is_empty() && known != Some(&check.losses) {
             let lost = summary(&check.losses);
             tracing::warn!(schedule, lost, "the storage of backups has lost files");
         }
-        all.insert(schedule, (records, check));
+
+        let ended = Instant::now();
+        all.insert(
+            schedule,
+            Checked {
+                records,
+                check,
+                ended,
+            },
+        );
+    }
+
+    /// Returns when the latest check has ended, if it has found that the last base or its log is incomplete.
+    pub(super) fn found_break_at(&self, schedule: &str) -> Option<Instant> {
+        let all = self.0.lock();
+        let Checked { check, ended, .. } = all.get(schedule)?;
+        (check.missing_last.is_some() || check.gap_after.is_some()).then_some(*ended)
     }
 
     pub(in crate::service) fn problems(&self, replica: &Replica) -> Vec<Problem> {
         let mut problems = Vec::new();
 
-        self.0.lock().retain(|name, (then, check)| {
-            // A result stands until the next check, unless an operator has dealt with it.
-            let Ok(now) = Records::read(replica, name) else {
-                return false;
-            };
-            if now.schedule.paused || now.inventory.url != then.inventory.url {
-                return false;
-            }
+        self.0.lock().retain(
+            |name,
+             Checked {
+                 records: then,
+                 check,
+                 ..
+             }| {
+                // A result stands until the next check, unless an operator has dealt with it.
+                let Ok(now) = Records::read(replica, name) else {
+                    return false;
+                };
+                if now.schedule.paused || now.inventory.url != then.inventory.url {
+                    return false;
+                }
 
-            if let Some(file) = check
-                .missing_last
-                .as_ref()
-                .filter(|_| now.last == then.last)
-            {
-                problems.push(missing(name, file));
-            }
+                if let Some(file) = check
+                    .missing_last
+                    .as_ref()
+                    .filter(|_| now.last == then.last)
+                {
+                    problems.push(missing(name, file));
+                }
 
-            // Before that feature level, nobody could accept the loss.
-            let is_open = now.inventory.accepted == then.inventory.accepted
-                && replica.consensus.has(Feature::Inventories);
-            if is_open && !check.losses.is_empty() {
-                problems.push(lost(name, &check.losses));
-            }
-            true
-        });
+                // Before that feature level, nobody could accept the loss.
+                let is_open = now.inventory.accepted == then.inventory.accepted
+                    && replica.consensus.has(Feature::Inventories);
+                if is_open && !check.losses.is_empty() {
+                    problems.push(lost(name, &check.losses));
+                }
+                true
+            },
+        );
         problems
     }
 }
@@ -130,6 +161,7 @@ impl Service {
         let check = StorageCheck {
             missing_last: stock.missing_last(),
             losses: Vec::from_iter(stock.older_losses().iter().map(ToString::to_string)),
+            gap_after: stock.gap_after_last(),
             files: (stock.listed.backups.len() + stock.listed.log.len()) as u64,
         };
         self.backup_losses.note(stock.records, check.clone());

@@ -1,5 +1,5 @@
-//! Each member tests whether it could upload a kept log. So `health` names a wrong setting or a missing mount before the
-//! log depends on that member.
+//! Each member tests whether it could use the storage of a schedule. So `health` names a wrong setting or a missing mount
+//! before a backup or the log depends on that member.
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::types::{Problem, ProblemCode};
+use common::{
+    Error,
+    types::{Problem, ProblemCode},
+};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -36,7 +39,7 @@ enum Obstacle {
     Failed(#[from] StorageError),
     #[error("it does not respond")]
     Hangs,
-    #[error("it does not find the last backup there; is the storage mounted?")]
+    #[error("it does not find the last backup there")]
     NoBackup,
 }
 
@@ -51,6 +54,26 @@ impl Unreachable {
 
     pub(super) fn hangs(&self, schedule: &str) -> bool {
         matches!(self.0.lock().get(schedule), Some(Obstacle::Hangs))
+    }
+
+    /// Runs a request, but fails once the storage is known to hang. Another member can then answer.
+    pub(super) async fn unless_it_hangs<T>(
+        &self,
+        schedule: &str,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let hanging = async {
+            while !self.hangs(schedule) {
+                sleep(LOOK_EVERY).await;
+            }
+        };
+
+        // The request must not even begin then, because it would block another thread.
+        tokio::select! {
+            biased;
+            () = hanging => Err(Error::StorageFailed { reason: Obstacle::Hangs.to_string() }),
+            result = request => result,
+        }
     }
 
     /// Forgets the schedules that are no longer tested.
@@ -83,7 +106,7 @@ impl Unreachable {
 }
 
 impl Service {
-    /// Tests the storage of a schedule regularly, and after each backup, while it keeps the log.
+    /// Tests the storage of a schedule regularly, and after each backup.
     pub(super) async fn watch_reach(self: Arc<Self>, name: String) {
         // The last backup at the last test, and the end of that test.
         let mut tested: Option<(_, Instant)> = None;
@@ -103,9 +126,7 @@ impl Service {
                 .as_ref()
                 .is_none_or(|(last, ended)| *last != records.last || ended.elapsed() >= pause);
 
-            if records.policy.keep_log.is_none() {
-                self.unreachable_storage.note(&name, None);
-            } else if is_due {
+            if is_due {
                 let obstacle = self.test_patiently(replica, &records).await.err();
                 self.unreachable_storage.note(&name, obstacle);
                 tested = Some((records.last, Instant::now()));

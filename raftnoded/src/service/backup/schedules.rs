@@ -50,8 +50,10 @@ const RENEW_EVERY: Duration = Duration::from_secs(5);
 /// How long a leader leaves a backup to other members.
 const LEADER_PAUSE: Duration = Duration::from_secs(5);
 
-/// How long a member that cannot use the storage leaves it to all others.
-const DOUBT_PAUSE: Duration = Duration::from_secs(8);
+/// How long a member that cannot use the storage leaves it to the others, as a follower and as the leader. `raftctl backup
+/// run` gives up after 12 seconds.
+const DOUBT_PAUSE: Duration = Duration::from_secs(7);
+const DOUBTFUL_LEADER_PAUSE: Duration = Duration::from_secs(9);
 
 /// How long a member waits after it failed.
 const RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
@@ -59,7 +61,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(15 * 60);
 /// The longest backup. The member keeps all data that is overwritten or deleted during a backup.
 const MAX_TIME: Duration = Duration::from_secs(6 * 3600);
 
-/// How long a storage may hang after the upload has begun. The sync of a large file can block a folder for a while.
+/// How long a storage may hang, unless a base waits for its first byte. The sync of a large file can block a folder for a
+/// while.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 
 /// How long an upload that was stopped may take to remove its parts.
@@ -151,9 +154,12 @@ impl Service {
         let panicked = |_| Err("an internal error occurred; see the log of the member".to_owned());
         let mut making =
             std::pin::pin!(making.catch_unwind().map(|it| it.unwrap_or_else(panicked)));
+        // A log may be useless until it has this base.
+        let is_urgent =
+            state_machine::kept_log(&*replica.engine, name).is_ok_and(|log| log.is_some());
         let made = tokio::select! {
             made = &mut making => made,
-            reason = self.renew(name, running.claim, &sent) => {
+            reason = self.renew(name, running.claim, &sent, is_urgent) => {
                 stop.cancel();
                 let _ = tokio::time::timeout(ABORT_TIMEOUT, making).await;
                 Err(reason)
@@ -185,7 +191,7 @@ impl Service {
     }
 
     /// Renews a claim until it is lost, or until the backup stalls or takes too long. Returns the reason.
-    async fn renew(&self, name: &str, claim: u64, sent: &AtomicU64) -> String {
+    async fn renew(&self, name: &str, claim: u64, sent: &AtomicU64, is_urgent: bool) -> String {
         let began = Instant::now();
         let (mut bytes, mut last_sign_of_life) = (0, began);
 
@@ -196,7 +202,7 @@ impl Service {
             let before = std::mem::replace(&mut bytes, sent.load(Ordering::Relaxed));
             if bytes != before || !self.unreachable_storage.hangs(name) {
                 last_sign_of_life = Instant::now();
-            } else if bytes == 0 || last_sign_of_life.elapsed() > STALL_TIMEOUT {
+            } else if (is_urgent && bytes == 0) || last_sign_of_life.elapsed() > STALL_TIMEOUT {
                 return "the storage does not respond".to_owned();
             }
 
@@ -388,15 +394,14 @@ fn turn(replica: &Replica, schedule: &Schedule, is_doubtful: bool) -> Option<u64
     let (consensus, now) = (&replica.consensus, replica.consensus.date().millis());
     let id = consensus.node_id();
     let due = backup::due(schedule, now)?;
-    let pause = if consensus.members().len() == 1 {
-        0
-    } else if is_doubtful {
-        millis(DOUBT_PAUSE)
-    } else if consensus.view().role == Role::Leader {
-        millis(LEADER_PAUSE)
-    } else {
-        0
-    };
+    let leads = consensus.view().role == Role::Leader;
+    let pause = millis(match (is_doubtful, leads) {
+        _ if consensus.members().len() == 1 => Duration::ZERO,
+        (false, false) => Duration::ZERO,
+        (false, true) => LEADER_PAUSE,
+        (true, false) => DOUBT_PAUSE,
+        (true, true) => DOUBTFUL_LEADER_PAUSE,
+    });
     let clock = consensus.clock().saturating_sub(pause);
     let is_my_turn = consensus.date().is_known()
         && now >= earliest(schedule, id, due, pause, now)

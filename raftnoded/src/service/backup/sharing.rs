@@ -28,8 +28,10 @@ pub(super) enum Sighting {
     By(String),
     /// Some have looked, and none finds it.
     Denied,
-    /// None can look, or the schedule does not need to know.
+    /// None can look.
     Unknown,
+    /// There is nobody to ask, or the schedule does not need to know.
+    NotAsked,
 }
 
 impl Service {
@@ -42,7 +44,7 @@ impl Service {
     ) -> Sighting {
         let schedule = &records.schedule;
         if !is_local(&schedule.settings.url) || records.policy.keep_log.is_none() {
-            return Sighting::Unknown;
+            return Sighting::NotAsked;
         }
 
         // A listing of the log looks for its base first.
@@ -56,7 +58,11 @@ impl Service {
             },
         };
         let mut others = replica.consensus.members();
-        others.retain(|member| member.id != replica.consensus.node_id());
+        others.retain(|member| member.voter && member.id != replica.consensus.node_id());
+        if others.is_empty() {
+            return Sighting::NotAsked;
+        }
+
         let mut replies =
             FuturesUnordered::from_iter(others.into_iter().map(|member| async move {
                 let client = self.census.client_for(&member);
@@ -92,11 +98,11 @@ impl Service {
 
         match self.ask_others_for(replica, records, last).await {
             Sighting::By(other) => Err(self.blind_reason(&other)),
-            Sighting::Denied | Sighting::Unknown => Ok(false),
+            Sighting::Denied | Sighting::Unknown | Sighting::NotAsked => Ok(false),
         }
     }
 
-    /// Fails if other members look for a new backup, and none finds it.
+    /// Fails unless another member finds a new backup.
     pub(super) async fn require_shared(
         &self,
         replica: &Replica,
@@ -104,10 +110,12 @@ impl Service {
         file: &BackupFile,
     ) -> Result<(), String> {
         match self.ask_others_for(replica, records, file).await {
-            Sighting::Denied => Err(
+            Sighting::By(_) | Sighting::NotAsked => Ok(()),
+            // A first backup draws no log away from another folder.
+            Sighting::Unknown if records.last.is_none() => Ok(()),
+            Sighting::Denied | Sighting::Unknown => Err(
                 "no other member finds its file; all must share the folder, so check that it is mounted".to_owned(),
             ),
-            Sighting::By(_) | Sighting::Unknown => Ok(()),
         }
     }
 

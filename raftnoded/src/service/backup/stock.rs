@@ -88,6 +88,21 @@ impl Stock {
         (!sound.has(last)).then(|| last.name.clone())
     }
 
+    /// Returns the revision after which the log of the last base has a gap.
+    pub(super) fn gap_after_last(&self) -> Option<u64> {
+        let policy = self.records.policy;
+        let is_continued =
+            |base: &&BackupFile| policy.keep_log.is_some() && base.revision >= policy.log_since;
+        let base = self.records.last.as_ref().filter(is_continued)?;
+
+        let reached = self
+            .listed
+            .sound(&self.inventory.damaged)
+            .reach(base.revision);
+        let has_later_file = self.listed.log.iter().any(|file| file.last > reached);
+        has_later_file.then_some(reached)
+    }
+
     /// Returns all other losses, newest first.
     pub(super) fn older_losses(&self) -> Vec<Loss> {
         let last = self.records.last.clone().map(Loss::Backup);
@@ -105,9 +120,15 @@ impl Service {
 
         for _ in 0..ATTEMPTS {
             let before = Records::read(replica, name)?;
-            let storage = self.open_folder(replica, &before.schedule, SHORT_RETRY_TIMEOUT);
-            let storage = storage.await?;
-            let listed = storage.archive().await?;
+            let listing = async {
+                let storage = self.open_folder(replica, &before.schedule, SHORT_RETRY_TIMEOUT);
+                let storage = storage.await?;
+                Ok((storage.archive().await?, storage))
+            };
+            let (listed, storage) = self
+                .unreachable_storage
+                .unless_it_hangs(name, listing)
+                .await?;
 
             // A backup may have added and deleted files during the listing.
             let records = Records::read(replica, name)?;
@@ -143,7 +164,17 @@ impl Service {
         name: &str,
     ) -> Result<Vec<RestorablePeriod>, Error> {
         let stock = self.take_stock(replica, name).await?;
-        Ok(stock.listed.sound(&stock.inventory.damaged).periods())
+
+        // A backup that is lost may still be listed, with another size.
+        let mut unusable = stock.inventory.damaged.clone();
+        let lost = stock
+            .inventory
+            .backups
+            .iter()
+            .filter(|item| !stock.listed.has(&item.file));
+        unusable.extend(lost.map(|item| item.file.name.clone()));
+
+        Ok(stock.listed.sound(&unusable).periods())
     }
 
     /// Stores the inventory of a schedule. A cluster at an earlier feature level keeps none.

@@ -55,11 +55,7 @@ impl<'a> Rebuild<'a> {
 
         for (folder, base) in starting_points(broken) {
             let source = folder.source(&base.name);
-            let date = source.date().ok().flatten().unwrap_or(base.date);
-            if !limit.admits_state(Mark {
-                date,
-                ..Mark::of(base)
-            }) {
+            if !limit.admits_state(source.state(base).unwrap_or(Mark::of(base))) {
                 continue;
             }
             if folder.foreign_cluster_of(base).is_some() {
@@ -71,11 +67,13 @@ impl<'a> Rebuild<'a> {
                 continue;
             };
             let loaded = load(stream, &source, workplace, report)?;
-            if !loaded.has_blocks {
+            // If a replay gets beyond a damaged backup, an older one gives more.
+            let is_bypassed = !loaded.gaps.is_empty() && last_good(broken) >= base.revision;
+            if !loaded.has_blocks || is_bypassed {
                 continue;
             }
 
-            if !is_base(&base.name) {
+            if !is_base(&base.name) && !log_after(broken, base.revision).is_empty() {
                 report.add(format!(
                     "{source} has no history, so an undo after it may have another result"
                 ));
@@ -234,12 +232,9 @@ impl<'a> Rebuild<'a> {
 /// Returns the backups from which a salvage may start, newest first. A plain one lacks the histories, so it counts only
 /// if no replay gets further.
 fn starting_points(broken: &Broken) -> Vec<(&Folder, &BackupFile)> {
-    let last_good = broken
-        .last_good
-        .as_ref()
-        .map_or(0, |(mark, _)| mark.revision);
     let is_useful = |file: &&BackupFile| {
-        broken.limit.admits(Mark::of(file)) && (is_base(&file.name) || file.revision >= last_good)
+        broken.limit.admits(Mark::of(file))
+            && (is_base(&file.name) || file.revision >= last_good(broken))
     };
 
     let mut backups = Vec::new();
@@ -249,6 +244,14 @@ fn starting_points(broken: &Broken) -> Vec<(&Folder, &BackupFile)> {
     }
     backups.sort_by_key(|(_, file)| Reverse((file.revision, is_base(&file.name))));
     backups
+}
+
+/// Returns the revision of the last state that can be restored, or 0.
+fn last_good(broken: &Broken) -> u64 {
+    broken
+        .last_good
+        .as_ref()
+        .map_or(0, |(mark, _)| mark.revision)
 }
 
 /// Returns the log files of all schedules that end after a revision, sorted by their first entry.

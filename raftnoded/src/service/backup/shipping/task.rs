@@ -106,6 +106,10 @@ impl Task {
             base: None,
             is_base_rejected: false,
             is_backup_coming: true,
+            found_break_at: self
+                .service
+                .backup_losses
+                .found_break_at(&self.job.schedule),
         };
 
         // A task whose log has ended is about to be stopped. If the state cannot be read, the member stops elsewhere.

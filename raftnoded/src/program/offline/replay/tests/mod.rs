@@ -409,6 +409,26 @@ fn a_log_replaces_a_damaged_plain_backup() {
 }
 
 #[test]
+fn a_damaged_plain_backup_is_named_with_the_last_good_state() {
+    let (mut live, _, [_, second, _]) = Live::with_three_files();
+    let [older, newer] = [50, 60].map(|revision| {
+        live.put_until(revision);
+        live.back_up(Kind::Plain, live.date)
+    });
+    fs::write(newer, "").unwrap();
+    live.assert_breaks(50, "r60-n1.snap cannot be read");
+    assert!(
+        live.error(before_date(live.date + 1000))
+            .ends_with("--before 51")
+    );
+
+    damage(&older);
+    live.assert_breaks(40, "r50-n1.snap cannot be read");
+    fs::remove_file(second).unwrap();
+    live.assert_breaks(20, "r50-n1.snap cannot be read");
+}
+
+#[test]
 fn two_histories_are_refused() {
     for (first, last, from, last_good) in [
         // The link to the base, the last entry of the base, the link to another file, and an overlap.

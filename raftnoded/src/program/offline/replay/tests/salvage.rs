@@ -123,3 +123,21 @@ fn another_schedule_fills_what_one_has_lost() {
     fs::remove_file(base).unwrap();
     assert_eq!(salvage(&live, Choice::Latest).0, expected);
 }
+
+#[test]
+fn a_damaged_base_is_bypassed_if_an_older_one_leads_beyond_it() {
+    let mut live = Live::new();
+    live.base();
+    while live.revision() < 30 {
+        let key = format!("k{}", live.revision() + 1);
+        live.write(Put::new("default", key, vec![b'x'; 50_000]));
+    }
+    damage(&live.base());
+    live.put_until(50);
+    live.ship(1, 35);
+    live.ship(41, 50);
+    assert_eq!(
+        salvage(&live, Choice::Latest).0,
+        Vec::from_iter((1..=35).chain(41..=50))
+    );
+}

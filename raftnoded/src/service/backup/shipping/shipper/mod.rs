@@ -47,6 +47,8 @@ pub(super) struct Facts {
     pub(super) is_base_rejected: bool,
     /// Whether a backup is requested or running.
     pub(super) is_backup_coming: bool,
+    /// When a check of the storage has found that base or its log incomplete.
+    pub(super) found_break_at: Option<Instant>,
 }
 
 /// What the task does next.
@@ -121,8 +123,9 @@ pub(super) struct Shipper {
 
     /// Whether `tail` may be wrong, so that nothing is uploaded before a listing.
     must_list: bool,
-    /// When each action is due.
-    next_listing: Instant,
+    /// The end of the last listing.
+    listed: Instant,
+    /// When the other actions are due.
     next_upload: Instant,
     next_request: Instant,
     request_pause: Duration,
@@ -141,7 +144,7 @@ impl Shipper {
             lacks_base: false,
             is_base_rejected: false,
             must_list: true,
-            next_listing: now,
+            listed: now,
             next_upload: now,
             next_request: now,
             request_pause: MIN_REQUEST_PAUSE,
@@ -172,10 +175,7 @@ impl Shipper {
                 self.tail = Some(*tail);
                 self.lacks_base = *lacks_base;
                 self.must_list = false;
-                self.next_listing = match lacks_base {
-                    true => now + SEARCH_EVERY,
-                    false => now + self.list_every,
-                };
+                self.listed = now;
                 self.failure.take_if(|it| matches!(it, Failure::Foreign(_)));
             }
             Event::Uploaded {
@@ -236,21 +236,36 @@ impl Shipper {
             _ => return Action::List,
         };
 
+        let needs_base = !self.continues_base() && !facts.is_backup_coming;
+        let is_upload_due = !is_idle && (facts.is_urgent || facts.now >= self.next_upload);
+
         // A regular listing must not delay an upload that is nearly due.
         let has_time = is_idle || matches!(event, Event::Uploaded { .. });
-        let needs_base = !self.continues_base() && !facts.is_backup_coming;
+        let is_listing_due = (has_time && facts.now >= self.next_listing())
+            || facts.found_break_at > Some(self.listed);
+
+        // Without a base, an upload cannot tell that the share is back. Its file would follow a gap there.
+        let is_place_unsure =
+            self.lacks_base && !matches!(event, Event::Listed { .. } | Event::Purged);
 
         if needs_base && facts.now >= self.next_request {
             Action::RequestBase
-        } else if has_time && facts.now >= self.next_listing {
+        } else if is_listing_due || (is_upload_due && is_place_unsure) {
             Action::List
-        } else if !is_idle && (facts.is_urgent || facts.now >= self.next_upload) {
+        } else if is_upload_due {
             Action::Upload {
                 first: tail.next,
                 last: facts.applied,
             }
         } else {
             Action::Wait(LOOK_EVERY)
+        }
+    }
+
+    fn next_listing(&self) -> Instant {
+        match self.lacks_base {
+            true => self.listed + SEARCH_EVERY,
+            false => self.listed + self.list_every,
         }
     }
 

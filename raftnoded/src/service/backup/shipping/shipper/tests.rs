@@ -36,6 +36,7 @@ impl World {
                 base: None,
                 is_base_rejected: false,
                 is_backup_coming: false,
+                found_break_at: None,
             },
             oldest: 0,
             files: Vec::new(),
@@ -140,6 +141,34 @@ fn a_rejected_base_and_a_foreign_log_raise_an_alarm_at_once() {
     world.event = Event::Failed(Failure::Foreign("a.log".to_owned()));
     world.step();
     assert_eq!(world.alarm(), Some(ProblemCode::BackupLogForeign));
+}
+
+#[test]
+fn a_share_that_is_mounted_again_gets_all_that_it_has_missed() {
+    for seconds in 20..32 {
+        let mut world = World::new();
+        world.facts.is_backup_coming = true;
+        world.run(5);
+
+        let share = std::mem::take(&mut world.files);
+        world.has_base = false;
+        world.run(seconds);
+        (world.files, world.has_base) = (share, true);
+
+        let written = world.facts.applied;
+        world.run(15);
+        assert!(world.reach() >= Some(written), "{seconds}");
+    }
+}
+
+#[test]
+fn a_gap_that_a_check_has_found_gets_a_new_base_at_once() {
+    let mut world = World::new();
+    world.run(22);
+    world.files.remove(1);
+    world.facts.found_break_at = Some(world.facts.now);
+    world.run(1);
+    assert_eq!(world.requests, 1);
 }
 
 #[test]
