@@ -152,6 +152,18 @@ async fn no_base_lands_on_an_empty_mount_point() {
         failed.last.is_none() && failed.failures[0].reason.contains("mounted"),
         "{failed:?}"
     );
+
+    // A first backup without a log counts. All later ones follow it, whoever is asked first.
+    let raftctl = cluster.raftctl(0);
+    ok(&raftctl, &[&set[..], &["--every", "366d"]].concat());
+    let maker =
+        || ok(&raftctl, &["backup", "run", "nightly", "-o", "json"]).objects()[0]["member"].clone();
+    let first = maker();
+    ok(
+        &raftctl,
+        &["leader", "transfer", first.as_str().expect("name"), "--yes"],
+    );
+    assert_eq!(maker(), first);
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@
 
 mod archive;
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use common::protocol::Lineage;
 
@@ -111,9 +111,16 @@ impl Cluster {
         backups.map(Mark::of).min()
     }
 
-    /// Returns the URL of the deepest folder that has all its schedules.
+    /// Returns the URL of the deepest folder that has all its schedules. If its folder was copied, only the copy with
+    /// the last write counts.
     pub(crate) fn url(&self) -> &str {
-        let mut urls = self.archives.keys().map(String::as_str);
+        let archives = self.archives.iter();
+        let latest =
+            archives.max_by_key(|(url, archive)| (archive.last_write(), Reverse(url.len())));
+        let home = latest.map(|(url, _)| self.folder_above(url));
+
+        let urls = self.archives.keys().map(String::as_str);
+        let mut urls = urls.filter(|url| Some(self.folder_above(url)) == home);
         let mut common = urls.next().unwrap_or_default();
         for url in urls {
             while !is_within(url, common) && !common.is_empty() {
@@ -121,6 +128,15 @@ impl Cluster {
             }
         }
         common
+    }
+
+    /// Returns the part of a URL up to the id of this cluster, or nothing if it has no id.
+    fn folder_above<'a>(&self, url: &'a str) -> &'a str {
+        let mut folder = url;
+        while !folder.is_empty() && (self.id.is_none() || cluster_id(split(folder).1) != self.id) {
+            folder = split(folder).0;
+        }
+        folder
     }
 }
 
@@ -154,6 +170,7 @@ mod tests {
             format!("{original:032x}/daily/{BACKUP}"),
             format!("{original:032x}/daily/{LOG}"),
             format!("{original:032x}/weekly/{BACKUP}"),
+            format!("mirror/{original:032x}/daily/{BACKUP}"),
             format!("{copy:032x}/log/{LOG}"),
             format!("old/{BACKUP}"),
             "notes.txt".to_owned(),

@@ -63,6 +63,14 @@ impl CommandLine {
         }
     }
 
+    /// Returns the same command line with another place.
+    pub(super) fn moved_to(&self, place: &str) -> Self {
+        Self {
+            place: place.to_owned(),
+            ..self.clone()
+        }
+    }
+
     /// Returns this command for another state.
     pub(super) fn with_choice(&self, choice: Choice) -> String {
         self.with_place(&self.place, choice)

@@ -28,7 +28,7 @@ use super::{
     source::Source,
 };
 use crate::{
-    backup::{self, Mark},
+    backup::{self, Cluster, Mark},
     limits::MAX_CLOCK_SKEW,
     process::failure::{DATA, Failure},
 };
@@ -135,10 +135,24 @@ type Attempt = Result<Found, (Vec<String>, Option<Mark>)>;
 impl Search<'_> {
     /// Searches a folder and those in it. Blocks.
     pub(crate) fn run(&self, folder: &Folder) -> Result<Outcome, Failure> {
-        // Choose the cluster.
         let catalog = folder.catalog()?;
-        let (cluster, mut warnings) =
-            clusters::choose(folder, &catalog, self.choice, self.command)?;
+        let (cluster, warnings) = clusters::choose(folder, &catalog, self.choice, self.command)?;
+
+        // Advice has other limits, for which the folder above several clusters may be ambiguous.
+        let command = match catalog.clusters.len() {
+            1 => self.command,
+            _ => &self.command.moved_to(cluster.url()),
+        };
+        Search { command, ..*self }.run_in(folder, cluster, warnings)
+    }
+
+    /// Searches the schedules of one cluster below a folder.
+    fn run_in(
+        &self,
+        folder: &Folder,
+        cluster: &Cluster,
+        mut warnings: Vec<String>,
+    ) -> Result<Outcome, Failure> {
         let mut schedules = Vec::from_iter(cluster.archives.iter().map(|(url, files)| Schedule {
             folder: folder.at(url),
             files: files.clone(),
@@ -150,7 +164,23 @@ impl Search<'_> {
             Choice::Before(limit) => limit,
             Choice::Latest => Limit::Revision(newest_revision(&schedules).saturating_add(1)),
         };
-        let mut attempt = self.find(folder, &schedules, limit, &mut warnings)?;
+        let mut attempt = match self.find(folder, &schedules, limit, &mut warnings) {
+            Ok(attempt) => attempt,
+            Err(failure) => {
+                // The search does not count a log without a base, which may have the wanted writes.
+                let unused = Vec::from_iter(self.unused_logs(
+                    &schedules,
+                    Mark {
+                        revision: 0,
+                        date: 0,
+                    },
+                ));
+                if unused.is_empty() {
+                    return Err(failure);
+                }
+                Err(([unused, vec![failure.to_string()]].concat(), None))
+            }
+        };
 
         // Only a salvage can use the later writes in a log without a base.
         if let Ok(found) = &mut attempt
@@ -325,13 +355,15 @@ impl Search<'_> {
         let mut sorted = Vec::from_iter(schedules);
         sorted.sort_by_cached_key(|it| Reverse(reach(it, limit)));
         let (mut problems, mut last_good) = (Vec::new(), None);
+
         for schedule in sorted {
+            // A log that ends early will do only if no better one has failed.
+            let is_first = last_good.is_none() && problems.is_empty();
             let Some(mut replay) = self.start(schedule, limit, &mut problems)? else {
                 continue;
             };
             let ending = replay.run(schedule, limit)?;
             let reached = replay.reached();
-            let is_first = last_good.is_none();
             last_good = last_good.max(Some(reached));
             match ending {
                 Ending::Exact => return self.accept(replay, schedule, limit, problems).map(Ok),

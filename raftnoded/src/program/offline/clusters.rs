@@ -45,7 +45,10 @@ pub(super) fn choose<'a>(
 
     // A log whose bases are all lost can still be salvaged.
     if candidates.is_empty() {
-        let has_only_log = |cluster: &&Cluster| cluster.oldest().is_none();
+        let has_only_log = |cluster: &&Cluster| {
+            let mut archives = cluster.archives.values();
+            archives.any(|archive| archive.end().is_none() && !archive.log.is_empty())
+        };
         candidates.extend(catalog.clusters.iter().filter(has_only_log));
     }
 

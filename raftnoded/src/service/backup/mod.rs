@@ -13,7 +13,7 @@
 //! | [`monitor`] | Runs the next two for each schedule. |
 //! | [`losses`] | Reports what has vanished from a storage. |
 //! | [`reach`] | Reports that this member cannot use a storage. |
-//! | [`sharing`] | Keeps bases off an empty mount point. |
+//! | [`sharing`] | Keeps backups off an empty mount point. |
 //! | [`verification`] | Reads the stored files on request. |
 //! | [`stock`] | Lists a storage, and reads what it should have. |
 

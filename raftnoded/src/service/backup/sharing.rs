@@ -1,8 +1,8 @@
 //! Finds out whether the members see the same folder.
 //!
-//! A share that is not mounted looks like an empty folder, and takes each write. A base that lands there would draw the log
-//! after it, onto the disk of one member. So a base counts only if its folder has the backup before it, or if another
-//! member finds the new one. Then the last backup always marks the real storage.
+//! A share that is not mounted looks like an empty folder, and takes each write. A backup that lands there would draw the
+//! later ones and the log after it, onto the disk of one member. So a backup counts only if its folder has the one before
+//! it, or if another member finds the new one. Then the last backup marks the real storage.
 
 use std::time::Duration;
 
@@ -30,12 +30,12 @@ pub(super) enum Sighting {
     Denied,
     /// None can look.
     Unknown,
-    /// There is nobody to ask, or the schedule does not need to know.
+    /// There is nobody to ask, or the storage is no folder.
     NotAsked,
 }
 
 impl Service {
-    /// Asks the other members whether they find a backup in the folder of a schedule that keeps the log.
+    /// Asks the other members whether they find a backup in the folder of a schedule.
     pub(super) async fn ask_others_for(
         &self,
         replica: &Replica,
@@ -43,7 +43,7 @@ impl Service {
         file: &BackupFile,
     ) -> Sighting {
         let schedule = &records.schedule;
-        if !is_local(&schedule.settings.url) || records.policy.keep_log.is_none() {
+        if !is_local(&schedule.settings.url) {
             return Sighting::NotAsked;
         }
 
@@ -111,8 +111,9 @@ impl Service {
     ) -> Result<(), String> {
         match self.ask_others_for(replica, records, file).await {
             Sighting::By(_) | Sighting::NotAsked => Ok(()),
-            // A first backup draws no log away from another folder.
+            // A first backup draws nothing away from another folder. Without a log, it is useful even on one member.
             Sighting::Unknown if records.last.is_none() => Ok(()),
+            Sighting::Denied if records.last.is_none() && records.policy.keep_log.is_none() => Ok(()),
             Sighting::Denied | Sighting::Unknown => Err(
                 "no other member finds its file; all must share the folder, so check that it is mounted".to_owned(),
             ),

@@ -141,3 +141,24 @@ fn a_damaged_base_is_bypassed_if_an_older_one_leads_beyond_it() {
         Vec::from_iter((1..=35).chain(41..=50))
     );
 }
+
+#[test]
+fn a_log_that_has_ended_does_not_stand_in_for_one_with_a_bad_base() {
+    let (mut live, ..) = Live::with_three_files();
+    live.schedule = "current";
+    live.put_until(45);
+    let base = live.base();
+    live.put_until(60);
+    live.ship(46, 60);
+
+    let check = || {
+        for choice in [before(55), before_date(live.date_at(55))] {
+            let expected = Vec::from_iter((1..=40).chain(46..55));
+            assert_eq!(salvage(&live, choice).0, expected);
+        }
+    };
+    damage(&base);
+    check();
+    fs::remove_file(base).unwrap();
+    check();
+}
