@@ -20,7 +20,7 @@ use super::print_error;
 use crate::{
     backup,
     limits::MAX_CLOCK_SKEW,
-    process::failure::{Failure, SETTINGS},
+    process::failure::{DATA, Failure, SETTINGS},
 };
 
 /// How long to wait for the upload of a write. A leader uploads its log every 10 seconds.
@@ -76,6 +76,14 @@ impl SourceArguments {
         if self.place == "-" {
             let message = "standard input has one backup; omit --latest and --before";
             return Err(Failure::new(SETTINGS, message));
+        }
+
+        if self.local_path().is_some_and(Path::is_file) {
+            let message = format!(
+                "{} is one backup; for {choice}, name its folder instead",
+                self.place
+            );
+            return Err(Failure::new(DATA, message));
         }
 
         let folder = Folder::open(&self.place)?;

@@ -217,7 +217,7 @@ impl Search<'_> {
         }
     }
 
-    /// Returns a sentence for each log that has no base, and may have wanted writes after a state.
+    /// Returns a sentence for each log that has no base before the limit, and may have wanted writes after a state.
     fn unused_logs(&self, schedules: &[Schedule], state: Mark) -> impl Iterator<Item = String> {
         let next = Mark {
             revision: state.revision.saturating_add(1),
@@ -225,14 +225,13 @@ impl Search<'_> {
         };
         let wants_more = self.choice.limit().admits(next);
 
-        let without_base = schedules
-            .iter()
-            .filter(move |it| wants_more && it.files.end().is_none());
-        without_base.filter_map(move |schedule| {
-            let last = schedule.files.log.iter().map(Mark::at_end_of).max()?;
+        let limit = self.choice.limit();
+        let wanted = schedules.iter().filter(move |_| wants_more);
+        wanted.filter_map(move |schedule| {
+            let last = limit.end_of_baseless_log(&schedule.files)?;
             let url = &schedule.folder.url;
             (last.revision > state.revision).then(|| {
-                format!("the log in {url} has writes up to {last}, but is not used, because it has no base")
+                format!("the log in {url} has writes up to {last}, but is not used, because no base precedes them")
             })
         })
     }

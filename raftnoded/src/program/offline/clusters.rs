@@ -43,11 +43,11 @@ pub(super) fn choose<'a>(
     };
     let mut candidates = Vec::from_iter(catalog.clusters.iter().filter(has_state));
 
-    // A log whose bases are all lost can still be salvaged.
+    // A log whose base is lost can still be salvaged.
     if candidates.is_empty() {
         let has_only_log = |cluster: &&Cluster| {
             let mut archives = cluster.archives.values();
-            archives.any(|archive| archive.end().is_none() && !archive.log.is_empty())
+            archives.any(|archive| limit.end_of_baseless_log(archive).is_some())
         };
         candidates.extend(catalog.clusters.iter().filter(has_only_log));
     }
@@ -56,11 +56,12 @@ pub(super) fn choose<'a>(
         [] => Err(none(folder, catalog)),
         [chosen] => {
             let others = catalog.clusters.iter().filter(|it| it.id != chosen.id);
-            let warn = |other| {
+            let warn = |other: &Cluster| {
                 format!(
-                    "{} also has another cluster. It is not used, because it has no backup for {choice}:\n{}",
+                    "{} also has another cluster. It is not used, because it has no backup for {choice}:\n{}  folder   {}",
                     folder.url,
-                    describe(folder, catalog, other).trim_end()
+                    describe(folder, catalog, other),
+                    other.url()
                 )
             };
             let mut warnings = Vec::from_iter(others.map(warn));

@@ -70,6 +70,7 @@ impl Found {
         let chosen = Chosen {
             folder: &folder,
             mark,
+            is_deliberate: matches!(search, Some((_, Choice::Before(_)))),
             newest_in,
         };
         later_states(&chosen, command)

@@ -5,7 +5,11 @@
 
 use common::protocol::Lineage;
 
-use super::{Choice, Folder, advice::CommandLine, limit::Limit};
+use super::{
+    Choice, Folder,
+    advice::{self, CommandLine},
+    limit::Limit,
+};
 use crate::backup::{Catalog, Cluster, Mark, is_within};
 
 /// The state that a command uses.
@@ -13,6 +17,8 @@ pub(super) struct Chosen<'a> {
     /// The folder of its schedule.
     pub(super) folder: &'a Folder,
     pub(super) mark: Mark,
+    /// Whether the user has asked for an earlier moment.
+    pub(super) is_deliberate: bool,
     /// A folder whose newest state was asked for. Only a cluster that still runs adds a later one there.
     pub(super) newest_in: Option<&'a str>,
 }
@@ -87,6 +93,15 @@ fn later_in(cluster: &Cluster, chosen: &Chosen<'_>, command: &CommandLine) -> Op
         let salvage = command.salvage_in(cluster.url(), Choice::Latest);
         return Some(format!("{lacks}, and no restore reaches them. {salvage}"));
     }
+
+    // Damage that the names do not show may have led the user here. `--latest` would only lead back.
+    if is_own && chosen.is_deliberate {
+        return Some(format!(
+            "{lacks}; `{}` shows them",
+            advice::list(cluster.url())
+        ));
+    }
+
     let choice = match newest {
         Some(newest) if newest < last.revision => Choice::Before(Limit::Revision(newest + 1)),
         _ => Choice::Latest,

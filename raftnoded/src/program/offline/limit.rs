@@ -4,7 +4,10 @@ use std::fmt;
 
 use common::json::time;
 
-use crate::{backup::Mark, limits::DATE_JITTER_MS};
+use crate::{
+    backup::{Archive, Mark},
+    limits::DATE_JITTER_MS,
+};
 
 /// The first moment that is not wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,25 @@ impl Limit {
     pub(super) fn admits_state(self, state: Mark) -> bool {
         let date = state.date.saturating_add(DATE_JITTER_MS);
         self.admits(Mark { date, ..state })
+    }
+
+    /// Returns the end of the log files that have wanted entries, unless a base is wanted, too. Only a salvage can use them.
+    pub(super) fn end_of_baseless_log(self, archive: &Archive) -> Option<Mark> {
+        if archive.bases().any(|base| self.admits(Mark::of(base))) {
+            return None;
+        }
+
+        // A name has only the date of the last entry. Any log begins a little before its first base, so with a base, a
+        // file counts only if all of it is wanted.
+        let has_base = archive.end().is_some();
+        let files = archive.log.iter().filter(|file| {
+            let date = if has_base { file.date } else { 0 };
+            self.admits(Mark {
+                revision: file.first,
+                date,
+            })
+        });
+        files.map(Mark::at_end_of).max()
     }
 
     /// Returns whether this revision is known to be the last wanted one.

@@ -150,7 +150,7 @@ impl Service {
         let stock = self.take_stock(replica, &request.schedule).await?;
 
         // An empty mount point here is no loss.
-        if let (Some(_), Some(last)) = (stock.missing_last(), &stock.records.last)
+        if let Some(last) = &stock.records.last
             && !stock.listed.has(last)
             && let Sighting::By(other) = self.ask_others_for(replica, &stock.records, last).await
         {

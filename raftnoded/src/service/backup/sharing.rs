@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// How long another member may take to look for a file.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What the other members say about a file.
 #[derive(Debug, PartialEq, Eq)]

@@ -13,7 +13,10 @@ use tokio::time::{Instant, sleep};
 /// The shortest and the longest wait for an attempt, before further ones begin. An upload starts 10 seconds after the
 /// last one, and must end within 15.
 const MIN_PATIENCE: Duration = Duration::from_secs(2);
-const MAX_PATIENCE: Duration = Duration::from_secs(30);
+const MAX_PATIENCE: Duration = Duration::from_secs(4);
+
+/// The longest wait while the log is behind anyway. Further uploads would only compete for the bandwidth then.
+const LONG_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Delivers one kind of request.
 pub(super) struct Courier {
@@ -21,6 +24,8 @@ pub(super) struct Courier {
     preferred: NodeId,
     /// Twice the time that it has taken.
     patience: Duration,
+    /// Whether more requests wait than the storage takes.
+    pub(super) has_backlog: bool,
 }
 
 impl Courier {
@@ -28,6 +33,7 @@ impl Courier {
         Self {
             preferred: own,
             patience: MIN_PATIENCE,
+            has_backlog: false,
         }
     }
 
@@ -53,7 +59,11 @@ impl Courier {
         untried.remove(&self.preferred);
 
         let mut failures = Failures::default();
-        let mut patience = self.patience;
+        let began = Instant::now();
+        let mut patience = match self.has_backlog {
+            true => self.patience,
+            false => self.patience.min(MAX_PATIENCE),
+        };
         let mut round = std::pin::pin!(sleep(patience));
         loop {
             let ended = tokio::select! {
@@ -70,7 +80,7 @@ impl Courier {
                     took,
                 )) => {
                     self.preferred = member;
-                    self.patience = (2 * took).clamp(MIN_PATIENCE, MAX_PATIENCE);
+                    self.patience = (2 * took).clamp(MIN_PATIENCE, LONG_PATIENCE);
                     return Ok(done);
                 }
                 Some((_, failed, _)) => {
@@ -83,13 +93,13 @@ impl Courier {
                     }
                 }
                 // A member that hangs must not hold back what another one has found.
-                None if untried.is_empty() && failures.finding.is_some() => {
+                None if untried.is_empty() && failures.is_final(began.elapsed()) => {
                     return failures.verdict();
                 }
                 None => {
                     let tried = members.iter().filter(|it| !untried.contains(it));
                     repeats = tried.map(|member| start(*member)).collect();
-                    patience = MAX_PATIENCE.min(patience + MIN_PATIENCE);
+                    patience = LONG_PATIENCE.min(patience + MIN_PATIENCE);
                 }
             }
 
@@ -114,6 +124,16 @@ impl Failures {
             Ok(_) if self.finding == Some(Shipped::Purged) => {}
             Ok(finding) => self.finding = Some(finding),
             Err(error) => drop(self.error.get_or_insert(error)),
+        }
+    }
+
+    /// Returns whether the finding stands after this long, although some members have not replied.
+    fn is_final(&self, waited: Duration) -> bool {
+        match self.finding {
+            // An empty mount point replies at once, and the real share may be slow.
+            Some(Shipped::NoBase) => waited >= LONG_PATIENCE,
+            Some(_) => true,
+            None => false,
         }
     }
 
@@ -184,7 +204,18 @@ mod tests {
         assert_eq!(deliver(courier, &[&lost]).await, (stored(2), 2));
 
         assert_eq!(deliver(courier, &[&[stored(12)]]).await.0, stored(12));
+        courier.has_backlog = true;
         assert_eq!(deliver(courier, &[&[stored(12)]]).await, (stored(12), 1));
+
+        // A slow upload in the past does not delay the next one.
+        courier.has_backlog = false;
+        assert_eq!(deliver(courier, &[&lost]).await.0, stored(4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_share_wins_against_an_empty_mount_point() {
+        let replies: [&[Reply]; 2] = [&[(0, Ok(Shipped::NoBase))], &[stored(9)]];
+        assert_eq!(deliver(&mut Courier::new(0), &replies).await.0, stored(9));
     }
 
     #[tokio::test(start_paused = true)]

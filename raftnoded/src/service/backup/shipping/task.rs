@@ -205,6 +205,8 @@ impl Task {
         match self.send(base, task).await? {
             Shipped::Uploaded { last, age } => {
                 let has_caught_up = last == wanted;
+                self.uploads.has_backlog = !has_caught_up;
+
                 let behind = if has_caught_up { Duration::ZERO } else { age };
                 Ok(Event::Uploaded {
                     last,

@@ -162,3 +162,13 @@ fn a_log_that_has_ended_does_not_stand_in_for_one_with_a_bad_base() {
     fs::remove_file(base).unwrap();
     check();
 }
+
+#[test]
+fn the_log_before_the_only_remaining_base_is_salvaged() {
+    let (live, older, _) = Live::with_three_files();
+    live.base();
+    fs::remove_file(older).unwrap();
+    for choice in [before(25), before_date(live.date_at(25))] {
+        assert_eq!(salvage(&live, choice).0, Vec::from_iter(11..25));
+    }
+}
