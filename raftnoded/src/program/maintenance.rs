@@ -54,11 +54,8 @@ ones, and watchers must read again. Leases keep their remaining time, which star
 Backup schedules are paused; `raftctl backup schedule resume NAME` continues one. Old tokens no longer work, \
 unless you give --ca with the old tls/ca.key.
 
-It names the cluster and the moment that it restores, and any later writes in the storage. A base is only the \
-start of a kept log: --latest and --before replay the rest.
-
-A backup that exceeds --max-memory needs --store rocksdb. A pipe or the replay of a large state needs room for a \
-second copy beside the data. If the command is interrupted, no member starts in that directory until you repeat it.
+A backup that exceeds --max-memory needs --store rocksdb. A pipe or a large replay needs room for a second copy. \
+Only --latest and --before replay a kept log. If the command is interrupted, repeat it.
 
 A URL takes credentials from the environment, as for `raftctl backup schedule`.";
 

@@ -1,7 +1,7 @@
 //! The commands that errors and warnings offer. Each must run as it is printed.
 
 use super::Choice;
-use crate::process::shell::{flag, quoted};
+use crate::process::shell::quoted;
 
 /// The options that have no value, so the word after them may be the place.
 const SWITCHES: [&str; 3] = ["--latest", "--salvage", "--settings"];
@@ -113,10 +113,10 @@ pub(super) fn salvage_file(place: &str, namespace: &str) -> String {
 }
 
 fn salvage(source: &str, namespace: &str) -> String {
-    let namespace = flag("namespace", namespace);
+    let namespace = quoted(namespace);
     format!(
         "This prints what is left of one namespace, and names what is lost: \
-         `raftnoded extract {source} {namespace} --salvage`"
+         `raftnoded extract {source} --namespace={namespace} --salvage`"
     )
 }
 

@@ -137,7 +137,10 @@ pub(crate) fn change(
         }
         ScheduleChange::Delete => {
             store.batch.delete(Key::Schedule(name).encode());
-            store.batch.delete(Key::Inventory(name).encode());
+            // Earlier levels have no inventory, and their writes must stay the same.
+            if inventory(&store.batch, name)?.is_some() {
+                store.batch.delete(Key::Inventory(name).encode());
+            }
             return Ok(Box::new(schedule));
         }
         ScheduleChange::Run => schedule.requested = Some(date),
