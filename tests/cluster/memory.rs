@@ -214,3 +214,48 @@ async fn a_full_cluster_moves_to_rocksdb_while_it_runs() {
     assert_eq!(client.namespace("default").count("").await, Ok(stored + 1));
     cluster.assert_replicas_equal("default").await;
 }
+
+#[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn a_deleted_set_costs_no_cache_a_key_raises_no_alarm_and_fails_no_write() {
+    let cluster = Cluster::start(&["--max-memory", "64MiB"]).await;
+    let raftctl = cluster.raftctl(0);
+    let mut redis = redis::Client::connect(cluster.address(0));
+    let client = cluster.client().await;
+
+    // The set takes about two thirds of the memory.
+    let lose_set = |redis: &mut redis::Client| {
+        for part in 0..55 {
+            let members =
+                Vec::from_iter((0..5000).map(|member| format!("{:010}", part * 5000 + member)));
+            let add = redis::command("SADD seen").arg(members).to_owned();
+            assert_eq!(redis.pipeline(&[add]), ["5000"]);
+        }
+        assert_eq!(redis.run("DEL seen"), "1");
+    };
+
+    lose_set(&mut redis);
+    assert_eq!(raftctl.run(&["ns", "create", "cache", "--evict"]).code, 0);
+    let cache = client.namespace("cache");
+    for number in 0..130 {
+        cache
+            .put(format!("page{number}"), vec![0; 250_000])
+            .await
+            .expect("put");
+        let alarms = cluster.status(0).await.expect("status").alarms;
+        assert_eq!(alarms, [""; 0], "after {number} pages");
+    }
+    assert_eq!(cache.count("").await, Ok(130));
+
+    assert_eq!(raftctl.run(&["ns", "delete", "cache", "--yes"]).code, 0);
+    lose_set(&mut redis);
+    let set = |number| {
+        redis::command(&format!("SET page{number}"))
+            .arg(vec![0_u8; 250_000])
+            .to_owned()
+    };
+    assert_eq!(
+        redis.pipeline(&Vec::from_iter((0..170).map(set))),
+        ["OK"; 170]
+    );
+}

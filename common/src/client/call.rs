@@ -183,6 +183,7 @@ impl Client {
             }
         })
         .await
+        .map(HistoryReply::join_details)
     }
 
     /// Asks the leader for the read index. Only `raftnoded` may use it.

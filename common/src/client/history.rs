@@ -8,7 +8,7 @@ use futures::{Stream, future::BoxFuture};
 use super::{Client, Namespace, request::all_pages};
 use crate::{
     error::Error,
-    protocol::{ListChanges, PurgeHistory, Query, SetHistory, mismatch},
+    protocol::{Description, ListChanges, PurgeHistory, Query, SetHistory, mismatch},
     types::{
         Change, Consistency, HistoryInfo, HistoryPage, Moment, PastChange, ReadQuery, Revision,
         WatchTarget,
@@ -101,6 +101,25 @@ impl Client {
         let past = (moment.into(), Query::from(query));
         let reply = self.ask_history(past, consistency).await?;
         reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
+    }
+
+    /// Like [`describe_settings`](Self::describe_settings), but the history also has its reach. Only `raftnoded` and
+    /// `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn describe_with_reach(
+        &self,
+        name: &str,
+        consistency: Consistency,
+    ) -> Result<Description, Error> {
+        let mut description = self.describe_settings(name, consistency).await?;
+
+        if description.history.is_some() {
+            let mut histories = self
+                .describe_histories(Some(name.to_owned()), consistency)
+                .await?;
+            description.history = histories.pop();
+        }
+        Ok(description)
     }
 
     /// Describes the history of one namespace, or of all, ordered by name. Those that are off are omitted.

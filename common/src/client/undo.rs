@@ -7,11 +7,12 @@ use futures::future::BoxFuture;
 
 use super::{Client, Namespace};
 use crate::{
+    compat::if_supported,
     error::Error,
     protocol::{FindJob, JobOutcome, Newer, Outcome, PreviewDelete, Revert, Reverted},
     types::{
         Consistency::Linearizable, Delete, DeletePrefix, DeletePreview, LargeChange, Moment,
-        Revision, UndoPreview, UndoReply, WatchTarget,
+        Revision, UndoNote, UndoPreview, UndoReply, WatchTarget,
     },
 };
 
@@ -145,6 +146,9 @@ impl UndoRequest {
 
     /// Restores what it can, and skips the keys that have changed since the [`revision`](Self::revision). With
     /// [`to`](Self::to), it only brings back the keys that are missing now.
+    ///
+    /// With neither, the undo of one key passes over the changes of a collection's elements, which no undo reverts. It
+    /// reverts the latest delete of a collection instead.
     pub fn keep_newer(mut self) -> Self {
         self.newer = self.newer.or(Some(Newer::Keep));
         self
@@ -174,7 +178,66 @@ impl UndoRequest {
     /// # Errors
     /// Those that the undo would have.
     pub async fn preview(&self) -> Result<UndoPreview, Error> {
+        let mut preview = self.ask_preview().await?;
+        let Some((earlier, note)) = self.earlier_delete(&preview) else {
+            return Ok(preview);
+        };
+
+        let mut of_delete = earlier.ask_preview().await?;
+        of_delete.notes.retain(|other| *other != note);
+
+        // The undo of a whole revision does not restore a collection that the same revision has created.
+        if of_delete.effects.restored + of_delete.effects.skipped == 0 {
+            preview.notes.retain(|other| *other != note);
+            return Ok(preview);
+        }
+
+        // The note tells the caller that this is no longer the latest change.
+        of_delete.notes.push(note);
+        Ok(of_delete)
+    }
+
+    async fn ask_preview(&self) -> Result<UndoPreview, Error> {
         self.client.ask_history(self.payload(), Linearizable).await
+    }
+
+    /// Returns whether the undo may pass over later changes of its key. Only `raftctl` may use it.
+    #[doc(hidden)]
+    pub fn seeks_delete(&self) -> bool {
+        self.newer.is_some()
+            && self.revert.changes == Reverted::Latest
+            && matches!(self.revert.target, WatchTarget::Key(_))
+    }
+
+    /// Returns the undo of the delete that this one stands for, and the note of its preview that names it.
+    fn earlier_delete(&self, preview: &UndoPreview) -> Option<(Self, UndoNote)> {
+        if !self.seeks_delete() {
+            return None;
+        }
+        let effects = &preview.effects;
+        let has_effect = effects.restored + effects.deleted > 0;
+
+        preview.notes.iter().find_map(|note| match note {
+            UndoNote::Deleted { revision, .. } if !has_effect || *revision == effects.undone => {
+                Some((self.clone().revision(*revision), note.clone()))
+            }
+            _ => None,
+        })
+    }
+
+    /// Names the revision of the delete, if the undo stands for one. A busy queue would outdate anything else.
+    async fn with_delete(self) -> Result<Self, Error> {
+        if !self.seeks_delete() {
+            return Ok(self);
+        }
+        let Some(preview) = if_supported(self.preview().await)? else {
+            return Ok(self);
+        };
+
+        Ok(match preview.is_of_delete() {
+            true => self.revision(preview.effects.undone),
+            false => self,
+        })
     }
 
     fn payload(&self) -> Revert {
@@ -192,12 +255,13 @@ impl IntoFuture for UndoRequest {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let revert = self.payload();
-            match (revert.to_undo(), self.is_dry_run) {
-                (Some(undo), true) => self.client.ask_history(undo, Linearizable).await,
-                (Some(undo), false) => Ok(*self.client.request(undo).await?),
-                (None, true) => Ok(self.preview().await?.effects),
-                (None, false) => Ok(*self.client.request(revert).await?),
+            let undo = self.with_delete().await?;
+            let (client, revert) = (&undo.client, undo.payload());
+            match (revert.to_undo(), undo.is_dry_run) {
+                (Some(released), true) => client.ask_history(released, Linearizable).await,
+                (Some(released), false) => Ok(*client.request(released).await?),
+                (None, true) => Ok(undo.preview().await?.effects),
+                (None, false) => Ok(*client.request(revert).await?),
             }
         })
     }

@@ -8,7 +8,10 @@ use utoipa::ToSchema;
 use super::{Change, Id, Key, Prefix, Value, millis, time::date};
 use crate::{
     Error,
-    types::{self, EventKind, HistoryInfo, Irreversible, UndoPreview, UndoReply},
+    types::{
+        self, EventKind, HistoryInfo, Irreversible, KeyName, Moved, UndoNote, UndoPreview,
+        UndoReply,
+    },
 };
 
 /// The limits and the extent of a history.
@@ -26,6 +29,13 @@ pub struct History {
     pub oldest: Id,
     /// The oldest date that can be read, as in RFC 3339.
     pub since: String,
+    /// All collections that were deleted after this revision are kept. Only the description of a namespace and the list
+    /// of all have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collections_oldest: Option<Id>,
+    /// The date of that revision, as in RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub collections_since: Option<String>,
 }
 
 impl From<&HistoryInfo> for History {
@@ -36,6 +46,8 @@ impl From<&HistoryInfo> for History {
             bytes: info.bytes,
             oldest: Id(info.oldest),
             since: date(info.since_ms),
+            collections_oldest: info.reach.map(|reach| Id(reach.collections_oldest)),
+            collections_since: info.reach.map(|reach| date(reach.collections_since_ms)),
         }
     }
 }
@@ -60,6 +72,42 @@ pub struct PastChange<'a> {
     /// Present if the previous value is not kept.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub lacks_previous: bool,
+    /// The new name, if the key was moved away.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<OtherName<'a>>,
+    /// The old name, if the key was moved here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved_from: Option<OtherName<'a>>,
+}
+
+/// The other name of a moved key. It is empty if the user may not read that key.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct OtherName<'a> {
+    /// The namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<&'a str>,
+    /// The key.
+    #[serde(flatten)]
+    pub key: Option<Key<'a>>,
+}
+
+impl<'a> OtherName<'a> {
+    fn new(name: Option<&'a KeyName>) -> Self {
+        Self {
+            namespace: name.map(|name| name.namespace.as_str()),
+            key: name.map(|name| Key::new(&name.key)),
+        }
+    }
+
+    /// Returns the fields `moved_to` and `moved_from`.
+    fn sides(moved: Option<&'a Moved>) -> (Option<Self>, Option<Self>) {
+        match moved {
+            Some(Moved::To(name)) => (Some(Self::new(name.as_ref())), None),
+            Some(Moved::From(name)) => (None, Some(Self::new(name.as_ref()))),
+            None => (None, None),
+        }
+    }
 }
 
 impl<'a> PastChange<'a> {
@@ -75,8 +123,11 @@ impl<'a> PastChange<'a> {
         {
             previous.value = Value::default();
         }
+        let (moved_to, moved_from) = OtherName::sides(past.moved.as_ref());
         Self {
             change,
+            moved_to,
+            moved_from,
             size: (past.event.kind == EventKind::Put).then_some(past.event.size),
             user: past.user.as_deref(),
             lacks_value: past.lacks_value,
@@ -122,6 +173,107 @@ pub struct Undone<'a> {
     /// The number of keys that the namespace evicted during the undo, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evicted: Option<u64>,
+    /// What the preview tells besides the effects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note<'a>>,
+}
+
+/// A fact that the user should know before an undo.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(tag = "type", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Note<'a> {
+    /// The undo moves a key back.
+    MovesBack {
+        /// The name that the key has now.
+        from: OtherName<'a>,
+        /// The name that it gets back.
+        to: OtherName<'a>,
+    },
+    /// The undo skips a key, because it cannot revert both sides of its move.
+    CannotMoveBack {
+        /// The skipped key.
+        #[serde(flatten)]
+        key: Key<'a>,
+        /// The new name, if the key was moved away.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        moved_to: Option<OtherName<'a>>,
+        /// The old name, if the key was moved here.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        moved_from: Option<OtherName<'a>>,
+        /// `forbidden`, `taken`, `changed`, `leased` or `namespace`.
+        obstacle: &'static str,
+    },
+    /// The history has a deleted collection of a key. The undo of `revision` restores it.
+    Deleted {
+        /// The key.
+        #[serde(flatten)]
+        key: Key<'a>,
+        /// The revision that deleted or overwrote the collection.
+        revision: Id,
+        /// The number of its elements.
+        length: u64,
+    },
+    /// A skipped key has a lower number than it had.
+    Fallen {
+        /// The key.
+        #[serde(flatten)]
+        key: Key<'a>,
+        /// The number before the reverted changes.
+        was: i64,
+        /// The current number.
+        now: i64,
+    },
+    /// The undo skips a key that `keys` has no room for.
+    Skipped {
+        /// The key.
+        #[serde(flatten)]
+        key: Key<'a>,
+        /// The reason, as in `keys`.
+        effect: &'static str,
+    },
+}
+
+impl<'a> From<&'a UndoNote> for Note<'a> {
+    fn from(note: &'a UndoNote) -> Self {
+        match note {
+            UndoNote::MovesBack { from, to } => Self::MovesBack {
+                from: OtherName::new(Some(from)),
+                to: OtherName::new(Some(to)),
+            },
+            UndoNote::CannotMoveBack {
+                key,
+                moved,
+                obstacle,
+            } => {
+                let (moved_to, moved_from) = OtherName::sides(Some(moved));
+                Self::CannotMoveBack {
+                    key: Key::new(key),
+                    moved_to,
+                    moved_from,
+                    obstacle: obstacle.as_str(),
+                }
+            }
+            UndoNote::Deleted {
+                key,
+                revision,
+                length,
+            } => Self::Deleted {
+                key: Key::new(key),
+                revision: Id(*revision),
+                length: *length,
+            },
+            UndoNote::Fallen { key, was, now } => Self::Fallen {
+                key: Key::new(key),
+                was: *was,
+                now: *now,
+            },
+            UndoNote::Skipped { key, effect } => Self::Skipped {
+                key: Key::new(key),
+                effect: effect.as_str(),
+            },
+        }
+    }
 }
 
 impl<'a> Undone<'a> {
@@ -146,6 +298,16 @@ impl<'a> Undone<'a> {
             authors: None,
             at_risk: false,
             evicted: None,
+            notes: Vec::new(),
+        }
+    }
+
+    /// Adds the notes of a preview.
+    #[must_use]
+    pub fn with_notes(self, notes: &'a [UndoNote]) -> Self {
+        Self {
+            notes: notes.iter().map(Note::from).collect(),
+            ..self
         }
     }
 
@@ -159,7 +321,7 @@ impl<'a> Undone<'a> {
             changes: Some(preview.changes),
             authors: Some(authors.collect()),
             at_risk: preview.is_at_risk,
-            ..Self::new(namespace, &preview.effects, true)
+            ..Self::new(namespace, &preview.effects, true).with_notes(&preview.notes)
         }
     }
 }
@@ -182,7 +344,8 @@ pub struct UndoneKey<'a> {
     /// The key.
     #[serde(flatten)]
     pub key: Key<'a>,
-    /// `recreate`, `revert`, `delete`, `merge`, `skip_expired`, `skip_not_kept`, `skip_lock` or `skip_newer`.
+    /// `recreate`, `revert`, `delete`, `merge`, `skip_expired`, `skip_not_kept`, `skip_lock`, `skip_newer` or
+    /// `skip_moved`.
     pub effect: &'static str,
 }
 

@@ -41,8 +41,8 @@ pub use entry::{Entry, EntryState, Staleness};
 #[doc(hidden)]
 pub use fields::Fields;
 pub use history::{
-    Author, Available, DeletePreview, History, HistoryFailure, LargeChange, PastChange, Undone,
-    UndoneKey,
+    Author, Available, DeletePreview, History, HistoryFailure, LargeChange, Note, OtherName,
+    PastChange, Undone, UndoneKey,
 };
 pub use lease::{AttachedKey, Lease, LeaseWithKeys};
 pub use member::{Member, MemberState, Transfer};

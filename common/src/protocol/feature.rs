@@ -151,6 +151,13 @@ features! {
         Inventories,
         /// Another member uploads the log if the leader cannot.
         ShippingMembers,
+        /// A history notes moves, and an undo moves keys back. One step moves a key to another namespace.
+        Moves,
+        /// A history notes how far its deleted collections reach, and gives up rebuilt ones first. An undo restores no
+        /// elements that were added under a key which its user may not read.
+        TracedParts,
+        /// A reply about a history has its moves, the notes of an undo, and its reach.
+        HistoryDetails,
     }
 }
 

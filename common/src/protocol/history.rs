@@ -46,6 +46,97 @@ pub enum HistoryReply {
     /// `None` while the job runs.
     JobOutcome(Option<Box<Result<Outcome, Error>>>),
     Scrub(Vec<ScrubStatus>),
+    /// Only a connection has this form. See [`for_protocol`](Self::for_protocol).
+    Detailed(Box<Detailed>),
+}
+
+/// A released reply, and then the fields that its type has gained since. The released bytes have no room for those.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Detailed {
+    Changes(HistoryPage, Vec<Option<Moved>>),
+    Histories(Vec<HistoryInfo>, Vec<Option<UndoReach>>),
+    UndoPreview(UndoPreview, Vec<UndoNote>),
+}
+
+impl HistoryReply {
+    /// Returns the reply as a client with this protocol version gets it.
+    #[must_use]
+    pub fn for_protocol(mut self, protocol: u32) -> Self {
+        if let Self::Plan(effects) | Self::UndoPreview(UndoPreview { effects, .. }) = &mut self {
+            downgrade_effects(effects, protocol);
+        } else if let Self::JobOutcome(Some(outcome)) = &mut self
+            && let Ok(Outcome::Undone(effects)) = &mut **outcome
+        {
+            downgrade_effects(effects, protocol);
+        }
+
+        match Feature::HistoryDetails.in_protocol(protocol) {
+            true => self.split_details(),
+            false => self,
+        }
+    }
+
+    /// Takes the newer fields out of a reply that has any.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "other replies have no newer fields"
+    )]
+    fn split_details(self) -> Self {
+        let detailed = match self {
+            Self::Changes(mut page) if page.changes.iter().any(|change| change.moved.is_some()) => {
+                let moves = page.changes.iter_mut().map(|change| change.moved.take());
+                let moves = moves.collect();
+                Detailed::Changes(page, moves)
+            }
+            Self::Histories(mut all) if all.iter().any(|history| history.reach.is_some()) => {
+                let reaches = all.iter_mut().map(|history| history.reach.take()).collect();
+                Detailed::Histories(all, reaches)
+            }
+            Self::UndoPreview(mut preview) if !preview.notes.is_empty() => {
+                let notes = std::mem::take(&mut preview.notes);
+                Detailed::UndoPreview(preview, notes)
+            }
+            other => return other,
+        };
+        Self::Detailed(Box::new(detailed))
+    }
+
+    /// Puts the newer fields of a received reply back.
+    pub(crate) fn join_details(self) -> Self {
+        let Self::Detailed(detailed) = self else {
+            return self;
+        };
+
+        match *detailed {
+            Detailed::Changes(mut page, moves) => {
+                for (change, moved) in page.changes.iter_mut().zip(moves) {
+                    change.moved = moved;
+                }
+                Self::Changes(page)
+            }
+            Detailed::Histories(mut all, reaches) => {
+                for (history, reach) in all.iter_mut().zip(reaches) {
+                    history.reach = reach;
+                }
+                Self::Histories(all)
+            }
+            Detailed::UndoPreview(preview, notes) => {
+                Self::UndoPreview(UndoPreview { notes, ..preview })
+            }
+        }
+    }
+}
+
+/// Replaces the effects that a client with this protocol version cannot decode.
+pub(super) fn downgrade_effects(reply: &mut UndoReply, protocol: u32) {
+    if Feature::Moves.in_protocol(protocol) {
+        return;
+    }
+    for (_, effect) in &mut reply.keys {
+        if *effect == UndoEffect::SkipMoved {
+            *effect = UndoEffect::SkipNotKept;
+        }
+    }
 }
 
 impl HistoryQuery {

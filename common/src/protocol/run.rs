@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Feature, Step, StepResult, TypedPut, mismatch};
 use crate::{
     error::Error,
-    types::{self, Comparison, Revision, Touch},
+    types::{self, Comparison, KeyName, Revision, Touch},
 };
 
 /// A [`types::Run`] that can have newer steps.
@@ -15,6 +15,14 @@ pub struct Run {
     pub compare: Vec<Comparison>,
     pub steps: Vec<Step>,
     pub all_or_none: bool,
+}
+
+/// Gives a key another name, in any namespace. It keeps its contents and its expiry, and replaces the key with the new
+/// name. The step is rejected if the key is missing or has a lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoveKey {
+    pub from: KeyName,
+    pub to: KeyName,
 }
 
 /// Adds to a decimal number. The key keeps its expiry.

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     CheckStorage, Command, Compare, Comparison, HistoryQuery, HistoryReply, ListTopics, Outcome,
-    Query, QueryReply, ShipLog, Shipped, StorageCheck,
+    Query, QueryReply, ShipLog, Shipped, StorageCheck, history::downgrade_effects,
 };
 use crate::{
     error::Error,
@@ -124,6 +124,23 @@ macro_rules! methods {
             }
         }
     };
+}
+
+impl DataResponse {
+    /// Like [`downgrade`](Self::downgrade), but it also adapts the replies that have grown since their release.
+    #[must_use]
+    pub fn for_protocol(mut self, protocol: u32) -> Self {
+        if self.error().is_some() {
+            return self.downgrade(protocol);
+        }
+        if let Self::History(Ok(reply)) = self {
+            return Self::History(Ok(reply.for_protocol(protocol)));
+        }
+        if let Self::Write(Ok(Outcome::Undone(effects))) = &mut self {
+            downgrade_effects(effects, protocol);
+        }
+        self
+    }
 }
 
 methods!(DataRequest -> DataResponse: Write, Read, Watch, Greet, History, ReadIndex);

@@ -22,8 +22,8 @@ use super::{
     AddFloat, Answer, Bookmark, Browse, BrowsePage, Cache, CacheInfos, ChangeKeptLog, Configure,
     Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault,
     Feature::*,
-    HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, Mutation, NoteReads, OnCollection,
-    PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue,
+    HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads,
+    OnCollection, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
@@ -163,6 +163,7 @@ requests! {
         /// Removes some of the elements that a mutation would remove, if it [can](Mutation::can_shrink). It returns
         /// `Mutated` with `Shrunk`.
         Shrink(Box<OnCollection<Mutation>>),                                Shrinking, NeedsTag;
+        Move(Box<MoveKey>)                  -> Put(PutReply),               Moves, NeedsTag;
     }
 }
 

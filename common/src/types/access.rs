@@ -45,6 +45,11 @@ impl Scope {
         is_inside && prefix.starts_with(self.prefix.as_bytes())
     }
 
+    /// Returns the prefix of the keys.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// Returns whether the scope has any key of a namespace.
     pub fn reaches(&self, namespace: &str) -> bool {
         self.covers(namespace, self.prefix.as_bytes())
@@ -103,6 +108,18 @@ impl Grant {
     /// Returns the right to run Lua scripts. Its text is `script`, and released programs see `write:.scripts`.
     pub fn script() -> Self {
         Self::Write(SCRIPTS.into())
+    }
+
+    /// Returns whether the grant lets its user read all keys with a prefix.
+    pub fn lets_read(&self, namespace: &str, prefix: &[u8]) -> bool {
+        matches!(self, Self::Read(scope) if scope.covers(namespace, prefix))
+            || self.lets_write(namespace, prefix)
+    }
+
+    /// Returns whether the grant lets its user write all keys with a prefix.
+    pub fn lets_write(&self, namespace: &str, prefix: &[u8]) -> bool {
+        matches!(self, Self::Write(scope) if scope.covers(namespace, prefix))
+            || *self == Self::Admin
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Event, Revision, Staleness};
+use super::{Event, Moved, Revision, Staleness};
 
 /// How long a new namespace keeps its changes.
 pub const DEFAULT_HISTORY_AGE: Duration = Duration::from_secs(24 * 3600);
@@ -71,6 +71,24 @@ pub struct HistoryInfo {
     pub since_ms: u64,
     /// The size.
     pub bytes: u64,
+    /// How far an undo reaches. Only [`describe_histories`](crate::Client::describe_histories) and
+    /// [`describe_history`](crate::client::Namespace::describe_history) have it, from feature level 5 on.
+    #[serde(skip)]
+    pub reach: Option<UndoReach>,
+}
+
+/// The changes that an undo can revert, without those that the history is about to drop.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UndoReach {
+    /// All changes after this revision are kept.
+    pub oldest: Revision,
+    /// The date of that revision, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// All collections that were deleted after this revision are kept. It is at least `oldest`.
+    pub collections_oldest: Revision,
+    /// The date of that revision, in milliseconds since 1970.
+    pub collections_since_ms: u64,
 }
 
 /// A page of a history.
@@ -104,6 +122,9 @@ pub struct PastChange {
     pub lacks_value: bool,
     /// Whether the previous value is not kept.
     pub lacks_previous: bool,
+    /// Its side of a move or a rename, if it is part of one.
+    #[serde(skip)]
+    pub moved: Option<Moved>,
 }
 
 impl From<Event> for PastChange {
@@ -113,6 +134,7 @@ impl From<Event> for PastChange {
             user: None,
             lacks_value: false,
             lacks_previous: false,
+            moved: None,
         }
     }
 }
@@ -160,6 +182,9 @@ pub enum UndoEffect {
     SkipNewer,
     /// The newer collection gets the old elements back. See [`merge`](crate::client::UndoRequest::merge).
     Merge,
+    /// The key is skipped, because it was moved and cannot move back. See
+    /// [`UndoNote::CannotMoveBack`](super::UndoNote::CannotMoveBack).
+    SkipMoved,
 }
 
 impl UndoEffect {
@@ -174,6 +199,7 @@ impl UndoEffect {
             Self::SkipLock => "skip_lock",
             Self::SkipNewer => "skip_newer",
             Self::Merge => "merge",
+            Self::SkipMoved => "skip_moved",
         }
     }
 

@@ -16,6 +16,7 @@ mod query;
 mod rejection;
 mod scrub;
 mod support;
+mod undo_notes;
 mod value_type;
 mod watch;
 
@@ -51,6 +52,7 @@ pub use problem::{Problem, ProblemCode, Severity};
 pub use query::*;
 pub use scrub::ScrubStatus;
 pub use support::{Diagnostics, SetLogLevelRequest, SlowRequest};
+pub use undo_notes::*;
 pub use value_type::ValueType;
 pub use watch::{
     Cursor, Event, EventKind, MAX_WATCH_WAIT, PreviousValue, WatchReply, WatchRequest, WatchTarget,

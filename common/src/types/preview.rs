@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Revision, Staleness, UndoReply};
+use super::{Revision, Staleness, UndoNote, UndoReply};
 
 /// The maximum number of authors in an [`UndoPreview`].
 pub const MAX_UNDO_AUTHORS: usize = 20;
@@ -21,6 +21,19 @@ pub struct UndoPreview {
     pub authors: Vec<(Option<String>, u64)>,
     /// Whether the history is about to drop these changes, because memory or disk space is low.
     pub is_at_risk: bool,
+    /// Moves, deleted collections, fallen counters and further skipped keys. There are at most
+    /// [`MAX_UNDO_KEYS`](super::MAX_UNDO_KEYS) of each of the first kinds.
+    #[serde(skip)]
+    pub notes: Vec<UndoNote>,
+}
+
+impl UndoPreview {
+    /// Returns whether a [note](UndoNote::Deleted) names the reverted revision as the delete of a collection.
+    pub fn is_of_delete(&self) -> bool {
+        self.notes.iter().any(
+            |note| matches!(note, UndoNote::Deleted { revision, .. } if *revision == self.effects.undone),
+        )
+    }
 }
 
 /// What a delete would remove, and whether an undo could restore it.

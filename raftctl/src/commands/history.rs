@@ -19,7 +19,10 @@ use crate::{
         creation,
         folder::{self, Takes},
     },
-    operations::types::past::{Reader, Types},
+    operations::{
+        types::past::{Reader, Types},
+        undo::other_name,
+    },
     output::{
         self, Exit, Failure, Format, Record, Table, Tone, Value, diff,
         text::{base64, escape, quote, since},
@@ -31,7 +34,7 @@ const TERMINAL_LIMIT: u64 = 50;
 
 const DETAILS: &str = "\
 Lists changes, newest first. KIND is put, delete, expire, or change for a collection or a \
-sketch. Only a secured cluster knows users. Times are in UTC.
+sketch. A move or a rename is a delete and a write, and MOVED has the other name of each. Only a secured cluster knows users. Times are in UTC.
 
 If --limit leaves more changes, the token for --page is printed on stderr. For a namespace with \
 the name purge, write `raftctl history -- purge`.
@@ -194,6 +197,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             for (index, change) in (printed..).zip(&page.changes) {
                 let gap = if index == 0 { "" } else { "\n" };
                 let patch = patch(
+                    namespace,
                     change,
                     types.change(change, None).await,
                     output.style().color,
@@ -444,6 +448,13 @@ fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types)
         .rank(1)
         .field("size", is_put.then_some(Value::Size(event.size)))
         .rank(2)
+        .table(
+            "moved",
+            change
+                .moved
+                .as_ref()
+                .map(|moved| other_name(namespace, moved)),
+        )
         .with_json(&TypedChange {
             change: json::PastChange::new(namespace, change, with_values),
             value_kind: types.new.map(|it| it.kind.name()),
@@ -456,7 +467,7 @@ fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types)
 }
 
 /// Returns a change as a heading and a diff.
-fn patch(change: &PastChange, types: Types, color: bool) -> String {
+fn patch(namespace: &str, change: &PastChange, types: Types, color: bool) -> String {
     let event = &change.event;
     let (kind, tone) = kind(change);
     let heading = [
@@ -465,6 +476,10 @@ fn patch(change: &PastChange, types: Types, color: bool) -> String {
         change.user.as_ref().map(escape),
         Some(tone.paint(kind, color)),
         Some(Tone::Accent.paint(&escape(&event.key), color)),
+        change
+            .moved
+            .as_ref()
+            .map(|moved| format!("moved {}", other_name(namespace, moved))),
     ];
     let heading: Vec<String> = heading.into_iter().flatten().collect();
     let lines = types.lines(change, diff::lines, diff::note);

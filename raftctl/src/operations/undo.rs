@@ -7,8 +7,10 @@ use common::{
     Error,
     client::UndoRequest,
     compat::if_supported,
-    types::{Moment, Revision, UndoPreview, UndoReply},
+    types::{KeyName, Moment, MoveObstacle, Moved, Revision, UndoNote, UndoPreview, UndoReply},
 };
+
+use crate::output::text::{counted, quote};
 
 /// The changes that an undo reverts.
 #[derive(Clone, Copy)]
@@ -74,7 +76,7 @@ impl Plan {
                 Some(preview)
                     if revision.is_none_or(|revision| revision == preview.effects.undone) =>
                 {
-                    return Ok(Self::new(changes, preview, false));
+                    return Ok(Self::new(changes, preview, undo.seeks_delete()));
                 }
                 _ => changes = Changes::Revision(revision),
             }
@@ -85,12 +87,19 @@ impl Plan {
         }
         let mut preview = UndoPreview::default();
         preview.effects = undo.dry_run().await?;
-        Ok(Self::new(changes, preview, true))
+        Ok(Self {
+            is_basic: true,
+            ..Self::new(changes, preview, false)
+        })
     }
 
-    fn new(wanted: Changes, preview: UndoPreview, is_basic: bool) -> Self {
+    fn new(wanted: Changes, preview: UndoPreview, seeks_delete: bool) -> Self {
         let undone = preview.effects.undone;
         let changes = match wanted {
+            // The undo has found the delete of a collection, whose key may keep changing.
+            Changes::Latest(_) if seeks_delete && preview.is_of_delete() => {
+                Changes::Revision(Some(undone))
+            }
             Changes::Latest(_) => Changes::Latest(Some(undone)),
             Changes::Revision(_) => Changes::Revision(Some(undone)),
             Changes::After(_) => Changes::After(undone.into()),
@@ -98,7 +107,7 @@ impl Plan {
         Self {
             changes,
             preview,
-            is_basic,
+            is_basic: false,
         }
     }
 }
@@ -116,4 +125,57 @@ pub(crate) fn summary(reply: &UndoReply) -> impl Iterator<Item = (&'static str, 
         ("skipped", reply.skipped),
     ];
     counts.into_iter().filter(|(_, count)| *count > 0)
+}
+
+/// Returns a key for people, with its namespace unless that is `own`.
+pub(crate) fn name_in(own: &str, name: &KeyName) -> String {
+    match name.namespace == own {
+        true => quote(&name.key),
+        false => format!("{} in namespace {:?}", quote(&name.key), name.namespace),
+    }
+}
+
+/// Describes one side of a move in the namespace `own`: `to "b"`, or `from "a" in namespace "shop"`.
+pub(crate) fn other_name(own: &str, moved: &Moved) -> String {
+    let (direction, name) = match moved {
+        Moved::To(name) => ("to", name),
+        Moved::From(name) => ("from", name),
+    };
+
+    match name {
+        Some(name) => format!("{direction} {}", name_in(own, name)),
+        None => format!("{direction} a key that you may not read"),
+    }
+}
+
+/// Returns why an undo in the namespace `own` skips a key, if a note of its preview says more than the effect.
+pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Option<String> {
+    notes.iter().find_map(|note| match note {
+        UndoNote::CannotMoveBack {
+            key,
+            moved,
+            obstacle,
+        } if key == skipped => {
+            let reason = match obstacle {
+                MoveObstacle::Forbidden => "you may not write that name",
+                MoveObstacle::Taken => "that name has another value now",
+                MoveObstacle::Leased => "it has a lease",
+                MoveObstacle::Namespace => "that namespace is gone, or cannot store it",
+                _ => "it has changed, and its old contents cannot be restored",
+            };
+            Some(format!(
+                "it was moved {}, and cannot move back: {reason}",
+                other_name(own, moved)
+            ))
+        }
+        UndoNote::Deleted {
+            key,
+            revision,
+            length,
+        } if key == skipped => Some(format!(
+            "it has other changes, but the history keeps the {} that revision {revision} deleted",
+            counted(*length, "element")
+        )),
+        _ => None,
+    })
 }

@@ -37,6 +37,9 @@ const LACK_PAUSE: Duration = Duration::from_secs(3);
 /// The space that one step can free in most caches and histories.
 const STEP_BYTES: u64 = 2 << 20;
 
+/// The number of steps that release collections for one lack. Each is limited, and those that are not due do nothing.
+const RELEASE_STEPS: u64 = 32;
+
 #[derive(Clone, Copy)]
 enum Duty {
     /// Removes the entries of deleted namespaces and filters, and expired replies.
@@ -206,6 +209,8 @@ fn in_parts(mut step: Upkeep) -> impl Iterator<Item = Upkeep> {
     if let Upkeep::Trim { bytes, .. } | Upkeep::Evict { bytes, .. } = &mut step {
         count = bytes.div_ceil(STEP_BYTES).max(1);
         *bytes = bytes.div_ceil(count);
+    } else if let Upkeep::Release { .. } = step {
+        count = RELEASE_STEPS;
     }
     std::iter::repeat_n(step, count as usize)
 }

@@ -165,10 +165,7 @@ impl RpcConnection {
                 }
             };
             drop(admitted);
-            match response.error() {
-                Some(_) => (response.downgrade(self.protocol), reserved),
-                None => (response, reserved),
-            }
+            (response.for_protocol(self.protocol), reserved)
         }
     }
 

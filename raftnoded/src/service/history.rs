@@ -63,13 +63,14 @@ impl Read for HistoryQuery {
         view: &ReadView,
         permit: &Permit,
     ) -> Result<HistoryReply, StoreError> {
+        let user = permit.author().user;
         Ok(match self {
             Self::At(moment, query) => {
                 let past = Past::new(state, past_namespace(query)?, *moment, view.date.millis())?;
                 HistoryReply::At(read_past(&past, query, view)?)
             }
             Self::Changes(list) => {
-                let mut page = state_machine::list_changes(state, list, PAGE_BYTES)?;
+                let mut page = state_machine::list_changes(state, list, user, PAGE_BYTES)?;
                 page.staleness = view.staleness;
                 HistoryReply::Changes(page)
             }
@@ -78,10 +79,10 @@ impl Read for HistoryQuery {
                 HistoryReply::Plan(state_machine::plan_undo(state, undo)?)
             }
             Self::PlanUndo(undo) => {
-                HistoryReply::Plan(preview_undo(state, view, &undo.clone().into())?.effects)
+                HistoryReply::Plan(preview_undo(state, view, &undo.clone().into(), user)?.effects)
             }
             Self::PreviewUndo(revert) => {
-                HistoryReply::UndoPreview(preview_undo(state, view, revert)?)
+                HistoryReply::UndoPreview(preview_undo(state, view, revert, user)?)
             }
             Self::PreviewDelete(delete) => {
                 let (room, shortage) = (view.space.room_for_delete(), view.space.shortage());
@@ -105,7 +106,6 @@ impl Read for HistoryQuery {
                 HistoryReply::Job(large.map(state_machine::LargeChange::describe))
             }
             Self::JobOutcome(JobOutcome(revision)) => {
-                let user = permit.author().user;
                 let reply = state_machine::large_change_outcome(state, *revision, user)?;
                 HistoryReply::JobOutcome(reply.map(|it| Box::new(it.map_err(Error::from))))
             }
@@ -113,6 +113,11 @@ impl Read for HistoryQuery {
             Self::Describe(name) => {
                 let mut all = state_machine::describe_histories(state, name.as_deref())?;
                 all.retain(|history| permit.shows(&history.namespace));
+
+                for history in &mut all {
+                    history.reach =
+                        state_machine::undo_reach(state, &history.namespace, view.date.millis())?;
+                }
                 HistoryReply::Histories(all)
             }
         })
@@ -123,9 +128,15 @@ fn preview_undo(
     state: &dyn Reader,
     view: &ReadView,
     revert: &Revert,
+    user: u64,
 ) -> Result<UndoPreview, Error> {
-    let plan =
-        state_machine::preview_undo(state, revert, view.date.millis(), view.space.shortage())?;
+    let plan = state_machine::preview_undo(
+        state,
+        revert,
+        user,
+        view.date.millis(),
+        view.space.shortage(),
+    )?;
     view.space.admit_undo(&plan.needs)?;
     Ok(plan.preview)
 }

@@ -81,7 +81,7 @@ async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
                 limit: PIECE_KEYS,
             },
             Some(revert) => {
-                let decided = decide(replica, revert, shared, &mut restoring).await;
+                let decided = decide(replica, revert, current.user, shared, &mut restoring).await;
                 // Clients would retry such a refusal, and get the same one each time.
                 if decided.as_ref().is_err_and(Error::is_retryable) {
                     sleep(CHECK_EVERY).await;
@@ -105,6 +105,7 @@ async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
 async fn decide<'a>(
     replica: &Replica,
     revert: &Revert,
+    user: u64,
     shared: &'a Shared,
     restoring: &mut Option<MutexGuard<'a, ()>>,
 ) -> Result<Decision, Error> {
@@ -112,7 +113,7 @@ async fn decide<'a>(
         let view = replica.engine.bulk_snapshot();
         let revert = revert.clone();
         let date = replica.consensus.date().millis();
-        move || state_machine::plan_revert(&*view, &revert, date, PIECE_KEYS)
+        move || state_machine::plan_revert(&*view, &revert, user, date, PIECE_KEYS)
     });
     let plan = planning.await??;
     if restoring.is_none() && !plan.needs.is_small() {

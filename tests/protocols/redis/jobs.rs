@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, process::Stdio, time::Duration};
 use common::types::{Change, Consistency, DescribeNamespace, SetNamespace};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
-    process::Command,
+    process::{Child, ChildStdin, Command},
     sync::watch,
     time::timeout,
 };
@@ -28,6 +28,30 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 struct Progress {
     added: BTreeSet<usize>,
     ran: BTreeSet<usize>,
+    /// Whether the producer has added its last job.
+    has_stopped: bool,
+}
+
+/// Starts a program that prints a line for each job that it adds or runs. Returns its input, and its progress.
+fn follow(mut command: Command) -> (Child, ChildStdin, watch::Receiver<Progress>) {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut process = command.kill_on_drop(true).spawn().expect("program starts");
+    let input = process.stdin.take().expect("piped input");
+    let mut lines = BufReader::new(process.stdout.take().expect("piped output")).lines();
+
+    let (sender, progress) = watch::channel(Progress::default());
+    tokio::spawn(async move {
+        while let Ok(Some(line)) = lines.next_line().await {
+            let (event, number) = line.split_once(' ').expect("event and number");
+            let number = number.parse().expect("number");
+            sender.send_modify(|progress| match event {
+                "added" => drop(progress.added.insert(number)),
+                "ran" => drop(progress.ran.insert(number)),
+                _ => progress.has_stopped = true,
+            });
+        }
+    });
+    (process, input, progress)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -36,24 +60,7 @@ async fn bullmq_finishes_every_job_while_leaders_are_killed() {
     let mut command = Command::from(program("jobs.mjs"));
     let mut cluster = Cluster::start(&[]).await;
     command.args((0..3).map(|index| cluster.address(index)));
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut process = command.kill_on_drop(true).spawn().expect("program starts");
-    let mut input = process.stdin.take().expect("piped input");
-    let mut lines = BufReader::new(process.stdout.take().expect("piped output")).lines();
-    let (sender, mut progress) = watch::channel(Progress::default());
-    tokio::spawn(async move {
-        while let Ok(Some(line)) = lines.next_line().await {
-            let (event, number) = line.split_once(' ').expect("event and number");
-            sender.send_modify(|it| {
-                let numbers = if event == "added" {
-                    &mut it.added
-                } else {
-                    &mut it.ran
-                };
-                numbers.insert(number.parse().expect("number"));
-            });
-        }
-    });
+    let (_process, mut input, mut progress) = follow(command);
     let mut reach = async |goal: usize| {
         let reached = progress.wait_for(|it| it.added.len().min(it.ran.len()) >= goal);
         let result = timeout(TIMEOUT, reached).await.map(|it| it.map(drop));
@@ -128,6 +135,82 @@ async fn workers_finish_every_job_after_a_flush_and_its_undo() {
         assert_eq!(drain(name, &url, "work", JOBS).await, (0..JOBS).collect());
         cluster.member(leader).start();
         cluster.settled().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+#[ignore = "test-all: needs Node.js and Ruby"]
+async fn the_steps_of_the_guide_bring_a_flushed_backlog_back_while_the_queue_runs() {
+    const BACKLOG: usize = 300;
+    let cluster = Cluster::start(&[]).await;
+    let (raftctl, address) = (cluster.raftctl(0), cluster.address(0));
+
+    for (space, name, queue) in [
+        ("1", "running.mjs", "bull:jobs:wait"),
+        ("2", "running.rb", "queue:default"),
+    ] {
+        let mut command = Command::from(program(name));
+        command.args([format!("redis://{address}/{space}"), BACKLOG.to_string()]);
+        let (_process, mut input, mut progress) = follow(command);
+        let mut until = async |what: &str, has_happened: fn(&Progress) -> bool| {
+            let waited = timeout(TIMEOUT, progress.wait_for(has_happened)).await;
+            assert!(matches!(waited, Ok(Ok(_))), "{name} waits until {what}");
+        };
+
+        until("the backlog is added", |jobs| jobs.added.len() == BACKLOG).await;
+        Client::connect(address).run(&format!("SELECT {space}; FLUSHDB"));
+        input.write_all(b"\n").await.expect("input");
+        until("new jobs run", |jobs| jobs.ran.len() >= 20).await;
+
+        // Returns the arguments of the command that a note or a warning ends with.
+        let printed = |said: &str, subcommand: &str| {
+            let line = said
+                .lines()
+                .rev()
+                .find(|line| line.contains(&format!(" {subcommand} {space} ")))?;
+            let words = line.split(' ').skip_while(|word| *word != subcommand);
+            Some(Vec::from_iter(words.map(str::to_owned)))
+        };
+        let run = |arguments: &[String], more: &[&str]| {
+            let arguments = arguments
+                .iter()
+                .map(String::as_str)
+                .chain(more.iter().copied());
+            let result = raftctl.run(&Vec::from_iter(arguments));
+            assert_eq!(result.code, 0, "{result:?}");
+            result.text()
+        };
+
+        // Find the flush, raise the counter, wait for the new jobs that have the ids of old ones, and undo.
+        let found = run(&[], &["undo", space, queue, "--merge", "--dry-run"]);
+        let undo = printed(&found, "undo").expect(&found);
+        if let Some(raise) = printed(&run(&undo, &["--dry-run"]), "incr") {
+            run(&raise, &[]);
+        }
+        let is_job = |line: &str| {
+            line.split("bull:jobs:")
+                .nth(1)
+                .is_some_and(|id| id.starts_with(char::is_numeric))
+        };
+        wait_for("the dry run skips no job", async || {
+            let said = run(&undo, &["--dry-run"]);
+            (!said
+                .lines()
+                .any(|line| line.contains("is skipped") && is_job(line)))
+            .then_some(())
+        })
+        .await;
+        run(&undo, &["--yes"]);
+
+        until("the backlog has run", |jobs| {
+            jobs.ran.range(..BACKLOG).count() == BACKLOG
+        })
+        .await;
+        input.write_all(b"\n").await.expect("input");
+        until("all jobs have run", |jobs| {
+            jobs.has_stopped && jobs.ran == jobs.added
+        })
+        .await;
     }
 }
 

@@ -7,7 +7,10 @@ mod source;
 mod survey;
 mod undo;
 
-use std::{cell::OnceCell, collections::HashSet};
+use std::{
+    cell::{Cell, OnceCell},
+    collections::HashSet,
+};
 
 use bytes::Bytes;
 use common::{
@@ -161,6 +164,8 @@ struct Job<'a> {
     etcd: Option<Revision>,
     /// The keys with a lease that would be overwritten. The survey finds them.
     leased: OnceCell<HashSet<Bytes>>,
+    /// Whether the cluster has [`Feature::Moves`](common::protocol::Feature::Moves). It is true until a move shows otherwise.
+    has_moves: Cell<bool>,
     bar: ProgressBar,
 }
 
@@ -177,8 +182,9 @@ impl Job<'_> {
         self.verb == Verb::Move
     }
 
+    /// Returns whether the cluster gives the keys their new names, so that their contents need not be read.
     fn is_rename(&self) -> bool {
-        self.is_move() && self.route.is_within_namespace()
+        self.is_move() && (self.route.is_within_namespace() || self.has_moves.get())
     }
 
     /// Returns a writer for the destination.
@@ -258,6 +264,7 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
         client: &client,
         impatient,
         leased: OnceCell::new(),
+        has_moves: Cell::new(true),
         bar,
     };
     let survey = survey::run(&job).await;
@@ -288,7 +295,7 @@ async fn announce(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
             other.command(&job.command())
         ));
     }
-    if !job.is_move() || job.is_rename() {
+    if !job.is_move() || route.is_within_namespace() {
         return Ok(());
     }
     let (from, to) = (&route.from.namespace, &route.to.namespace);
@@ -461,6 +468,7 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
         impatient: job.impatient.clone(),
         route: job.route.clone(),
         leased: OnceCell::new(),
+        has_moves: job.has_moves.clone(),
         bar: ProgressBar::hidden(),
         ..*job
     };

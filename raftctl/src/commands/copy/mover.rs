@@ -6,18 +6,19 @@
 //!   whenever the command or the leader dies.
 //! - That transaction holds only if the source has what was read, and no other client has written the new name.
 //!
-//! Within a namespace, the cluster renames the key, so nothing has to be read. Between namespaces, a key that no
-//! transaction can write is first imported under another name, the draft, which the transaction then renames.
+//! The cluster renames the key, so nothing has to be read. Before feature level 5, it can do so only within a namespace.
+//! The transaction then writes the value, and a key that no transaction can write is first imported under another name,
+//! the draft, which the transaction renames.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use common::{
     Client, Error, ErrorCode,
-    protocol::{Run, RunReply, Step, StepResult},
+    protocol::{MoveKey, Run, RunReply, Step, StepResult},
     types::{
-        Comparison, Delete, Entry, Get, GetMany, Lifetime, MAX_KEY_BYTES, Operator, Rename,
-        Revision, Target, Touch, TouchWhen, WatchTarget,
+        Comparison, Delete, Entry, Get, GetMany, KeyName, Lifetime, MAX_KEY_BYTES, Operator,
+        Rename, Revision, Target, Touch, TouchWhen, WatchTarget,
     },
 };
 
@@ -105,13 +106,30 @@ impl<'a> Mover<'a> {
 
     /// Moves all keys.
     pub(super) async fn run(&mut self) -> Result<(), Failure> {
+        let mut result = self.move_all().await;
+
+        // An older cluster has refused the first batch, so read the keys again, now with their contents.
+        if matches!(result, Err(Failure::Api(Error::UpgradeRequired { .. })))
+            && self.first_revision.is_none()
+            && self.job.has_moves.replace(false)
+        {
+            self.left.clear();
+            result = self.move_all().await;
+        }
+        result?;
+
+        Ok(self.discard_draft(self.job.client).await?)
+    }
+
+    async fn move_all(&mut self) -> Result<(), Failure> {
         let (job, left) = (self.job, self.left);
         let take = async |event| {
             self.take(event).await?;
             self.read_again().await
         };
-        source::read(job, &[job.route.source()], job.is_rename(), left, take).await?;
-        Ok(self.discard_draft(self.job.client).await?)
+        source::read(job, &[job.route.source()], job.is_rename(), left, take)
+            .await
+            .map(drop)
     }
 
     /// Moves the keys that have changed since they were read.
@@ -162,6 +180,7 @@ impl<'a> Mover<'a> {
                     self.write_draft(part[0].clone()).await?;
                     self.move_draft(part.remove(0)).await?;
                 }
+                Err(error @ Error::UpgradeRequired { .. }) => return Err(error.into()),
                 Err(error) => return Err(Unit::Key.refused(&part, error)),
             }
             let second = part.split_off(part.len() / 2);
@@ -267,7 +286,13 @@ impl<'a> Mover<'a> {
         let mut compare = Vec::from_iter(items.iter().flat_map(|item| self.guards(item)));
         let old_keys = items.iter().map(|item| route.old_key(&item.key));
         if job.is_rename() {
-            let renames = old_keys.zip(items).map(|(key, it)| self.rename(key, it));
+            let renames =
+                old_keys
+                    .zip(items)
+                    .map(|(key, item)| match route.is_within_namespace() {
+                        true => self.rename(key, item),
+                        false => self.move_key(key, item),
+                    });
             return self.run_steps(compare, renames.collect()).await;
         }
         let delete = Delete::new(&route.from.namespace, old_keys.collect());
@@ -446,6 +471,14 @@ impl<'a> Mover<'a> {
             to: item.key.clone(),
             condition: None,
         })
+    }
+
+    fn move_key(&self, from: Bytes, item: &Item) -> Step {
+        let route = &self.job.route;
+        Step::Move(Box::new(MoveKey {
+            from: KeyName::new(&route.from.namespace, from),
+            to: KeyName::new(&route.to.namespace, item.key.clone()),
+        }))
     }
 
     fn touch(&self, key: &Bytes, lifetime: Lifetime) -> Step {

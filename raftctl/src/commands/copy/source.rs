@@ -59,6 +59,11 @@ impl Left {
         tally.add(reason, &text);
     }
 
+    /// Forgets the keys, because the source is read again.
+    pub(super) fn clear(&self) {
+        self.all.take();
+    }
+
     pub(super) fn count(&self) -> u64 {
         self.all.borrow().0
     }

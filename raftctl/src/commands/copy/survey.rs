@@ -78,7 +78,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
             _ => Ok(survey),
         };
     }
-    let keys_only = job.is_rename() || !check.limits_values();
+    let keys_only = (job.is_move() && route.is_within_namespace()) || !check.limits_values();
     let left = match job.args.dry_run {
         true => Left::listed(),
         false => Left::default(),
@@ -165,7 +165,10 @@ impl Survey {
         if exists && job.args.on_conflict == OnConflict::Fail && !job.args.dry_run {
             return Err(conflict(&item.key, route));
         }
-        if let Some(origin) = item.origin.filter(|_| job.is_rename()) {
+        if let Some(origin) = item
+            .origin
+            .filter(|_| job.is_move() && route.is_within_namespace())
+        {
             check.free(key.len() as u64 + origin.size);
         }
         self.keys += 1;

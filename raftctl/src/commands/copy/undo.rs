@@ -1,7 +1,8 @@
 //! Tells the user how to revert a copy or a move.
 //!
-//! An undo needs the history, and it neither removes a collection nor reverts its rename. If the destination had no
-//! keys, the opposite command has none of these limits.
+//! An undo needs the history, and it removes no collection that a copy has created. Before feature level 5, it also
+//! moves no key back, so both sides of a move need one. If the destination had no keys, the opposite command has none
+//! of these limits.
 
 use std::slice;
 
@@ -92,6 +93,27 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
         .is_vacant
         .then(|| format!("to move the keys back: {back}"));
     let last = last_revision(&progress, job).await;
+    let is_one = !progress.is_in_doubt && progress.revision == Some(first);
+    let extent = |changes| match is_one {
+        true => Extent::One,
+        false => Extent::Several((!progress.is_in_doubt).then_some(changes)),
+    };
+
+    // The undo of either side moves the keys back. Only that of the destination also restores all that they overwrote.
+    if is_linked(first, job).await {
+        let has_source = route.is_nested() && route.from.name.starts_with(&route.to.name);
+        let changes = if has_source {
+            2 * progress.keys
+        } else {
+            progress.keys
+        };
+        let mut offer = of_side(&route.to, (first, last), extent(changes), job).await;
+        if matches!(offer, Some(Offer::NoHistory)) {
+            offer = of_side(&route.from, (first, last), extent(progress.keys), job).await;
+        }
+        return or_else(offer, opposite);
+    }
+
     match (mover.collections.named.first(), &opposite) {
         (Some(_), Some(opposite)) => return vec![Offer::Command(opposite.clone())],
         (Some(key), None) if job.is_rename() || !route.is_prefix => {
@@ -99,11 +121,6 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
         }
         _ => {}
     }
-    let is_one = !progress.is_in_doubt && progress.revision == Some(first);
-    let extent = |changes| match is_one {
-        true => Extent::One,
-        false => Extent::Several((!progress.is_in_doubt).then_some(changes)),
-    };
     // Otherwise the common prefix of both sides may have many other keys, which a rollback would revert, too.
     if route.is_within_namespace() && (is_one || route.is_nested()) {
         let written = Written {
@@ -130,6 +147,21 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
     let mut offers = chain(restores, removes, job);
     offers.extend(mover.collections.warning(job));
     offers
+}
+
+/// Returns whether a history has the first revision of a move as a move.
+async fn is_linked(first: Revision, job: &Job<'_>) -> bool {
+    let route = &job.route;
+    if !route.is_within_namespace() {
+        return job.has_moves.get();
+    }
+
+    let history = job
+        .impatient
+        .namespace(&route.to.namespace)
+        .history(route.to.name.clone());
+    let page = history.revision(first).limit(1).await;
+    page.is_ok_and(|page| page.changes.iter().any(|change| change.moved.is_some()))
 }
 
 /// Joins the undos of both sides, so that the second runs only if the first has restored the source.

@@ -75,12 +75,20 @@ pub(super) fn limits(history: Option<&HistoryInfo>) -> String {
 
 /// Returns the fields of a history. Without `is_known`, a missing one is not reported as off.
 pub(super) fn record(info: Option<&HistoryInfo>, is_known: bool) -> Record {
-    let reach = match info {
-        Some(info) => Some(format!("since {}", since(info.since_ms))),
+    // An undo reaches less far than the history while the leader has yet to trim it.
+    let reach = info.and_then(|info| info.reach);
+    let start = info.map(|info| {
+        reach.map_or((info.oldest, info.since_ms), |reach| {
+            (reach.oldest, reach.since_ms)
+        })
+    });
+
+    let shown = match start {
+        Some((_, since_ms)) => Some(format!("since {}", since(since_ms))),
         None => is_known.then(|| "off".to_owned()),
     };
-    let since = info.map(|it| date(it.since_ms));
-    let oldest = info.map(|it| Value::Id(it.oldest));
+    let since = start.map(|(_, since_ms)| date(since_ms));
+    let oldest = start.map(|(oldest, _)| Value::Id(oldest));
     let bytes = info.map(|it| Value::Size(it.bytes));
     let max_age = info.map(|it| Value::Millis(it.max_age));
     let max_bytes = info.and_then(|it| it.max_bytes).map(Value::Size);
@@ -88,7 +96,7 @@ pub(super) fn record(info: Option<&HistoryInfo>, is_known: bool) -> Record {
         .json("history", info.map(|it| json!(History::from(it))))
         .field("history_since", since)
         .title("history")
-        .shown(reach)
+        .shown(shown)
         .not_json()
         .detail("oldest_revision", oldest)
         .not_json()
@@ -99,6 +107,15 @@ pub(super) fn record(info: Option<&HistoryInfo>, is_known: bool) -> Record {
         .shown(info.map(|it| exact(it.max_age)))
         .detail("max_history_size", max_bytes)
         .not_json()
+}
+
+/// Returns how far back an undo restores deleted collections. Only a table has this line, and JSON has it in `history`.
+pub(super) fn collections(info: Option<&HistoryInfo>) -> Record {
+    let reach = info.and_then(|info| info.reach).map(|reach| {
+        let since = since(reach.collections_since_ms);
+        format!("since {since}, after revision {}", reach.collections_oldest)
+    });
+    Record::new().table("deleted_collections", reach)
 }
 
 #[cfg(test)]

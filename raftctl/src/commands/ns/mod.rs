@@ -218,7 +218,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         Command::Describe { name, read } => {
             let client = invocation.connect().await?;
             output.print(&in_full(
-                &client.describe_settings(name, read.consistency()?).await?,
+                &client
+                    .describe_with_reach(name, read.consistency()?)
+                    .await?,
             ))
         }
         Command::Set {
@@ -271,7 +273,8 @@ fn policy(cache: Option<CacheInfo>) -> Option<&'static str> {
 
 /// Returns the record of a namespace with all its settings.
 fn in_full(space: &Description) -> Record {
-    let history = history::record(space.history.as_ref(), true);
+    let history = history::record(space.history.as_ref(), true)
+        .extend(history::collections(space.history.as_ref()));
     namespace(&space.info, history, space.cache)
         .table("evict_policy", policy(space.cache))
         .extend(switch("large_hashes", space.large_hashes))

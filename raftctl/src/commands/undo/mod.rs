@@ -3,8 +3,10 @@
 //! A preview finds the revisions, and the undo names them. So the user confirms exactly what is reverted.
 
 pub(super) mod backup;
+mod dialogue;
 pub(super) mod loss;
 mod newer;
+mod notes;
 pub(super) mod offer;
 mod report;
 
@@ -12,9 +14,8 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::UndoRequest,
-    json::Undone,
     protocol::Newer,
-    types::{Moment, Revision, UndoPreview, UndoReply, WatchTarget},
+    types::{Moment, Revision, WatchTarget},
 };
 
 use super::Invocation;
@@ -28,9 +29,8 @@ use crate::{
     },
     operations::undo::{Changes, Plan, changed},
     output::{
-        self, Exit, Failure, Format, Output, Record,
+        Failure, Output,
         shell::{option, word},
-        text::counted,
     },
 };
 
@@ -50,7 +50,9 @@ that was created again also gets its old elements back. The new one may have up 
 only the keys that are missing now.
 
 A deleted or overwritten collection comes back as it was at that moment. An undo reverts no change \
-of its elements, and no rename.
+of its elements. With KEY and --merge, it passes over those, and finds the delete.
+
+The undo of either name of a moved key moves the key back. If it cannot, it skips the key and says why.
 
 --to discards all changes after a moment: a duration before now, a date in UTC, or a revision. It \
 shows their number, their authors and a sample, and asks. If a key changes after that preview, \
@@ -69,7 +71,7 @@ lease. A Redis lock has only a TTL, so it is reverted like any key; keep it outs
 
 Plain output: UNDONE, REVISION, RESTORED, DELETED, SKIPPED. Then a line for each of the first 100 \
 changed and the first 100 skipped keys: EFFECT, KEY. EFFECT is recreate, revert, delete, merge, \
-skip_expired, skip_not_kept, skip_lock or skip_newer.";
+skip_expired, skip_not_kept, skip_lock, skip_newer or skip_moved.";
 
 /// The arguments of `raftctl undo`.
 #[derive(clap::Args, Debug)]
@@ -252,111 +254,13 @@ impl Undo<'_> {
             }
         }
     }
-
-    /// Prints the plan of a pinned undo: on stdout for a dry run, and else on stderr.
-    async fn show(
-        &self,
-        plan: &Plan,
-        is_dry_run: bool,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Result<(), Failure> {
-        let (output, scope, preview) = (&invocation.output, &self.scope, &plan.preview);
-        let (namespace, effects) = (scope.namespace, &preview.effects);
-        // JSON has the skipped keys in its record, and stderr may have to hold an error.
-        let is_json = output.format() == Format::Json;
-        let sample = match self.changes.moment() {
-            _ if is_json || changed(effects) == 0 => report::Sample::new(),
-            Some(_) => {
-                let sample = report::sample_of_moment(client, scope, effects);
-                output.spin("comparing", sample).await
-            }
-            None => {
-                report::sample_of_revision(
-                    client,
-                    namespace,
-                    effects,
-                    self.changes.revision().is_none(),
-                )
-                .await
-            }
-        };
-        let from = format!("--from {}", effects.undone);
-        let diff = scope.command(&invocation.program, "diff", &from);
-        let text = |style| match self.changes.moment() {
-            Some(_) if changed(effects) == 0 => unchanged(effects),
-            Some(_) if self.is_rollback() => report::plan_of_moment(preview, &sample, &diff, style),
-            Some(_) => report::plan_of_missing(effects, style),
-            None => report::plan_of_revision(effects, &sample, style),
-        };
-        if is_dry_run {
-            let mut record = report::record(namespace, effects, true);
-            if !plan.is_basic {
-                record = record.with_json(&Undone::of_preview(namespace, preview));
-            }
-            output.print_as(&record, || text(output.style()))?;
-            output.flush()?;
-        } else if !is_json {
-            output.preview(text);
-        }
-        if !is_json {
-            report::warn_of_skips(effects);
-            if preview.is_at_risk {
-                output::warning(AT_RISK);
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the clause for the question.
-    fn effect(&self, preview: &UndoPreview) -> String {
-        let keys = counted(changed(&preview.effects), "key");
-        let undone = preview.effects.undone;
-        let what = match (self.changes.moment(), self.changes.revision()) {
-            (Some(_), _) if !self.is_rollback() => {
-                format!("restores {keys} from revision {undone}")
-            }
-            (Some(_), _) => format!("discards all changes after revision {undone} to {keys}"),
-            (None, Some(_)) => format!("reverts what revision {undone} did to {keys}"),
-            (None, None) => format!("reverts the latest change of {keys}"),
-        };
-        format!("this {what} in namespace {:?}", self.scope.namespace)
-    }
-
-    /// Fails if the undo can change no key. Keys that already have the state of `--to` are no failure.
-    async fn require_effect(
-        &self,
-        effects: &UndoReply,
-        client: &Client,
-        invocation: &Invocation,
-    ) -> Result<(), Failure> {
-        if changed(effects) > 0 || (self.changes.moment().is_some() && effects.skipped == 0) {
-            return Ok(());
-        }
-        if invocation.output.format() != Format::Json {
-            report::warn_of_skips(effects);
-        }
-        self.offer_rest(effects, client, invocation).await;
-        Err(nothing_restorable(effects))
-    }
-
-    fn print(&self, reply: &UndoReply, output: &Output) -> Result<(), Failure> {
-        let text = || match changed(reply) {
-            _ if output.is_quiet() => String::new(),
-            0 => unchanged(reply),
-            _ if self.is_rollback() => report::summary(reply, "back at"),
-            _ if self.changes.moment().is_some() => report::summary(reply, "from"),
-            _ => report::summary(reply, "undid"),
-        };
-        output.print_as(&report::record(self.scope.namespace, reply, false), text)?;
-        output.flush()
-    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let is_confirmed = invocation.prompt.assumes_yes() && !args.dry_run;
     args.check(is_confirmed)?;
+
     let mut undo = Undo {
         scope: Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref()),
         changes: args.changes(),
@@ -365,77 +269,47 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     let client = invocation.connect().await?;
     let client = invocation.for_many_keys(&client).await?;
+
+    // Nobody would see the preview of a confirmed rollback, and a busy namespace would always outdate it.
     let mut previewed = None;
-    let mut shown_skips = 0;
-    // Nobody would see this preview, and a busy namespace would always outdate it.
-    if !(is_confirmed && undo.changes.moment().is_some()) {
-        let mut plan = undo.plan(&client, invocation).await;
-        if let (Err(error), Some(to)) = (&plan, undo.changes.moment())
-            && let Some(empty) = creation::empty_state(to, error, &client, output).await
-        {
-            undo.changes = Changes::After(empty);
-            plan = undo.plan(&client, invocation).await;
-        }
-        let plan = undo.explain(plan, &client, invocation).await?;
-        let effects = &plan.preview.effects;
-        undo.require_effect(effects, &client, invocation).await?;
-        undo.changes = plan.changes;
-        if changed(effects) == 0 {
-            undo.scope.note_folder(&client, output).await;
-            if !args.dry_run {
-                return undo.print(effects, output);
-            }
-        }
-        if !is_confirmed {
-            undo.show(&plan, args.dry_run, &client, invocation).await?;
-            shown_skips = effects.skipped;
-        }
-        if args.dry_run {
-            output.remark("this was a dry run; nothing was changed");
-            if undo.is_rollback() && changed(effects) > 0 {
-                let options = format!(
-                    "--to {} --unless-changed-since {}",
-                    effects.undone, effects.revision
-                );
-                let command = undo.scope.command(&invocation.program, "undo", &options);
-                output.remark(&format!("to do exactly this: {command}"));
-            }
+    if !(is_confirmed && undo.is_rollback()) {
+        previewed = undo.preview(args.dry_run, &client, invocation).await?;
+        if previewed.is_none() {
             return Ok(());
         }
-        invocation
-            .prompt
-            .confirm(undo.effect(&plan.preview))
-            .await?;
-        previewed = Some(plan.preview.effects);
     }
+
     let request = match &previewed {
         // An undo that discards nothing need not fail because of a write after its preview.
-        Some(effects) if undo.is_rollback() || undo.changes.moment().is_none() => {
-            undo.changes.pin(undo.request(&client), effects)
+        Some(preview) if undo.is_rollback() || undo.changes.moment().is_none() => {
+            undo.changes.pin(undo.request(&client), &preview.effects)
         }
         _ => undo.changes.select(undo.request(&client)),
     };
-
     let prefix = undo.scope.target.prefix();
     let change = large::Change {
         space: client.namespace(&args.namespace),
         prefix,
         is_undo: true,
-        keys: previewed.as_ref().map(changed),
+        keys: previewed.as_ref().map(|preview| changed(&preview.effects)),
     };
+
     let evictions = client.count_evictions(&args.namespace).await;
     let reply = change.run(request, output).await;
     let reply = undo.explain(reply, &client, invocation).await?;
-    undo.require_effect(&reply, &client, invocation).await?;
-    undo.print(&reply, output)?;
-    if output.format() != Format::Json && reply.skipped != shown_skips {
-        report::warn_of_skips(&reply);
-    }
+    let notes = undo
+        .report(&reply, previewed.as_ref(), &client, invocation)
+        .await?;
     if let Some(count) = evictions.count().await {
         output.shortfall(&cluster::evictions(&args.namespace, count));
     }
+
+    // Offer the next steps.
     report::note_shapes(&args.namespace, &reply, &client, invocation).await;
-    undo.offer_rest(&reply, &client, invocation).await;
+    undo.offer_rest(&reply, &notes, &client, invocation).await;
+    if let Some(preview) = &previewed {
+        undo.offer_flush(preview, &client, invocation).await;
+    }
     if changed(&reply) > 0 {
         let (scope, prefix) = (undo.scope.clone(), prefix.clone());
         offer::revert(scope, prefix, reply.revision, &client, invocation).await;
@@ -443,13 +317,6 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         undo.scope.note_folder(&client, output).await;
     }
     Ok(())
-}
-
-fn unchanged(reply: &UndoReply) -> String {
-    format!(
-        "OK  nothing to undo: no key differs from revision {}\n",
-        reply.undone
-    )
 }
 
 fn failure(error: Error, revision: Option<Revision>) -> Failure {
@@ -460,13 +327,4 @@ fn failure(error: Error, revision: Option<Revision>) -> Failure {
         ),
         error => Failure::of_change(error, revision),
     }
-}
-
-fn nothing_restorable(plan: &UndoReply) -> Failure {
-    let message = format!(
-        "no key of revision {} can be restored; nothing was changed",
-        plan.undone
-    );
-    Failure::new(Exit::PRECONDITION, "not_restorable", message)
-        .with_details(Record::new().json("keys", report::keys(plan)))
 }

@@ -2,18 +2,14 @@
 //!
 //! A dry run checks each command before it is offered.
 
-use std::pin::pin;
-
 use bytes::Bytes;
 use common::{
     Client, Error,
-    client::Namespace,
     protocol::Newer,
-    types::{Consistency, EventKind, Get, PastChange, Revision, UndoEffect, UndoReply},
+    types::{Consistency, Get, Revision, UndoEffect, UndoNote, UndoReply},
 };
-use futures::StreamExt;
 
-use super::{Invocation, Scope, Undo};
+use super::{Invocation, Scope, Undo, notes};
 use crate::{
     operations::undo::{Changes, changed},
     output::{
@@ -22,10 +18,6 @@ use crate::{
         text::{counted, quote},
     },
 };
-
-/// The number of skipped keys whose delete is searched for, and the number of changes of each.
-const SEARCHED_KEYS: usize = 5;
-const SEARCHED_CHANGES: usize = 10_000;
 
 /// Returns the option of the command line.
 pub(super) fn flag(newer: Newer) -> &'static str {
@@ -152,18 +144,50 @@ impl Undo<'_> {
     pub(super) async fn offer_rest(
         &self,
         reply: &UndoReply,
+        notes: &[UndoNote],
         client: &Client,
         invocation: &Invocation,
     ) {
-        if reply.skipped == 0 || invocation.output.is_quiet() {
+        if invocation.output.is_quiet() {
             return;
         }
-        let mut remark = self.way_to_merge(client, invocation).await;
+
+        let mut remark = notes::way_back(self.scope.namespace, notes);
+        if remark.is_none() && reply.skipped > 0 {
+            remark = self.way_to_merge(client, invocation).await;
+        }
         if remark.is_none() {
-            remark = self.way_to_collection(reply, client, invocation).await;
+            remark = self.way_to_collection(notes, client, invocation).await;
         }
         if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, invocation)) {
             invocation.output.remark(&remark);
+        }
+    }
+
+    /// Notes how to bring back the other keys of the revision that has deleted the collection of this key.
+    pub(super) async fn offer_other_keys(
+        &self,
+        deleted: Revision,
+        client: &Client,
+        invocation: &Invocation,
+    ) {
+        let all = Scope::new(self.scope.namespace, None, None);
+        let history = client.namespace(all.namespace).history("");
+        let Ok(page) = history.revision(deleted).only_deleted().limit(2).await else {
+            return;
+        };
+
+        // Only a rollback also brings back a key that was written and deleted again, as that of a finished job is.
+        if page
+            .changes
+            .iter()
+            .any(|change| !self.scope.target.includes(&change.event.key))
+        {
+            let options = format!("--to {} --merge", deleted - 1);
+            let command = all.command(&invocation.program, "undo", &options);
+            invocation.output.remark(&format!(
+                "revision {deleted} has deleted other keys, too; to bring back all that is missing since: {command}"
+            ));
         }
     }
 
@@ -179,38 +203,69 @@ impl Undo<'_> {
     /// Returns how to bring back the first collection that this undo skips, if it was deleted or overwritten.
     pub(super) async fn way_to_collection(
         &self,
-        reply: &UndoReply,
+        notes: &[UndoNote],
         client: &Client,
         invocation: &Invocation,
     ) -> Option<String> {
-        // A delete before the undone changes may have been intended.
-        let first = match self.changes {
-            Changes::Latest(_) => 0,
-            Changes::Revision(_) => reply.undone,
-            Changes::After(_) => reply.undone.saturating_add(1),
-        };
-        let skipped = reply.keys.iter().filter(|(_, effect)| {
-            matches!(effect, UndoEffect::SkipNotKept | UndoEffect::SkipNewer)
-        });
-        for (key, effect) in skipped.take(SEARCHED_KEYS) {
+        for note in notes {
+            let UndoNote::Deleted { key, revision, .. } = note else {
+                continue;
+            };
             let undo = Undo {
                 scope: Scope::new(self.scope.namespace, Some(key), None),
                 ..*self
             };
-            let space = client.namespace(self.scope.namespace);
-            let ends = possible_ends(&space, key, *effect).await;
-            for end in ends.into_iter().filter(|end| *end >= first) {
-                let changes = Changes::Revision(Some(end));
-                let found = undo.alternative((changes, Newer::Merge), client, invocation);
-                if let Ok((1.., command)) = found.await {
-                    let key = quote(key);
-                    return Some(format!(
-                        "to bring back {key} from before revision {end}: {command}"
-                    ));
-                }
+
+            let changes = Changes::Revision(Some(*revision));
+            if let Ok((1.., command)) = undo
+                .alternative((changes, Newer::Merge), client, invocation)
+                .await
+            {
+                let key = quote(key);
+                return Some(format!(
+                    "to bring back {key} from before revision {revision}: {command}"
+                ));
             }
         }
         None
+    }
+
+    /// Returns the preview of an undo whose keys have all moved back already, as after the undo of their other names.
+    pub(super) async fn if_moved_back(
+        &self,
+        error: &Error,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Option<UndoReply> {
+        let Error::UndoConflict { key, undone, .. } = error else {
+            return None;
+        };
+        let history = client
+            .namespace(self.scope.namespace)
+            .key_history(key.clone());
+        let page = history.revision(*undone).limit(1).await.ok()?;
+        page.changes.first()?.moved.as_ref()?;
+
+        let rest = Undo {
+            scope: self.scope.clone(),
+            changes: Changes::Revision(Some(*undone)),
+            newer: Some(Newer::Keep),
+            unchanged_since: None,
+        };
+        let effects = rest.plan(client, invocation).await.ok()?.preview.effects;
+
+        // A key that was only deleted also leaves nothing to do, but it has not moved back.
+        let latest = client
+            .namespace(self.scope.namespace)
+            .key_history(key.clone())
+            .limit(2)
+            .await
+            .ok()?;
+        let has_moved = latest
+            .changes
+            .iter()
+            .any(|change| change.event.revision > *undone && change.moved.is_some());
+        (has_moved && changed(&effects) == 0 && effects.skipped == 0).then_some(effects)
     }
 
     /// Returns how to export the old contents of the first key that `--merge` has skipped.
@@ -238,25 +293,4 @@ impl Undo<'_> {
 fn first_with(reply: &UndoReply, effect: UndoEffect) -> Option<&Bytes> {
     let found = reply.keys.iter().find(|(_, own)| *own == effect);
     found.map(|(key, _)| key)
-}
-
-/// Returns the latest revisions that may have removed a collection of a skipped key. A history keeps a collection only
-/// as it was at its end, so only the undo of that revision restores it.
-async fn possible_ends(space: &Namespace, key: &Bytes, effect: UndoEffect) -> Vec<Revision> {
-    let changes = space.key_history(key.clone()).changes();
-    let mut changes = pin!(changes.take(SEARCHED_CHANGES).enumerate());
-    let mut ends = Vec::new();
-    while let Some((age, Ok(PastChange { event, .. }))) = changes.next().await {
-        let is_end = event.kind != EventKind::Change;
-        let is_candidate = match age {
-            // An overwrite by another collection looks like a change of elements. But a newer change must stay.
-            0 => effect != UndoEffect::SkipNewer,
-            _ => is_end,
-        };
-        ends.extend(is_candidate.then_some(event.revision));
-        if is_end {
-            break;
-        }
-    }
-    ends
 }

@@ -8,7 +8,10 @@ use std::{str, time::Duration};
 use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{DEFAULT_HISTORY_BYTES, Revision, UndoPreview, WatchTarget},
+    types::{
+        Consistency, DEFAULT_HISTORY_BYTES, Grant, HistoryInfo, Revision, Sender, UndoPreview,
+        WatchTarget, WhoAmI,
+    },
 };
 use tokio::time::{sleep, timeout};
 
@@ -110,11 +113,13 @@ impl Written<'_> {
             }
         };
         let command = scope.command(&invocation.program, "undo", &options);
+
         if let Extent::Several(Some(changes)) = self.extent
             && changes > MAX_CHECKED
             // Otherwise the dry run fails at once, and tells why.
             && let Ok(Some(history)) = client.namespace(self.namespace).describe_history().await
             && history.oldest < first
+            && client.read(WhoAmI, Consistency::Linearizable).await.is_ok_and(|sender| may_write(&sender, &scope))
         {
             return Some(Offer::Command(format!(
                 "to revert this and any changes of other clients since it began, try: {command}"
@@ -132,7 +137,7 @@ impl Written<'_> {
                 // A rollback never removes a collection, but the undo of one revision does.
                 if changed(&preview.effects) == 0
                     && let Some(way) = undo
-                        .way_to_collection(&preview.effects, client, invocation)
+                        .way_to_collection(&preview.notes, client, invocation)
                         .await
                 {
                     return Some(Offer::Warning(format!(
@@ -146,29 +151,14 @@ impl Written<'_> {
             Err(Error::UpgradeRequired { .. }) => return None,
             // The token covers each key, but not their common prefix.
             Err(Error::Forbidden { .. }) => {
-                let history = client
-                    .namespace(self.namespace)
-                    .history(self.keys.first()?.clone());
-                match history.revision(first).limit(1).await {
-                    Ok(page) if page.oldest < first => {
-                        let (what, target) = match self.extent {
-                            Extent::One => ("key", WatchTarget::Key("KEY".into())),
-                            Extent::Several(_) => (
-                                "prefix of your grants",
-                                WatchTarget::Prefix("PREFIX".into()),
-                            ),
-                        };
-                        let each = Scope {
-                            target,
-                            ..undo.scope
-                        };
-                        let command = each.command(&invocation.program, "undo", &options);
-                        return Some(Offer::Command(format!(
-                            "to revert this, run for each {what}: {command}"
-                        )));
-                    }
-                    Ok(_) | Err(Error::RevisionUnavailable { .. }) => not_kept,
-                    Err(_) => return None,
+                match self.by_grant(&undo, &options, client, invocation).await {
+                    Ok((preview, commands)) => return judge(&preview, self.extent, &commands),
+                    Err(Error::RevisionUnavailable { .. }) => not_kept,
+                    Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
+                    Err(error) => format!(
+                        "cannot check the history ({})",
+                        Failure::from(error).cause()
+                    ),
                 }
             }
             Err(Error::UndoConflict { later, .. }) => {
@@ -195,16 +185,94 @@ impl Written<'_> {
         Some(Offer::Warning(warning))
     }
 
-    /// Waits while the history exceeds its size. A preview would still find the changes that it is about to drop.
+    /// Splits an undo into one for each of the user's grants that has some of the changes. Returns the sum of their
+    /// previews, and one line that runs them all.
+    async fn by_grant(
+        &self,
+        whole: &Undo<'_>,
+        options: &str,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<(UndoPreview, String), Error> {
+        let sender = client.read(WhoAmI, Consistency::Linearizable).await?;
+        let user = sender.user.as_ref().map(|(name, _)| name);
+        let (mut sum, mut commands) = (UndoPreview::default(), Vec::new());
+
+        for prefix in granted_prefixes(&sender.grants, &whole.scope) {
+            let part = Undo {
+                scope: Scope::new(self.namespace, None, Some(&prefix)),
+                ..*whole
+            };
+            let preview = match part.plan(client, invocation).await {
+                Err(Error::ChangeNotFound { .. }) => continue,
+                plan => plan?.preview,
+            };
+
+            // A rollback of a prefix without own changes would revert only those of other clients.
+            let is_own = preview
+                .authors
+                .iter()
+                .any(|(author, _)| author.as_ref() == user);
+            if !is_own {
+                continue;
+            }
+            sum.changes += preview.changes;
+            sum.is_at_risk |= preview.is_at_risk;
+            sum.effects.restored += changed(&preview.effects);
+            sum.effects.skipped += preview.effects.skipped;
+
+            // Only the first command asks. The Enter after its answer would decline a second question.
+            if changed(&preview.effects) > 0 {
+                let name = if commands.is_empty() {
+                    "undo"
+                } else {
+                    "--yes undo"
+                };
+                commands.push(part.scope.command(&invocation.program, name, options));
+            }
+        }
+        Ok((sum, commands.join(" && ")))
+    }
+
+    /// Waits while the history is about to drop the first change. A preview would still find it.
     async fn trimmed(&self, client: &Client) {
+        // A cluster that does not tell its reach may drop anything while the history exceeds its size.
+        let is_doomed = |history: &HistoryInfo| match history.reach {
+            Some(reach) => reach.oldest >= self.first,
+            None => history.bytes > history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES),
+        };
+
         let space = client.namespace(self.namespace);
         while let Ok(Some(history)) = space.describe_history().await
             && history.oldest < self.first
-            && history.bytes > history.max_bytes.unwrap_or(DEFAULT_HISTORY_BYTES)
+            && is_doomed(&history)
         {
             sleep(PROGRESS).await;
         }
     }
+}
+
+/// Returns whether one grant of a user covers all keys of an undo.
+fn may_write(sender: &Sender, scope: &Scope<'_>) -> bool {
+    let mut grants = sender.grants.iter();
+    grants.any(|grant| grant.lets_write(scope.namespace, scope.target.prefix()))
+}
+
+/// Returns the prefixes within the keys of an undo that some grants let a user write. None contains another.
+fn granted_prefixes(grants: &[Grant], scope: &Scope<'_>) -> Vec<Bytes> {
+    let mut prefixes = Vec::new();
+    for grant in grants {
+        if let Grant::Write(granted) = grant
+            && granted.reaches(scope.namespace)
+            && scope.target.includes(granted.prefix().as_bytes())
+        {
+            prefixes.push(Bytes::from(granted.prefix().to_owned()));
+        }
+    }
+
+    prefixes.sort();
+    prefixes.dedup_by(|longer, shorter| longer.starts_with(shorter));
+    prefixes
 }
 
 /// Returns what can be promised of a command with this preview.

@@ -20,9 +20,9 @@ use crate::{
         undo::{self, changed},
     },
     output::{
-        self, Record, Style, Table, Tone, Value,
+        Record, Style, Table, Tone, Value,
         diff::{self, Kind, Line},
-        text::{counted, escape, grouped, quote},
+        text::{counted, escape, grouped},
     },
 };
 
@@ -37,26 +37,6 @@ const SAMPLE_TIME: Duration = Duration::from_secs(10);
 
 /// How an undo changes the values of some keys.
 pub(super) type Sample = HashMap<Bytes, Vec<Line>>;
-
-pub(super) fn warn_of_skips(reply: &UndoReply) {
-    let mut left = reply.skipped;
-    for (key, effect) in reply.keys.iter().filter(|(_, effect)| effect.is_skip()) {
-        let reason = match effect {
-            UndoEffect::SkipExpired => "its previous value would have expired",
-            UndoEffect::SkipLock => "it belongs to a lease, as a lock does",
-            UndoEffect::SkipNewer => "it has changed again",
-            _ => {
-                "its previous contents are not kept, or it has a collection or a sketch that an undo must not remove"
-            }
-        };
-        let key = quote(key);
-        output::warning(&format!("key {key} is skipped: {reason}"));
-        left = left.saturating_sub(1);
-    }
-    if left > 0 {
-        output::warning(&format!("{} skipped", counted(left, "more key")));
-    }
-}
 
 /// Notes the maps and lists that the undo of a single key has changed.
 pub(super) async fn note_shapes(

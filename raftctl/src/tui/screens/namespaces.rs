@@ -73,8 +73,8 @@ pub(crate) struct Namespaces {
     pub(crate) lists: u64,
     error: Option<String>,
     requested: Option<Instant>,
-    /// The oldest date of each history, by namespace.
-    histories: BTreeMap<String, u64>,
+    /// The histories, by namespace.
+    histories: BTreeMap<String, HistoryInfo>,
     /// Namespaces that were created up to this revision have no history unless it is in `histories`.
     described: Option<Revision>,
     histories_requested: Option<Instant>,
@@ -113,18 +113,42 @@ impl Namespaces {
     pub(crate) fn on_histories(&mut self, all: Option<Vec<HistoryInfo>>, newest: Revision) {
         self.described = all.is_some().then_some(newest);
         let all = all.into_iter().flatten();
-        self.histories = all.map(|it| (it.namespace, it.since_ms)).collect();
+        self.histories = all
+            .map(|history| (history.namespace.clone(), history))
+            .collect();
     }
 
     /// Returns how far back the history of a namespace reaches, in seconds.
     fn reach(&self, shared: &Shared, it: &NamespaceInfo) -> Option<u64> {
-        let since_ms = self.histories.get(&it.name)?;
-        Some(shared.shown().clock().saturating_sub(*since_ms) / 1000)
+        let history = self.histories.get(&it.name)?;
+        let since_ms = history
+            .reach
+            .map_or(history.since_ms, |reach| reach.since_ms);
+        Some(shared.shown().clock().saturating_sub(since_ms) / 1000)
+    }
+
+    /// Returns how far back deleted collections reach, if that is less far than the history.
+    fn shorter_reach(&self, shared: &Shared, it: &NamespaceInfo) -> Option<Duration> {
+        let reach = self.histories.get(&it.name)?.reach?;
+        let seconds = shared
+            .shown()
+            .clock()
+            .saturating_sub(reach.collections_since_ms)
+            / 1000;
+        (reach.collections_oldest > reach.oldest).then(|| Duration::from_secs(seconds))
     }
 
     fn history(&self, shared: &Shared, it: &NamespaceInfo) -> Cell {
         match self.reach(shared, it) {
-            Some(seconds) => (rounded(Duration::from_secs(seconds)), theme::PLAIN),
+            Some(seconds) => {
+                let all = rounded(Duration::from_secs(seconds));
+                match self.shorter_reach(shared, it) {
+                    Some(collections) => {
+                        (format!("{all}/{}", rounded(collections)), theme::WARNING)
+                    }
+                    None => (all, theme::PLAIN),
+                }
+            }
             None if self
                 .described
                 .is_some_and(|newest| it.create_revision <= newest) =>

@@ -87,6 +87,7 @@ fn keys() {
 
 /// A reply of a member.
 #[derive(Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a test has few inputs")]
 enum Reported {
     Looked(Box<(MemberStatus, Activity)>),
     Namespaces(Vec<NamespaceInfo>),

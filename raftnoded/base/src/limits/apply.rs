@@ -273,6 +273,12 @@ pub const MAX_SPARED: usize = 16;
 /// many programs rebuild a large collection regularly.
 pub const MAX_SPARED_PARTS: usize = 2;
 
+/// The number of deleted collections of one key that a history drops only by their age. Older ones go first.
+pub const LATEST_VERSIONS: usize = 3;
+
+/// Those collections, except for the newest one, take at most this fraction of the history's limit.
+pub const VERSIONS_FRACTION: u64 = 4;
+
 /// The chunk numbers that a large change reserves.
 pub const RESERVED_CHUNKS: u64 = 1 << 32;
 

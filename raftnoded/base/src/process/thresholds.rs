@@ -1,7 +1,7 @@
 //! The thresholds for disk space and memory.
 //!
 //! A member needs space to free space, as a full bus needs an aisle to let people out. So it gives things up in steps:
-//! first caches and histories, then new data, and deletes last. Each module lists its steps in the order in which a
+//! first histories and caches, then new data, and deletes last. Each module lists its steps in the order in which a
 //! filling member reaches them, and the compiler checks that order.
 //!
 //! `docs/reference/operations.md` gives users the thresholds that they can notice.
@@ -55,6 +55,8 @@ pub mod reserve {
     pub const LOW: Share = share(2, 1);
     /// With less spare space, writes to caches wait for the eviction, while caches exceed [`TOLERATED_CACHES`].
     pub const AWAIT_EVICTION: Share = share(7, 4);
+    /// With less spare space, writes wait while the leader frees deleted data, if that ends the lack.
+    pub const AWAIT_DELETED: Share = share(5, 4);
     /// With less spare space, a leader decides to accept no new data.
     pub const FULL: Share = share(1, 1);
     /// With less spare space, a leader delays new data at once. A fast writer could outrun its next decision.
@@ -69,6 +71,7 @@ pub mod reserve {
         KEPT,
         BRAKE,
         FULL,
+        AWAIT_DELETED,
         AWAIT_EVICTION,
         LOW
     ]));
@@ -79,6 +82,8 @@ pub mod reserve {
     pub const TOLERATED_CACHES: Share = share(1, 16);
     /// Caches free this much more than a disk lacks, because they soon grow again.
     pub const CACHE_HEADROOM: Share = share(2, 1);
+    /// Histories do not shrink below this share of [`CACHE_HEADROOM`] for a cache.
+    pub const HISTORY_FLOOR: Share = share(1, 16);
     /// On a low disk, a longer log since the last snapshot makes the next one urgent.
     pub const LONG_LOG: Share = share(1, 1);
 
@@ -102,18 +107,20 @@ pub mod snapshot {
 }
 
 /// The memory that the data takes, as a share of `--max-memory`. Caches and histories use that of the smallest voter.
+///
+/// *Live* data is all data without the histories.
 pub mod data {
     use super::{Share, ascends, percent, share};
 
-    /// The leader evicts from caches, down to [`CACHE_FLOOR`].
+    /// With more live data, the leader evicts from caches, down to [`CACHE_FLOOR`].
     pub const EVICT: Share = percent(65);
     /// The leader trims histories, except for recent large changes.
     pub const TRIM: Share = percent(70);
-    /// Writes wait for the evictions while caches exceed [`TOLERATED_CACHES`].
+    /// With more live data, writes wait for the evictions while caches exceed [`TOLERATED_CACHES`].
     pub const AWAIT_EVICTION: Share = percent(75);
-    /// The member reports a problem, and histories stop growing.
+    /// Histories stop growing. With more live data, the member reports a problem.
     pub const LOW: Share = percent(80);
-    /// The leader empties the caches, and trims large changes, too. An undo is not recorded beyond it.
+    /// Writes wait while the leader trims large changes, too, and then empties the caches. No undo is recorded beyond it.
     pub const CROWDED: Share = percent(90);
     /// A leader accepts no new data.
     pub const FULL: Share = share(1, 1);
@@ -126,8 +133,8 @@ pub mod data {
     pub const CACHE_FLOOR: Share = share(1, 10);
     /// No write waits for smaller caches.
     pub const TOLERATED_CACHES: Share = percent(11);
-    /// The same while the data is [`CROWDED`].
-    pub const TOLERATED_CACHES_IF_CROWDED: Share = percent(1);
+    /// The same while the data is [`CROWDED`]. It then holds for histories, too.
+    pub const TOLERATED_IF_CROWDED: Share = percent(1);
     /// An eviction frees this much more than it must, so that few log entries are needed.
     pub const EVICTION_STEP: Share = share(1, 256);
     /// The data must shrink to this before a member that lacks memory gets a snapshot.

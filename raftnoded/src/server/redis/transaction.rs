@@ -487,6 +487,7 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Touch(_)
             | Step::TouchValue(_)
             | Step::Rename(_)
+            | Step::Move(_)
             | Step::Lookup(_)
             | Step::Publish(_)
             | Step::Bookmark(_)

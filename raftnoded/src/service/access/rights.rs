@@ -30,7 +30,7 @@ impl Rights<'_> {
     pub(crate) fn read<'k>(&self, namespace: &str, keys: impl Into<KeyRange<'k>>) -> Checked {
         let prefix = keys.into().prefix();
         self.any(
-            |grant| matches!(grant, Grant::Read(it) | Grant::Write(it) if it.covers(namespace, prefix)),
+            |grant| grant.lets_read(namespace, prefix),
             || Grant::Read(namespace.into()),
         )
     }
@@ -39,7 +39,7 @@ impl Rights<'_> {
     pub(crate) fn write<'k>(&self, namespace: &str, keys: impl Into<KeyRange<'k>>) -> Checked {
         let prefix = keys.into().prefix();
         self.any(
-            |grant| matches!(grant, Grant::Write(scope) if scope.covers(namespace, prefix)),
+            |grant| grant.lets_write(namespace, prefix),
             || Grant::Write(namespace.into()),
         )
     }

@@ -1,7 +1,7 @@
-//! Lets writes to caches wait while a disk is low.
+//! Lets writes wait while the leader frees disk space.
 //!
-//! An eviction frees disk space only after the next snapshot or compaction. In that time, a cache could take the rest of
-//! the disk, and the writes of all namespaces would fail.
+//! An eviction or a shorter history frees disk space only after the next snapshot or compaction. In that time, writers
+//! could take the rest of the disk, and the writes of all namespaces would fail.
 
 use std::time::Instant;
 
@@ -17,12 +17,17 @@ use crate::{
     state_machine::{self, Class},
 };
 
-/// Returns whether a write that adds data must wait until caches have shrunk.
+/// Returns whether a write that adds data must wait until histories or caches have shrunk.
 pub(in crate::service) fn must_wait(replica: &Replica, command: &Command, cost: Cost) -> bool {
     let space = replica.raft.voter_space();
-    (space.caches_crowd_a_disk() && has_cache(replica, rules::of_command(command).activity().place))
-// It would be refused otherwise.
-|| (cost.class == Class::Data && space.caches_fill_a_disk())
+    let place = || rules::of_command(command).activity().place;
+    if space.caches_crowd_a_disk() && has_cache(replica, place()) {
+        return true;
+    }
+
+    // Any other write waits only instead of being refused. Those with an overdraft are not.
+    cost.class == Class::Data
+        && (space.caches_fill_a_disk() || replica.consensus.free_space().disk_awaits_deleted())
 }
 
 /// Waits as long as a write [must](must_wait).
@@ -35,7 +40,8 @@ pub(in crate::service) async fn await_eviction(
 ) -> Result<(), Error> {
     let space = replica.raft.voter_space();
     while replica.consensus.leads() && must_wait(replica, command, cost) {
-        let is_crowded = space.caches_crowd_a_disk();
+        let awaits_deleted = replica.consensus.free_space().disk_awaits_deleted();
+        let is_crowded = awaits_deleted || space.caches_crowd_a_disk();
         if is_crowded {
             space.note_waiting_write();
         }
@@ -43,7 +49,11 @@ pub(in crate::service) async fn await_eviction(
         if Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() >= until {
             // Admission lags behind the disks, so it may refuse a write for which the eviction has just made room.
             let may_pass = is_crowded || disk.level() < Level::Full;
-            return if may_pass { Err(evicting()) } else { Ok(()) };
+            return match may_pass {
+                true if awaits_deleted => Err(freeing()),
+                true => Err(evicting()),
+                false => Ok(()),
+            };
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }
@@ -64,6 +74,13 @@ impl Service {
 pub(super) fn evicting() -> Error {
     Error::Overloaded {
         reason: "it is evicting keys from caches".to_owned(),
+        retry_after: RETRY_AFTER,
+    }
+}
+
+pub(super) fn freeing() -> Error {
+    Error::Overloaded {
+        reason: "it is freeing the space of deleted data".to_owned(),
         retry_after: RETRY_AFTER,
     }
 }

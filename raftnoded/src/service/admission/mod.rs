@@ -74,7 +74,7 @@ pub(super) fn decide<'a>(
     };
     let has_room = matches!(admission, Admission::Admit(_));
     if (cost.growth.is_some() || has_scripts)
-        && let Err(error) = check_caches(replica, has_room)
+        && let Err(error) = check_relief(replica, has_room)
     {
         return error.into();
     }
@@ -116,9 +116,13 @@ fn decide_when_full(
     Err(full)
 }
 
-/// Makes a write retry while caches take the memory that it needs.
-fn check_caches(replica: &Replica, has_room: bool) -> Result<(), Error> {
+/// Makes a write retry while deleted data or caches take the memory that it needs.
+fn check_relief(replica: &Replica, has_room: bool) -> Result<(), Error> {
     let memory = replica.consensus.free_space().memory();
+    if memory.awaits_deleted(!has_room) {
+        return Err(caches::freeing());
+    }
+
     if let Some(bytes) = memory.tolerated_caches(!has_room)
         && state_machine::caches_exceed(&*replica.engine, bytes)?
     {

@@ -81,18 +81,27 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
 }
 
 pub(crate) fn of_history(reply: &HistoryReply) -> usize {
+    // The encoding of a reply lacks the fields that only newer clients get.
+    let mut details = 0;
     let parts = match reply {
         HistoryReply::At(reply) => return of_reply(reply),
-        HistoryReply::Changes(page) => 2 * page.changes.len(),
+        HistoryReply::Changes(page) => {
+            let moves = page.changes.iter().flat_map(|change| &change.moved);
+            details = moves.map(encoded).sum();
+            2 * page.changes.len()
+        }
         HistoryReply::Plan(plan) => plan.keys.len(),
         HistoryReply::Scrub(members) => members.len(),
         HistoryReply::Histories(all) => all.len(),
-        HistoryReply::UndoPreview(preview) => preview.effects.keys.len(),
+        HistoryReply::UndoPreview(preview) => {
+            details = encoded(&preview.notes);
+            preview.effects.keys.len() + preview.notes.len()
+        }
         HistoryReply::DeletePreview(preview) => preview.not_kept_keys.len(),
         HistoryReply::Diff(page) => 2 * page.differences.len(),
-        HistoryReply::Job(_) | HistoryReply::JobOutcome(_) => 0,
+        HistoryReply::Job(_) | HistoryReply::JobOutcome(_) | HistoryReply::Detailed(_) => 0,
     };
-    encoded(reply) + parts * PART_BYTES
+    encoded(reply) + details + parts * PART_BYTES
 }
 
 pub(crate) fn of_etcd(reply: &etcd::Reply) -> usize {

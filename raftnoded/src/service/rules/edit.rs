@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::AddFloat,
+    protocol::{AddFloat, MoveKey},
     types::{Edit, Rename, ValueChange},
 };
 
@@ -126,5 +126,30 @@ impl CommandPayload for Rename {
         prerequisite: |_| None,
         audit: |_| None,
         activity: |rename| Label::write("rename", Place::key(&rename.namespace, &rename.from)),
+    };
+}
+
+impl CommandPayload for Box<MoveKey> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |step, _| {
+            let MoveKey { from, to } = &**step;
+            check_key(&from.namespace, &from.key)?;
+            check_key(&to.namespace, &to.key)?;
+            Ok(from.key.len() + to.key.len())
+        },
+        rights: |step, user| {
+            let MoveKey { from, to } = &**step;
+            user.write(&from.namespace, &from.key)?;
+            user.write(&to.namespace, &to.key)
+        },
+        cost: |step, uses| {
+            let MoveKey { from, to } = &**step;
+            uses(DataUse::Rewrites(&from.namespace, &from.key, 0));
+            Cost::adds(to.key.len()).with_class(Class::Work)
+        },
+        shape: |_| Shape::Plain,
+        prerequisite: |_| None,
+        audit: |_| None,
+        activity: |step| Label::write("rename", Place::key(&step.from.namespace, &step.from.key)),
     };
 }

@@ -88,7 +88,7 @@ pub use apply::upkeep::{
     evict::due_evictions,
     outcome::large_change_outcome,
     reclaim::has_dropped,
-    relief::{Holdings, caches_exceed, holdings, plan_relief},
+    relief::{Deleted, Holdings, caches_exceed, deleted, holdings, plan_relief},
 };
 pub use commands::access::{
     Account, access_list, access_revision, account, etcd_tokens, has_token,
@@ -109,8 +109,8 @@ pub use commands::script::{ScriptId, script_id};
 pub use commands::settings::{describe_settings, preview_settings};
 pub use commands::undo::{
     compat::{check_level1_undo, plan_undo},
-    plan::UndoNeeds,
     plan_revert, preview_undo,
+    tally::UndoNeeds,
 };
 pub use common::{
     protocol::Outcome,
@@ -125,9 +125,8 @@ pub use derived::class::Class;
 pub use derived::erasure::{Erasure, due_sweep};
 pub use derived::events::{Applied, Erased, Event, LargeChangeEvents, Popped, Purge};
 pub use derived::history::{
-    cut_histories, describe_histories,
-    large::is_recorded_delete,
-    limits::{Shortage, due_trims},
+    cut_histories, describe_histories, large::is_recorded_delete, limits::due_trims,
+    retention::Shortage,
 };
 pub use derived::notifications::notified;
 pub use layout::deadlines::{next_deadline, next_end};
@@ -153,6 +152,7 @@ pub use reads::past::{
     sieve::{Sieve, sift},
 };
 pub use reads::preview::preview_delete;
+pub use reads::reach::undo_reach;
 pub use reads::usage::{describe, namespaces};
 pub use refusal::{Refusal, Reply, StoreError, StoredReply};
 pub use snapshot::digest::{Digest, digest, hash, hash_bytes};

@@ -4,7 +4,9 @@ use std::fmt::{self, Display, Formatter};
 
 use common::{
     Error,
-    types::{DiffEntry, Difference, UndoEffect, UndoPreview, UndoReply, WatchTarget},
+    types::{
+        DiffEntry, Difference, KeyName, UndoEffect, UndoNote, UndoPreview, UndoReply, WatchTarget,
+    },
 };
 
 use super::{Plan, Subject};
@@ -48,6 +50,10 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
     let changed = undo::changed(effects);
     let changes = counted(preview.changes, "change");
     let (mut lines, mut warnings) = (Vec::new(), Vec::new());
+    let has_moves = preview
+        .notes
+        .iter()
+        .any(|note| matches!(note, UndoNote::MovesBack { .. }));
     match plan.changes {
         Changes::After(_) if changed == 0 && effects.skipped == 0 => {
             let text = format!(
@@ -65,7 +71,10 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
             let user = effects.user.as_ref();
             let user = user.map_or_else(String::new, |user| format!(" by {}", escape(user)));
             lines.push(format!("Revision {revision} was made at {time} UTC{user}."));
-            if effects.deleted > 0 && matches!(plan.subject.target, WatchTarget::Key(_)) {
+            if effects.deleted > 0
+                && !has_moves
+                && matches!(plan.subject.target, WatchTarget::Key(_))
+            {
                 warnings
                     .push("! This revision created the key, so the undo deletes it.".to_owned());
             }
@@ -124,14 +133,48 @@ fn keys(plan: &Plan, is_skip: bool, room: usize, mut more: u64) -> Vec<String> {
     let mut lines = Vec::new();
     for (key, effect) in &plan.preview.effects.keys {
         if effect.is_skip() == is_skip && lines.len() < room {
-            lines.push(line(key, *effect));
+            more = more.saturating_sub(1);
+            if let Some(moved) = line_of_move(plan, key).filter(|_| !is_skip) {
+                lines.push(moved);
+                continue;
+            }
+
+            let reason = undo::noted_reason(&plan.subject.namespace, key, &plan.preview.notes)
+                .filter(|_| is_skip);
+            match reason {
+                Some(reason) => {
+                    lines.push(format!("{:<12}{}: {reason}", "! skip", text::key(key, 40)))
+                }
+                None => lines.push(line(key, *effect)),
+            }
             let difference = plan.sample.iter().find(|it| it.key == key && !is_skip);
             lines.extend(difference.into_iter().flat_map(values));
-            more = more.saturating_sub(1);
         }
     }
     lines.extend((more > 0).then(|| format!("  and {} more", grouped(more))));
     lines
+}
+
+/// Returns the line for a key that moves back, or for the name that it gets.
+fn line_of_move(plan: &Plan, key: &[u8]) -> Option<String> {
+    let own = &plan.subject.namespace;
+    let is_key = |name: &KeyName| name.namespace == *own && name.key == key;
+
+    plan.preview.notes.iter().find_map(|note| {
+        let UndoNote::MovesBack { from, to } = note else {
+            return None;
+        };
+        let (verb, other) = match (is_key(from), is_key(to)) {
+            (true, _) => ("- move back", format!("to {}", undo::name_in(own, to))),
+            (_, true) => ("+ move back", format!("from {}", undo::name_in(own, from))),
+            _ => return None,
+        };
+        Some(format!(
+            "{verb:<12}{} {}",
+            text::key(key, 40),
+            text::cut(&other, 60)
+        ))
+    })
 }
 
 /// Returns the first line that an undo removes from a value, and the first that it adds.
@@ -184,6 +227,7 @@ fn line(key: &[u8], effect: UndoEffect) -> String {
         UndoEffect::SkipExpired => ("! skip", " (would have expired)"),
         UndoEffect::SkipNotKept => ("! skip", " (value not kept)"),
         UndoEffect::SkipLock => ("! skip", " (belongs to a lease)"),
+        UndoEffect::SkipMoved => ("! skip", " (cannot move back)"),
         other => (other.as_str(), ""),
     };
     format!("{verb:<12}{}{reason}", text::key(key, 40))

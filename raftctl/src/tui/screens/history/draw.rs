@@ -5,11 +5,12 @@ use std::time::Duration;
 use common::{
     Error,
     json::time::date_in_seconds,
-    types::{EventKind, Moment, PastChange},
+    types::{EventKind, Moment, Moved, PastChange},
 };
 use ratatui::{buffer::Buffer, layout::Rect, text::Line};
 
 use super::{History, Scope};
+use crate::operations::undo::other_name;
 use crate::tui::{
     Shared,
     progress::WAITING,
@@ -86,7 +87,9 @@ impl History {
         };
         let inner = panel.draw(buffer, area);
         let cells = |row: &Row| -> Vec<Cell> {
-            let PastChange { event, user, .. } = &listed.changes[row.item];
+            let PastChange {
+                event, user, moved, ..
+            } = &listed.changes[row.item];
             let none = || ("-".to_owned(), theme::DIM);
             let age = Duration::from_secs(now.saturating_sub(event.at_ms) / 1000);
             vec![
@@ -95,7 +98,11 @@ impl History {
                     EventKind::Put | EventKind::Change => (size(event.size), theme::PLAIN),
                     _ => none(),
                 },
-                watch::kind(event),
+                match moved {
+                    Some(Moved::To(_)) => ("- moved".to_owned(), theme::PLAIN),
+                    Some(Moved::From(_)) => ("+ moved".to_owned(), theme::PLAIN),
+                    None => watch::kind(event),
+                },
                 (rounded(age), theme::PLAIN),
                 (event.revision.to_string(), theme::PLAIN),
                 user.as_ref()
@@ -155,6 +162,10 @@ impl History {
             Line::from(diff.map(|it| it.form(self.form).tabs()).unwrap_or_default()),
             Line::default(),
         ];
+        if let Some(moved) = &change.moved {
+            let other = format!("moved {}", other_name(&self.namespace, moved));
+            lines.insert(2, Line::raw(text::cut(&other, width)));
+        }
         match diff {
             Some(diff) => lines.extend(diff.rows(width)),
             None => lines.push(Line::styled("…", theme::DIM)),

@@ -168,6 +168,7 @@ impl Reclaimer {
                 }
                 // Writes wait for this pass, also if another member leads.
                 Level::Low if self.voter_space.has_large_caches() => Level::Full,
+                Level::Low if self.consensus.free_space().disk_awaits_deleted() => Level::Full,
                 // The size of the files is the size of the snapshot that the leader offers.
                 Level::Ok if is_needed && self.is_incremental() => Level::Low,
                 level => level,

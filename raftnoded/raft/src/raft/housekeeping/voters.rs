@@ -35,6 +35,12 @@ use crate::{
 /// The time in which the leader learns what a follower lacks.
 const MEASURED_WITHIN: Duration = Duration::from_secs(3);
 
+/// How long the disk may need to get the space of dropped data back. After that, it counts as short for live data.
+const FREED_WITHIN: Duration = Duration::from_secs(30);
+
+/// How long a leader may still refuse writes after its disk has room again. It waits for the reports of the others.
+const SETTLING: Duration = Duration::from_secs(1);
+
 /// How long this member has been short of space.
 #[derive(Default)]
 struct Pressure {
@@ -44,8 +50,12 @@ struct Pressure {
     reclaimed: Option<u64>,
     /// Since when another voter is low on disk space or memory.
     follower_since: Option<Instant>,
-    /// When a write to a cache has last waited for disk space.
+    /// When a write has last waited for disk space.
     waited_at: Option<Instant>,
+    /// When the short disk last had deleted data that could end the lack, and the applied index at that time.
+    deleted_at: Option<(Instant, u64)>,
+    /// When the disk was last short for deleted data.
+    freeing_at: Option<Instant>,
 }
 
 impl Pressure {
@@ -54,8 +64,20 @@ impl Pressure {
         self.disk_since = is_disk_low.then_some(self.disk_since.unwrap_or(now));
         self.process_since = lacks_memory.then_some(self.process_since.unwrap_or(now));
         if !is_disk_low {
-            self.reclaimed = None;
+            (self.reclaimed, self.deleted_at) = (None, None);
         }
+    }
+
+    /// Returns whether the disk still has the files with deleted data that could end its lack.
+    fn is_freeing(&mut self) -> bool {
+        let reclaimed = self.reclaimed;
+        self.deleted_at
+            .take_if(|(at, index)| reclaimed > Some(*index) || at.elapsed() >= FREED_WITHIN);
+
+        if self.deleted_at.is_some() {
+            self.freeing_at = Some(Instant::now());
+        }
+        self.freeing_at.is_some_and(|at| at.elapsed() < SETTLING)
     }
 }
 
@@ -90,6 +112,21 @@ impl VoterSpace {
             .map(|(_, capacity)| capacity.scale);
         space.note_voters(scales.fold(space.memory().scale().get(), u64::min));
         self.note_followers();
+        self.note_deleted();
+    }
+
+    /// Follows deleted data on a short disk: from a history, through its removal, until the files are replaced.
+    fn note_deleted(&self) {
+        let space = self.consensus.free_space();
+        let is_short = space.disk_level() > Level::Ok;
+        let has_deleted = is_short
+            && (space.histories_can_free_disk() || space.memory().deleted().is_being_freed);
+
+        let mut pressure = self.pressure.lock();
+        if has_deleted {
+            pressure.deleted_at = Some((Instant::now(), self.consensus.applied()));
+        }
+        space.set_freeing_disk(pressure.is_freeing());
     }
 
     fn note_followers(&self) {
@@ -134,7 +171,7 @@ impl VoterSpace {
         state_machine::caches_exceed(&**self.consensus.engine(), bytes).unwrap_or(false)
     }
 
-    /// Notes that a write waits for caches to shrink. They then shrink even if that cannot end the lack.
+    /// Notes that a write waits for disk space. Histories then shrink at once, and caches even if that cannot end the lack.
     pub fn note_waiting_write(&self) {
         self.pressure.lock().waited_at = Some(Instant::now());
     }
@@ -239,7 +276,8 @@ impl VoterSpace {
                 .memory
                 .filter(|_| self.consensus.engine().may_block())
                 .map(|(used, limit)| {
-                    let short = memory::shortage(used, limit);
+                    let deleted = self.consensus.free_space().memory().deleted();
+                    let short = memory::shortage(used, deleted.in_histories, limit);
                     Lack::of_memory(
                         short.bytes,
                         short.is_urgent,
@@ -263,6 +301,7 @@ impl VoterSpace {
             .lock()
             .waited_at
             .is_some_and(|at| at.elapsed() < MEASURED_WITHIN);
+        let awaits_deleted = is_awaited && self.consensus.free_space().disk_awaits_deleted();
         let curable = lacks.into_iter().filter_map(|(id, lag, mut lack)| {
             if lag.is_some_and(|lag| {
                 self.replication.lacks_room(lag) && lag.behind > self.consensus.timeouts().commit()
@@ -276,6 +315,10 @@ impl VoterSpace {
             // A follower without any room could not even rewrite its files.
             let can_gain = lag.is_none() || lack.snapshot_room > 0;
             if can_gain && (1..=held.spare_bytes).contains(&lack.bytes) {
+                // A write that waits must not also wait for the grace, or for the end of a spared hour.
+                if awaits_deleted && lack.is_disk {
+                    (lack.has_lasted, lack.is_urgent) = (true, true);
+                }
                 return Some((id, lack));
             }
             // Only caches yield for their writers, and not for a follower that is full anyway.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state_machine::Shortage;
+use crate::{process::thresholds::reserve, state_machine::Shortage};
 
 /// How long a disk or a process must be short before a history shrinks. Another program may need the space only for a
 /// moment.
@@ -28,7 +28,7 @@ pub struct Lack {
     pub bytes: u64,
     /// Whether writes fail, or are about to.
     pub(crate) is_urgent: bool,
-    /// Whether histories must yield, too.
+    /// Whether histories must yield even if no cache would lose a key.
     pub(crate) has_lasted: bool,
     /// The extra bytes that caches free, because they soon grow again.
     pub(crate) headroom: u64,
@@ -55,6 +55,7 @@ impl Lack {
     pub fn shortage(&self) -> Shortage {
         Shortage {
             cache_bytes: self.bytes.saturating_add(self.headroom),
+            history_floor: reserve::HISTORY_FLOOR.of(self.headroom),
             ..Shortage::new(if self.has_lasted { self.bytes } else { 0 }, self.is_urgent)
         }
     }

@@ -70,6 +70,8 @@ pub struct FreeSpace {
     snapshot_postponed: AtomicBool,
     /// Whether the store waits for disk space.
     store_waits: AtomicBool,
+    /// Whether the disk is short only until the space of deleted data is back.
+    is_freeing_disk: AtomicBool,
     /// The disk space that the next snapshot or flush takes.
     persist_bytes: AtomicU64,
     /// The free space that a second copy of the store still needs, or 0 without peers.
@@ -101,6 +103,7 @@ impl FreeSpace {
             published: Mutex::default(),
             snapshot_postponed: AtomicBool::new(false),
             store_waits: AtomicBool::new(false),
+            is_freeing_disk: AtomicBool::new(false),
             persist_bytes: AtomicU64::new(0),
             copy_bytes: AtomicU64::new(0),
             pending_bytes: AtomicU64::new(0),
@@ -274,6 +277,34 @@ impl FreeSpace {
         }
     }
 
+    /// Returns whether the disk is short, and histories can free what it lacks.
+    pub(crate) fn histories_can_free_disk(&self) -> bool {
+        // Data in memory is in the last snapshot, and has room for the next one.
+        let copies = if self.memory.usage().is_some() {
+            COPIES
+        } else {
+            1
+        };
+        let lacking = self.disk.lacking();
+
+        lacking.is_some_and(|bytes| bytes.max(1) <= copies * self.memory.deleted().in_histories)
+    }
+
+    pub(crate) fn set_freeing_disk(&self, is_freeing: bool) {
+        self.is_freeing_disk.store(is_freeing, Relaxed);
+    }
+
+    /// Returns whether the disk is short only because of deleted data, which is still in a history or in old files.
+    fn is_short_for_deleted(&self) -> bool {
+        self.is_freeing_disk.load(Relaxed) || self.histories_can_free_disk()
+    }
+
+    /// Returns whether writes should wait until deleted data has left the disk, because they would soon fail.
+    pub fn disk_awaits_deleted(&self) -> bool {
+        let is_nearly_full = self.disk.spare() < self.disk.threshold(reserve::AWAIT_DELETED);
+        (is_nearly_full || self.is_full()) && self.is_short_for_deleted()
+    }
+
     /// Returns whether writes are refused for a disk that has only just become full.
     pub(crate) fn is_newly_full(&self) -> bool {
         (self.is_full() || self.disk.level() >= Level::Full)
@@ -354,7 +385,8 @@ impl FreeSpace {
         if let Some(problem) = self.read_only() {
             found.push(problem);
         } else if self.disk_level() == Level::Low {
-            found.push(problems::disk_low(&self.disk));
+            // What the leader can free needs no operator.
+            found.extend((!self.is_short_for_deleted()).then(|| problems::disk_low(&self.disk)));
         } else if let Some(needed) = self.lacks_for_copy() {
             found.push(problems::no_room_for_copy(&self.disk, needed));
         }

@@ -6,6 +6,9 @@
 //! The thresholds are in [`data`]. Caches and histories must fit into the *budget*, which is
 //! the `--max-memory` of the [smallest voter](crate::raft::housekeeping::voters).
 //!
+//! Deleted data never costs live data. The thresholds for evictions and for the alarm count only the live data, and
+//! writes wait while the leader takes deleted data out of a crowded memory.
+//!
 //! A full leader still accepts the writes whose [`Class`] has an overdraft. It starts where the data stood when
 //! the cluster became full, because the last write or a lowered limit may have left the data far above the limit.
 //!
@@ -39,7 +42,7 @@ use crate::{
         memory,
         thresholds::{Share, data, resident},
     },
-    state_machine::{Class, Shortage, UndoNeeds},
+    state_machine::{self, Class, Deleted, Shortage, UndoNeeds},
 };
 
 /// When a client should retry if earlier writes may fill the memory.
@@ -50,6 +53,9 @@ const NEEDED_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a leader may still count as full after its data has shrunk. It waits for the reports of the others.
 const SETTLING: Duration = Duration::from_secs(1);
+
+/// How long a measurement of the deleted data is used. Each write may need it, and it reads all histories.
+const DELETED_VALID_FOR: Duration = Duration::from_millis(15);
 
 /// The size of an entry or of a change in a history, without its key and value, approximately.
 const HEAD_BYTES: u64 = 32;
@@ -73,6 +79,10 @@ pub struct MemorySpace {
     peak: AtomicU64,
     /// When the data was last seen [crowded](Self::is_crowded).
     crowded: Mutex<Option<Instant>>,
+    /// The last measurement of the deleted data, and its time.
+    deleted: Mutex<Option<(Deleted, Instant)>>,
+    /// When deleted data was last seen in a crowded memory.
+    freeing: Mutex<Option<Instant>>,
     /// The index of the last uncommitted entry that did not fit, and when it first arrived.
     waiting: Mutex<Option<(u64, Instant)>>,
 }
@@ -101,6 +111,8 @@ impl MemorySpace {
             full_at: Mutex::default(),
             peak: AtomicU64::new(0),
             crowded: Mutex::default(),
+            deleted: Mutex::default(),
+            freeing: Mutex::default(),
             waiting: Mutex::default(),
         }
     }
@@ -108,6 +120,31 @@ impl MemorySpace {
     /// Returns the memory that the data takes.
     fn used(&self) -> u64 {
         self.engine.memory_bytes()
+    }
+
+    /// Returns the deleted data, as it was a moment ago.
+    pub(crate) fn deleted(&self) -> Deleted {
+        let known = *self.deleted.lock();
+        match known {
+            Some((deleted, at)) if at.elapsed() < DELETED_VALID_FOR => deleted,
+            _ => self.measure_deleted(),
+        }
+    }
+
+    fn measure_deleted(&self) -> Deleted {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let deleted = state_machine::deleted(&*self.engine).unwrap_or_default();
+        *self.deleted.lock() = Some((deleted, Instant::now()));
+        deleted
+    }
+
+    /// Returns whether the data takes more than this, even after the deleted data is freed.
+    fn live_exceeds(&self, bytes: u64) -> bool {
+        if self.used() <= bytes {
+            return false;
+        }
+        let deleted = self.deleted();
+        !deleted.is_being_freed && self.used().saturating_sub(deleted.in_histories) > bytes
     }
 
     /// Measures the memory of the process.
@@ -146,11 +183,13 @@ impl MemorySpace {
     }
 
     fn data_level(&self) -> Level {
-        level_of(
-            self.used(),
-            data::LOW.of(self.limit),
-            data::FULL.of(self.limit),
-        )
+        if self.used() >= data::FULL.of(self.limit) {
+            Level::Full
+        } else if self.live_exceeds(data::LOW.of(self.limit)) {
+            Level::Low
+        } else {
+            Level::Ok
+        }
     }
 
     fn process_level(&self) -> Level {
@@ -220,8 +259,42 @@ impl MemorySpace {
     /// Returns the memory that caches and histories should give up. On disk, they take none.
     pub fn shortage(&self) -> Shortage {
         self.is_crowded();
-        let shortage = |(used, _)| shortage(used, self.budget.load(Relaxed));
-        self.usage().map(shortage).unwrap_or_default()
+        let budget = self.budget.load(Relaxed);
+        if self
+            .usage()
+            .is_none_or(|(used, _)| used <= data::EVICT.of(budget))
+        {
+            return Shortage::default();
+        }
+
+        // An older measurement could take a large delete for live data.
+        let deleted = self.measure_deleted().in_histories;
+        shortage(self.used(), deleted, budget)
+    }
+
+    /// Returns whether a write should wait until the leader has freed deleted data. `is_refused` says that the write
+    /// found no room.
+    pub fn awaits_deleted(&self, is_refused: bool) -> bool {
+        if self.is_crowded() && !self.engine.may_block() {
+            let deleted = self.deleted();
+            let tolerated = if is_refused {
+                0
+            } else {
+                self.of_budget(data::TOLERATED_IF_CROWDED)
+            };
+
+            if deleted.is_being_freed || deleted.in_histories > tolerated {
+                *self.freeing.lock() = Some(Instant::now());
+                return true;
+            }
+        }
+
+        // The leader may refuse writes for a moment after the memory is free again.
+        is_refused
+            && self
+                .freeing
+                .lock()
+                .is_some_and(|at| at.elapsed() < SETTLING)
     }
 
     /// Returns whether the data is so near the budget that the next writes could reach it, and notes when it was.
@@ -244,9 +317,10 @@ impl MemorySpace {
         };
         match is_refused {
             true => was_crowded().then_some(0),
-            false if is_crowded => Some(self.of_budget(data::TOLERATED_CACHES_IF_CROWDED)),
+            false if is_crowded => Some(self.of_budget(data::TOLERATED_IF_CROWDED)),
             // Caches must not take the room of histories.
-            false => (self.used() > self.of_budget(data::AWAIT_EVICTION))
+            false => self
+                .live_exceeds(self.of_budget(data::AWAIT_EVICTION))
                 .then(|| self.of_budget(data::TOLERATED_CACHES)),
         }
         .filter(|_| !self.engine.may_block())
@@ -391,19 +465,25 @@ impl MemorySpace {
     }
 }
 
-/// Returns what caches and histories should give up, if the data takes this much of a budget.
-pub(crate) fn shortage(used: u64, budget: u64) -> Shortage {
-    let above = |share: Share| used.checked_sub(share.of(budget));
-    let is_urgent = above(data::CROWDED).is_some();
+/// Returns what histories and caches should give up, if the data takes this much of a budget. Histories have `deleted`
+/// of it.
+pub(crate) fn shortage(used: u64, deleted: u64, budget: u64) -> Shortage {
+    let live = used.saturating_sub(deleted);
+    let exceeds = |bytes: u64, share: Share| bytes > share.of(budget);
+
+    // The size of histories is an estimate, so they give way a little before the live data would cause an alarm.
+    let is_near_alarm = exceeds(used, data::LOW) && exceeds(live, data::AWAIT_EVICTION);
+    let evicted = live.checked_sub(data::EVICT.of(budget));
+
     Shortage {
-        bytes: above(data::TRIM).unwrap_or(0),
-        cache_bytes: above(data::EVICT).map_or(0, |bytes| bytes + data::EVICTION_STEP.of(budget)),
-        cache_floor: if is_urgent {
-            0
-        } else {
-            data::CACHE_FLOOR.of(budget)
+        bytes: used.saturating_sub(data::TRIM.of(budget)),
+        cache_bytes: evicted.map_or(0, |bytes| bytes + data::EVICTION_STEP.of(budget)),
+        cache_floor: match exceeds(live, data::CROWDED) {
+            true => 0,
+            false => data::CACHE_FLOOR.of(budget),
         },
-        is_urgent,
+        history_floor: data::TRIM.of(budget) - data::EVICT.of(budget),
+        is_urgent: is_near_alarm || exceeds(used, data::CROWDED),
     }
 }
 
@@ -451,6 +531,19 @@ mod tests {
         assert!(space.read_only().unwrap().contains("the process takes"));
         let full = space.full();
         assert_eq!(common::compat::code_of_read_only(&full.message), full.code);
+    }
+
+    #[test]
+    fn deleted_data_costs_no_cache_a_key_and_goes_before_an_alarm() {
+        let of =
+            |live: u64, deleted: u64| shortage((live + deleted) * MIB, deleted * MIB, 100 * MIB);
+
+        for deleted in 0..50 {
+            assert_eq!(of(60, deleted).cache_bytes, 0);
+            assert!(of(85, deleted).cache_floor > 0 && of(85, deleted).is_urgent);
+        }
+        assert!(of(66, 0).cache_bytes > 0);
+        assert!(!of(20, 65).is_urgent && of(20, 75).is_urgent);
     }
 
     #[test]

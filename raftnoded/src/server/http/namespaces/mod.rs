@@ -152,7 +152,7 @@ pub(super) async fn describe(
 ) -> Result<Response, Problem> {
     let space = read
         .client
-        .describe_settings(&name, read.consistency)
+        .describe_with_reach(&name, read.consistency)
         .await?;
     Ok(in_full(&space, None))
 }

@@ -21,6 +21,7 @@ use crate::engine::{EngineError, Reader};
 use crate::state_machine::layout::keys::{self, Due, Key};
 use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
 use crate::state_machine::layout::time;
+use crate::state_machine::layout::user::with_roles;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
@@ -62,15 +63,7 @@ pub fn account(reader: &dyn Reader, token: TokenId) -> Result<Option<Account>, E
     let key = Key::User(&name);
     let user: GranteeRecord = record::find(reader, key)?
         .ok_or_else(|| record::corrupt(key, "it has tokens and is missing"))?;
-    let mut grants = Vec::new();
-    for grant in user.grants {
-        if let Grant::Role(role) = grant {
-            let role: Option<GranteeRecord> = record::find(reader, Key::Role(&role))?;
-            grants.extend(role.into_iter().flat_map(|role| role.grants));
-        } else {
-            grants.push(grant);
-        }
-    }
+    let grants = with_roles(reader, user.grants)?;
     Ok(Some(Account {
         token,
         user: user.id,

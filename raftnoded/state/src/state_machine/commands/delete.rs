@@ -15,7 +15,7 @@ use crate::engine::{EngineError, Record};
 use crate::limits::{INDEX_WORK, MAX_REPLY, PIECE_BYTES, PIECE_RECORD_BYTES};
 use crate::state_machine::context::bits;
 use crate::state_machine::context::{lookup, meter::check_reply};
-use crate::state_machine::derived::history::{self, recorder};
+use crate::state_machine::derived::history::{self, recorder, retention};
 use crate::state_machine::derived::{cache, quota};
 use crate::state_machine::layout::entry::{self, Found, size};
 use crate::state_machine::layout::keys::{self, Key};
@@ -107,7 +107,7 @@ fn is_large(
     for (count, found) in (1..).zip(scan(&store.batch, keys::entries(space.id, range), false)) {
         let (place, stored) = found?;
         bytes += recorder::memory_of(&place, Some(&stored));
-        if !recorder::is_small(count, bytes, store.max_small_keys) {
+        if !retention::is_small(count, bytes, store.max_small_keys) {
             return Ok(true);
         }
     }

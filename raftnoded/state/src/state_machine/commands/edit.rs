@@ -1,11 +1,11 @@
-//! Commands that change a part of a value, or the name of a key.
+//! Commands that change a part of a value.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use common::{
     HyperLogLog,
-    types::{Edit, EditReply, Rejection, Rename, RenameReply, ValueChange, ValueType},
+    types::{Edit, EditReply, Rejection, ValueChange, ValueType},
 };
 
 use super::{
@@ -14,10 +14,9 @@ use super::{
 };
 use crate::limits::SKETCH_WORK;
 use crate::state_machine::context::lookup;
-use crate::state_machine::layout::{entry, keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-use crate::state_machine::store::write::{self, Content, Fate};
+use crate::state_machine::store::write::Content;
 
 /// A new value, unless it stays the same, and the result of the edit.
 type Edited = (Option<(Vec<u8>, Content<'static>)>, i64);
@@ -168,29 +167,4 @@ fn splice(old: Option<&[u8]>, offset: u64, bytes: &[u8], limit: u64) -> Result<E
 /// Returns the length of a value. A missing one is empty.
 fn length(value: Option<&[u8]>) -> u64 {
     value.map_or(0, <[u8]>::len) as u64
-}
-
-pub(crate) fn rename(store: &mut Store<'_>, rename: &Rename) -> Result<RenameReply, StoreError> {
-    let Rename {
-        namespace,
-        from,
-        to,
-        condition,
-    } = rename;
-    let space = namespace::require(&store.batch, namespace)?;
-    let source = lookup::find_live(store, Key::Entry(space.id, from))?;
-    let target = lookup::find_live(store, Key::Entry(space.id, to))?;
-    if let Some(source) = &source {
-        entry::check(*condition, namespace, to, target.as_ref())?;
-        if from != to {
-            store.atomically(|store| {
-                write::remove_key(store, namespace, from, Fate::Spared)?;
-                put::moved(store, namespace, to, source)
-            })?;
-        }
-    }
-    Ok(RenameReply {
-        revision: store.index,
-        found: source.is_some(),
-    })
 }

@@ -13,7 +13,8 @@
 //! | [`undo`] | Reverts changes. |
 //! | [`txn`] | Runs native transactions. |
 //! | [`float`] | Adds decimal numbers. |
-//! | [`edit`] | Changes a part of a value, or the name of a key. |
+//! | [`edit`] | Changes a part of a value. |
+//! | [`moves`] | Gives a key another name. |
 //! | [`namespace`] | Creates, configures and deletes namespaces. |
 //! | [`history`] | Configures and purges histories. |
 //! | [`collections`] | Changes and reads lists, sets, hashes and streams. |
@@ -42,6 +43,7 @@ mod history;
 pub(super) mod large_change;
 pub(super) mod lease;
 mod level;
+mod moves;
 mod namespace;
 mod put;
 pub(super) mod run;
@@ -69,7 +71,7 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
         Command::Touch(touch) => Outcome::Touched(put::touch(store, touch)?),
         Command::Increment(add) => Outcome::Incremented(put::increment(store, add)?),
         Command::Edit(edit) => Outcome::Edited(edit::edit(store, edit)?),
-        Command::Rename(rename) => Outcome::Renamed(edit::rename(store, rename)?),
+        Command::Rename(rename) => Outcome::Renamed(moves::rename(store, rename)?),
         Command::Txn(txn) => Outcome::Txn(txn::run(store, txn)?),
         Command::Run(run) => Outcome::Ran(run::run(store, run)?),
         Command::CreateNamespace(create) => Outcome::Namespace(namespace::create(store, create)?),

@@ -163,7 +163,7 @@ pub(crate) fn add(
 
 /// Parses an optional minus sign and digits. It ignores ASCII whitespace around them, because a value
 /// that was written with an editor or through a pipe usually ends in a newline.
-fn number(value: &[u8]) -> Option<i64> {
+pub(crate) fn number(value: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(value.trim_ascii()).ok()?;
     let digits = text.strip_prefix('-').unwrap_or(text);
     digits

@@ -14,7 +14,7 @@ use super::{
     collections::{self, series, shrink},
     delete, edit,
     executor::{Mode, execute},
-    float, put, script, txn,
+    float, moves, put, script, txn,
 };
 use crate::engine::Reader;
 use crate::limits::{MAX_KEPT_READS, RUN_WORK, Scale};
@@ -170,7 +170,8 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
         Step::Touch(touch) => StepResult::Touched(put::touch(store, touch)?),
         Step::Increment(add) => StepResult::Incremented(put::increment(store, add)?),
         Step::Edit(edit) => StepResult::Edited(edit::edit(store, edit)?),
-        Step::Rename(rename) => StepResult::Renamed(edit::rename(store, rename)?),
+        Step::Rename(rename) => StepResult::Renamed(moves::rename(store, rename)?),
+        Step::Move(step) => StepResult::Put(moves::move_key(store, step)?),
         Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(store, add)?),
         Step::Lookup(lookup) => {
             let meter = store.cost.of_read(store.policy);

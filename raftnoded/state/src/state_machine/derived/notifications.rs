@@ -203,7 +203,8 @@ fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static 
             ValueChange::IncrementField { .. } => &["hincrby"],
             ValueChange::Merge(_) | ValueChange::MergeKeys(_) => &["pfadd"],
         },
-        Step::Put(_) | Step::PutTyped(_) | Step::AddItems(_) => &[SET],
+        Step::Move(_) if is_deleted => &[],
+        Step::Put(_) | Step::PutTyped(_) | Step::AddItems(_) | Step::Move(_) => &[SET],
         Step::Delete(_)
         | Step::Get(_)
         | Step::Touch(_)

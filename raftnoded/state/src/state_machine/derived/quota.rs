@@ -233,6 +233,8 @@ pub(crate) fn subtract_usage(
 pub(crate) struct Quotas {
     /// Whether the current step is part of a whole that checks the quotas at its end.
     is_deferred: bool,
+    /// Whether no quota applies, because the plan of an undo has checked them all.
+    is_waived: bool,
     /// The steps that took elements out of a collection.
     taken: u64,
     /// The steps that added data, other than a lock.
@@ -244,6 +246,10 @@ pub(crate) struct Quotas {
 impl Quotas {
     pub fn is_deferred(&self) -> bool {
         self.is_deferred
+    }
+
+    pub fn set_waived(&mut self, is_waived: bool) {
+        self.is_waived = is_waived;
     }
 
     pub fn set_deferred(&mut self, is_deferred: bool) {
@@ -290,6 +296,9 @@ impl Quotas {
         found: Option<&Found>,
         class: impl Fn() -> Class,
     ) -> Result<(), StoreError> {
+        if self.is_waived {
+            return Ok(());
+        }
         let (name, key) = (&put.namespace, &put.key);
         check_value(name, space, largest)?;
         if space.cache.is_some() && found.is_none_or(|found| length > found.size()) {

@@ -19,14 +19,80 @@ use crate::state_machine::range::KeyRange;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece(pub(crate) Vec<Span>);
 
-/// Adjacent changes. Each key gets the entry that its change replaced, or is deleted if there was no live one.
+/// Adjacent changes that an undo reverts in the same way.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Span {
     /// The chunk of the first change, and its number in that chunk.
     pub(crate) first: (u64, u32),
     pub(crate) count: u32,
-    /// Replaces the life of the entries, even if they had expired.
-    pub(crate) life: Option<Life>,
+    #[serde(rename = "life", with = "as_life")]
+    pub(crate) reversal: Reversal,
+}
+
+/// How an undo reverts a change. The first two variants have the bytes of the released `Option<Life>`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Reversal {
+    /// The key gets the entry that the change replaced, or is deleted if there was no live one.
+    Restore,
+    /// The key gets that entry with another life, even if it had expired.
+    Revive(Life),
+    /// One of the above, but only if the key is missing. An earlier piece has tried to move it back.
+    Refill(Option<Life>),
+    /// The change is a move, and the key moves back. A piece with such spans has no others.
+    MoveBack {
+        /// The span counts only this side of moves, because both sides may alternate.
+        is_arrival: bool,
+        /// The change that gave the key its current name, if it has moved again.
+        last: Option<(u64, u32)>,
+        /// Whether that name also gets back what the move has overwritten, because no other span covers it.
+        refills: bool,
+    },
+}
+
+impl Reversal {
+    /// Returns the life that replaces that of the restored entry.
+    pub(crate) fn life(self) -> Option<Life> {
+        match self {
+            Self::Revive(life) => Some(life),
+            Self::Refill(life) => life,
+            Self::Restore | Self::MoveBack { .. } => None,
+        }
+    }
+}
+
+/// Gives a [`Reversal`] the JSON of an `Option<Life>`, which the recorded logs of releases have.
+mod as_life {
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    use super::{Life, Reversal};
+
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Json {
+        Released(Option<Life>),
+        Newer(Reversal),
+    }
+
+    pub(super) fn serialize<S: Serializer>(
+        reversal: &Reversal,
+        output: S,
+    ) -> Result<S::Ok, S::Error> {
+        let is_released = matches!(reversal, Reversal::Restore | Reversal::Revive(_));
+        match is_released && output.is_human_readable() {
+            true => Json::Released(reversal.life()).serialize(output),
+            false => reversal.serialize(output),
+        }
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Reversal, D::Error> {
+        if !input.is_human_readable() {
+            return Reversal::deserialize(input);
+        }
+        Ok(match Json::deserialize(input)? {
+            Json::Released(life) => life.map_or(Reversal::Restore, Reversal::Revive),
+            Json::Newer(reversal) => reversal,
+        })
+    }
 }
 
 impl LargeChange {
@@ -89,7 +155,8 @@ pub struct LargeChange {
     /// The index of its first log entry.
     pub revision: u64,
     pub(crate) date: u64,
-    pub(crate) user: u64,
+    /// The id of its author.
+    pub user: u64,
     pub id: NamespaceId,
     pub(crate) namespace: String,
     pub(crate) target: WatchTarget,

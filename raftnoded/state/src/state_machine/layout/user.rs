@@ -1,7 +1,8 @@
-//! The authors of commands, and their names.
+//! The authors of commands, their names and their grants.
 
-use std::collections::BTreeMap;
+use std::{cell::OnceCell, collections::BTreeMap};
 
+use common::types::{Grant, KeyName};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -46,4 +47,74 @@ pub(crate) fn user_names(
         }
     }
     Ok(names)
+}
+
+/// Replaces each role among some grants by the grants of that role.
+pub(crate) fn with_roles(reader: &dyn Reader, own: Vec<Grant>) -> Result<Vec<Grant>, EngineError> {
+    let mut grants = Vec::new();
+    for grant in own {
+        if let Grant::Role(role) = grant {
+            let role: Option<GranteeRecord> = record::find(reader, Key::Role(&role))?;
+            grants.extend(role.into_iter().flat_map(|role| role.grants));
+        } else {
+            grants.push(grant);
+        }
+    }
+    Ok(grants)
+}
+
+/// The rights of a user for keys that a request does not name, such as the other name of a moved key. The service can
+/// check only the keys in the request.
+pub(crate) struct KeyRights<'a> {
+    reader: &'a dyn Reader,
+    user: u64,
+    /// They are read at their first use, because that scans all users.
+    grants: OnceCell<Vec<Grant>>,
+}
+
+impl<'a> KeyRights<'a> {
+    /// Returns the rights of a user. The id 0 has all, and a removed user has none.
+    pub(crate) fn new(reader: &'a dyn Reader, user: u64) -> Self {
+        Self {
+            reader,
+            user,
+            grants: OnceCell::new(),
+        }
+    }
+
+    pub(crate) fn may_read(&self, namespace: &str, key: &[u8]) -> Result<bool, EngineError> {
+        self.has(|grant| grant.lets_read(namespace, key))
+    }
+
+    pub(crate) fn may_write(&self, name: &KeyName) -> Result<bool, EngineError> {
+        self.has(|grant| grant.lets_write(&name.namespace, &name.key))
+    }
+
+    /// Returns a name, unless the user may not read its key.
+    pub(crate) fn shown(&self, name: KeyName) -> Result<Option<KeyName>, EngineError> {
+        Ok(self.may_read(&name.namespace, &name.key)?.then_some(name))
+    }
+
+    fn has(&self, is_enough: impl Fn(&Grant) -> bool) -> Result<bool, EngineError> {
+        if self.user == 0 {
+            return Ok(true);
+        }
+        if let Some(grants) = self.grants.get() {
+            return Ok(grants.iter().any(is_enough));
+        }
+
+        let grants = self.read_grants()?;
+        Ok(self.grants.get_or_init(|| grants).iter().any(is_enough))
+    }
+
+    fn read_grants(&self) -> Result<Vec<Grant>, EngineError> {
+        for found in scan(self.reader, keys::all(keys::USER), false) {
+            let (place, stored) = found?;
+            let user: GranteeRecord = record::decode(Key::decode(&place)?, &stored)?;
+            if user.id == self.user {
+                return with_roles(self.reader, user.grants);
+            }
+        }
+        Ok(Vec::new())
+    }
 }

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | [`estimate`] | Estimates the memory that a command will need. |
 //! | [`preview`] | Tells what a delete would remove, and whether it could be undone. |
+//! | [`reach`] | Tells how far back an undo reaches. |
 //! | [`past`] | Reads past states, changes and differences from a history. |
 //! | [`browse`] | Folds keys into folders. |
 //! | [`kv`] | Gets, lists and counts keys. |
@@ -19,4 +20,5 @@ pub(super) mod filter;
 pub(super) mod kv;
 pub(super) mod past;
 pub(super) mod preview;
+pub(super) mod reach;
 pub(super) mod usage;

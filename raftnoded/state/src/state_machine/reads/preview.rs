@@ -9,8 +9,13 @@ use common::{
 };
 
 use crate::engine::{Reader, Scan};
-use crate::limits::{PIECE_KEYS, RESERVED_HISTORY_BYTES};
-use crate::state_machine::derived::history::{self, kept::Kept, limits::Shortage, recorder};
+use crate::limits::PIECE_KEYS;
+use crate::state_machine::derived::history::{
+    self,
+    kept::Kept,
+    recorder,
+    retention::{self, Item, Shortage, Space, Verdict},
+};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::globals::{clock, level, revision};
 use crate::state_machine::layout::keys::{self, Key};
@@ -65,25 +70,31 @@ pub fn preview_delete(
             }
         }
     }
-    let is_kept = match request {
-        PreviewDelete::Prefix(_) => {
-            recorder::is_small(stored_keys, bytes, PIECE_KEYS)
-                || (!recorder::is_short(room) && disk_has(bytes))
-        }
-        // Only a large change is spared in a shortage.
-        PreviewDelete::Keys(_) => recorder::fits(bytes, if shortage.bytes > 0 { 0 } else { room }),
+    preview.revision = revision(view)?;
+
+    let Some(history) = history::find(view, id)? else {
+        preview.irreversible = Some(Irreversible::NoHistory);
+        return Ok(preview);
     };
-    preview.irreversible = match history::find(view, id)? {
-        None => Some(Irreversible::NoHistory),
-        Some(_) => (!is_kept).then_some(Irreversible::NoRoom),
+    let keeps =
+        |item| retention::decide(&history, item, Space { room, shortage }) != Verdict::Dropped;
+
+    // Ask what the recorder will ask. The leader also stops recording a large delete that would make the disk low.
+    let is_piece = matches!(request, PreviewDelete::Prefix(_))
+        && !retention::is_small(stored_keys, bytes, PIECE_KEYS);
+    let keeps_values = match is_piece {
+        true => keeps(Item::LargeDelete) && disk_has(bytes),
+        false => keeps(Item::NewChanges { bytes }),
     };
-    let is_short = shortage.bytes > 0 || recorder::is_short(room);
-    if Feature::KeptParts.at_level(level(view)?)
-        && preview.irreversible.is_none()
-        && (!is_short || parts_bytes <= RESERVED_HISTORY_BYTES)
-    {
+    let collections = Item::NewCollections {
+        bytes: parts_bytes,
+        is_piece,
+    };
+
+    if !keeps_values {
+        preview.irreversible = Some(Irreversible::NoRoom);
+    } else if Feature::KeptParts.at_level(level(view)?) && keeps(collections) {
         (preview.not_kept, preview.not_kept_keys) = (0, Vec::new());
     }
-    preview.revision = revision(view)?;
     Ok(preview)
 }

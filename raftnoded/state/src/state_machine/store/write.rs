@@ -171,7 +171,7 @@ pub(crate) fn put(
             patch = patch_for(store, space.id, found, overwritten, value_size.is_some())?;
         } else {
             patch = patch_for(store, space.id, found, &[], false)?;
-            dispose(store, space.id, found, former)?;
+            dispose(store, (space.id, key), found, former)?;
         }
     }
     store.put_value(encoded.clone(), Slice::clone(&stored));
@@ -227,7 +227,7 @@ pub(crate) fn put(
 /// Gives the parts of a removed or replaced entry to the history, or drops them.
 fn dispose(
     store: &mut Store<'_>,
-    id: NamespaceId,
+    (id, key): (NamespaceId, &[u8]),
     found: &Found,
     fate: Fate,
 ) -> Result<(), EngineError> {
@@ -240,10 +240,14 @@ fn dispose(
         }
         Fate::Kept | Fate::Merged | Fate::Dropped => None,
     };
-    if let Some(kept) = kept
-        && store.recorder.keep(&store.cx, id, kept)?
-    {
-        return Ok(());
+
+    if let Some(mut kept) = kept {
+        kept.key_hash = store
+            .has(Feature::TracedParts)
+            .then(|| history::rebuilt::hash(key));
+        if store.recorder.keep(&store.cx, id, kept)? {
+            return Ok(());
+        }
     }
     parts::abandon(store, found)
 }
@@ -403,7 +407,7 @@ pub(crate) fn remove(
     fate: Fate,
 ) -> Result<(), EngineError> {
     let patch = patch_for(store, space.id, found, &[], false)?;
-    dispose(store, space.id, found, fate)?;
+    dispose(store, (space.id, key), found, fate)?;
     update_indexes(store, space, key, Some(found), None)?;
     let place = Key::Entry(space.id, key).encode();
     store.batch.delete(place.clone());

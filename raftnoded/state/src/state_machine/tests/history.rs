@@ -300,7 +300,7 @@ fn changes_are_filtered_by_revision_and_by_deletion() {
             limit: 0,
             page: None,
         };
-        list_changes(&**store.engine(), &list, 1 << 20)
+        list_changes(&**store.engine(), &list, 0, 1 << 20)
             .unwrap()
             .changes
             .len()

@@ -11,6 +11,7 @@ use super::{
             history::{
                 HistoryRecord,
                 kept::{self, Kept},
+                rebuilt,
             },
         },
         layout::{
@@ -204,6 +205,23 @@ fn read(reader: &dyn Reader) -> Walk {
                 let kept = Kept::decode(&place, &value).unwrap();
                 walk.kept.entry(id).or_default().push(kept);
             }
+            Key::Element(index, rebuilt::LATEST, _) => {
+                let versions: rebuilt::Versions = record::decode(key, &value).unwrap();
+                let kept = &walk.kept.get(&index).map_or(&[][..], Vec::as_slice);
+                let is_kept =
+                    |(revision, id)| kept.iter().any(|it| (it.revision, it.id) == (revision, id));
+                let is_dropped = || {
+                    reader
+                        .get(&Key::DroppedParts(index).encode())
+                        .unwrap()
+                        .is_some()
+                };
+                assert!(
+                    versions.iter().all(|it| is_kept(it.0)) || is_dropped(),
+                    "{versions:?}"
+                );
+            }
+            Key::Element(_, rebuilt::QUEUE, _) => {}
             Key::Element(id, section @ group::CONSUMERS.., _) => {
                 walk.rows
                     .entry((id, section))

@@ -23,7 +23,7 @@ const HOUR: u64 = 3_600_000;
 /// The size limit of the history. A list of 100 jobs is large for it.
 const LIMIT: u64 = 100_000;
 
-fn push(key: Name, end: End, jobs: impl IntoIterator<Item = u64>) -> Step {
+pub(super) fn push(key: Name, end: End, jobs: impl IntoIterator<Item = u64>) -> Step {
     let push = Mutation::Push {
         end,
         values: Vec::from_iter(jobs.into_iter().map(|it| format!("job-{it}").into())),
@@ -32,13 +32,13 @@ fn push(key: Name, end: End, jobs: impl IntoIterator<Item = u64>) -> Step {
     mutate(key, CollectionKind::List, push)
 }
 
-fn pop(key: Name, end: End) -> Step {
+pub(super) fn pop(key: Name, end: End) -> Step {
     let (others, count) = (Vec::new(), 1);
     let pop = Mutation::Pop { others, end, count };
     mutate(key, CollectionKind::List, pop)
 }
 
-fn delete(key: Name) -> Step {
+pub(super) fn delete(key: Name) -> Step {
     Step::Delete(Delete::new(SPACE, vec![key.into()]))
 }
 
@@ -69,40 +69,40 @@ fn store() -> Store {
 
 impl Store {
     /// Stores a list and deletes it. Returns the revision of the delete.
-    fn lose(&mut self, key: Name, jobs: u64) -> u64 {
+    pub(super) fn lose(&mut self, key: Name, jobs: u64) -> u64 {
         let steps = [push(key, End::Back, 0..jobs), delete(key)];
         self.apply(&steps.map(|step| together(vec![step])));
         self.index
     }
 
-    fn jobs(&self, key: Name) -> Vec<u64> {
+    pub(super) fn jobs(&self, key: Name) -> Vec<u64> {
         let number = |it: &Element| str::from_utf8(&it.name()[4..]).unwrap().parse().unwrap();
         elements(self, key).iter().map(number).collect()
     }
 
     /// Runs a command to its end, in pieces if it is large.
-    fn complete(&mut self, command: Command) -> Result<Outcome, Error> {
+    pub(super) fn complete(&mut self, command: Command) -> Result<Outcome, Error> {
         match self.submit(command)? {
             Outcome::Started(revision) => self.finish_large(revision),
             outcome => Ok(outcome),
         }
     }
 
-    fn effects(&mut self, undo: Command) -> Vec<UndoEffect> {
+    pub(super) fn effects(&mut self, undo: Command) -> Vec<UndoEffect> {
         let Ok(Outcome::Undone(reply)) = self.complete(undo) else {
             panic!("no undo");
         };
         reply.keys.iter().map(|it| it.1).collect()
     }
 
-    fn is_kept(&self, revision: u64) -> bool {
+    pub(super) fn is_kept(&self, revision: u64) -> bool {
         let request = revert("", Reverted::RevisionBeside(revision, Newer::Keep));
-        let plan = plan_revert(&**self.engine(), &request, 0, 1000);
+        let plan = plan_revert(&**self.engine(), &request, 0, 0, 1000);
         plan.is_ok_and(|it| it.needs.recreated > 0)
     }
 
     /// Applies the steps that a leader would propose, until none is due.
-    fn keep_up(&mut self, shortage: Shortage) {
+    pub(super) fn keep_up(&mut self, shortage: Shortage) {
         for _ in 0..1000 {
             let state = &**self.engine();
             let mut due = due_trims(state, self.now).unwrap();

@@ -59,10 +59,11 @@ impl Store {
         limit: u32,
     ) -> Option<Result<Outcome, Error>> {
         let view = self.engine().snapshot();
-        let step = match super::large_changes(&*view).unwrap()[0].unplanned() {
+        let large = super::large_changes(&*view).unwrap().remove(0);
+        let step = match large.unplanned() {
             None => Upkeep::Advance { revision, limit },
             Some(revert) => {
-                let decision = Box::new(match plan_revert(&*view, revert, 0, limit) {
+                let decision = Box::new(match plan_revert(&*view, revert, large.user, 0, limit) {
                     Ok(plan) => plan.accept(self.room != Some(0)),
                     Err(error) => Decision::Refuse(error.into()),
                 });
@@ -71,7 +72,7 @@ impl Store {
         };
         self.apply(&[Work::Upkeep(step)]);
         Some(
-            large_change_outcome(&**self.engine(), revision, 0)
+            large_change_outcome(&**self.engine(), revision, large.user)
                 .unwrap()?
                 .map_err(Error::from),
         )

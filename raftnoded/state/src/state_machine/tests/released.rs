@@ -117,7 +117,7 @@ fn with_decision(engine: &dyn Engine, last: Option<Position>, input: &str) -> St
     let found = all.iter().find(|it| it.revision == plan);
     let revert = found.and_then(LargeChange::unplanned).expect(input);
     let keys = crate::limits::PIECE_KEYS;
-    let decision = Box::new(match plan_revert(&view, revert, EPOCH + now, keys) {
+    let decision = Box::new(match plan_revert(&view, revert, 0, EPOCH + now, keys) {
         Ok(plan) => plan.accept(true),
         Err(error) => Decision::Refuse(error.into()),
     });

@@ -532,7 +532,7 @@ fn a_large_change_is_whole_or_absent() {
     live.write(undo("default", Reverted::Revision(3)));
     let running = state_machine::large_changes(&live.engine).unwrap();
     let revert = running[0].unplanned().unwrap();
-    let plan = state_machine::plan_revert(&live.engine, revert, live.date, limit);
+    let plan = state_machine::plan_revert(&live.engine, revert, 0, live.date, limit);
     let (revision, decision) = (6, Box::new(plan.unwrap().accept(true)));
     live.propose(Upkeep::Decide { revision, decision }.encode());
     live.propose(Upkeep::Advance { revision, limit }.encode());

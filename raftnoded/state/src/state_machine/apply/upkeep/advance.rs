@@ -4,11 +4,18 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use common::{protocol::Outcome, types::DeleteReply};
+use common::{
+    protocol::{Feature, Outcome},
+    types::{DeleteReply, UndoEffect},
+};
 
 use super::outcome;
 use crate::engine::EngineError;
-use crate::state_machine::commands::{delete, large_change::postpone, undo::restore};
+use crate::state_machine::commands::{
+    delete,
+    large_change::postpone,
+    undo::{self, Return},
+};
 use crate::state_machine::derived::history::large;
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::large_change::{Decision, LargeChange, Piece, Task};
@@ -80,7 +87,7 @@ pub(crate) fn advance(store: &mut Store<'_>, revision: u64, limit: u32) -> Resul
         return Ok(());
     };
     let index = std::mem::replace(&mut store.index, revision);
-    let reply = apply_piece(store, &mut large, limit);
+    let reply = apply_piece(store, &mut large, limit, index);
     store.index = index;
     match reply {
         Ok(reply) => update(store, &mut large, reply),
@@ -92,17 +99,18 @@ pub(crate) fn advance(store: &mut Store<'_>, revision: u64, limit: u32) -> Resul
     }
 }
 
-/// Returns the reply after the last piece.
+/// Applies a piece in the log entry `index`. Returns the reply after the last piece.
 fn apply_piece(
     store: &mut Store<'_>,
     large: &mut LargeChange,
     limit: u32,
+    index: u64,
 ) -> Result<Option<Reply>, StoreError> {
     let before = namespace::require(&store.batch, &large.namespace)?;
     let reply = match large.task.clone() {
         Task::Plan(_) => None,
         Task::Delete(after) => delete_piece(store, large, after, limit)?,
-        Task::Restore(numbers) => restore_piece(store, large, numbers)?,
+        Task::Restore(numbers) => restore_piece(store, large, numbers, index)?,
         Task::Postpone { .. } => Some(stored_reply(store, large)?),
     };
     let after = namespace::require(&store.batch, &large.namespace)?;
@@ -137,21 +145,56 @@ fn restore_piece(
     store: &mut Store<'_>,
     large: &mut LargeChange,
     mut numbers: std::ops::Range<u32>,
+    index: u64,
 ) -> Result<Option<Reply>, StoreError> {
     if let Some(number) = numbers.next() {
         let key = Key::LargeChangePiece(large.revision, number);
         let piece: Piece = record::find(&store.batch, key)?.ok_or_else(|| record::missing(key))?;
         store.batch.delete(key.encode());
         store.recorder.flush(&mut store.cx.batch);
-        let reverted = restore::apply(store, &large.namespace, &piece)?;
-        large.done += reverted.len() as u64;
-        large::release(&mut store.recorder, &mut store.cx, large, &reverted)?;
+
+        // A move may change a key that is not locked. The leader has admitted that, and it is the user's change.
+        if store.has(Feature::Moves) {
+            store.recorder.begin(large.user, Some(u64::MAX));
+        }
+        let applied = undo::apply_piece(store, &large.namespace, &piece, index)?;
+
+        large.done += applied.restored.len() as u64 + 2 * applied.moved;
+        large::release(&mut store.recorder, &mut store.cx, large, &applied.restored)?;
+        report_missed(store, large, &applied.missed)?;
     }
     if !numbers.is_empty() {
         large.task = Task::Restore(numbers);
         return Ok(None);
     }
     Ok(Some(stored_reply(store, large)?))
+}
+
+/// Corrects the reply of an undo, which its plan has written, for the keys that could not move back.
+fn report_missed(
+    store: &mut Store<'_>,
+    large: &LargeChange,
+    missed: &[Return],
+) -> Result<(), EngineError> {
+    if missed.is_empty() {
+        return Ok(());
+    }
+    let Ok(Outcome::Undone(mut reply)) = stored_reply(store, large)? else {
+        return Ok(());
+    };
+
+    let count = missed.len() as u64;
+    reply.restored = reply.restored.saturating_sub(count);
+    reply.deleted = reply.deleted.saturating_sub(count);
+    reply.skipped += count;
+
+    let names = missed.iter().flat_map(|step| [&step.from, &step.to]);
+    for name in names.filter(|name| name.namespace == large.namespace) {
+        if let Ok(at) = reply.keys.binary_search_by(|(key, _)| key.cmp(&name.key)) {
+            reply.keys[at].1 = UndoEffect::SkipMoved;
+        }
+    }
+    outcome::store(store, large, &Ok(Outcome::Undone(reply)))
 }
 
 fn stored_reply(store: &Store<'_>, large: &LargeChange) -> Result<Reply, EngineError> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::engine::{EngineError, Reader};
+use crate::limits::KEPT_RECORD_BYTES;
 use crate::state_machine::apply::retry::recent;
 use crate::state_machine::commands::collections;
 use crate::state_machine::derived::{history::kept, parts};
@@ -13,12 +14,54 @@ use crate::state_machine::layout::record::{self, DroppedRecord, scan};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::store::{Store, write};
 
+/// Less dropped data than this is not worth the wait of a writer or a cache.
+const MUCH_DROPPED_BYTES: u64 = 256 << 10;
+
 /// Whether entries of deleted namespaces are left, parts of deleted keys, or expired replies.
 pub fn has_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
     let marks = |tag| scan(reader, keys::all(tag), false);
     let (namespaces, parts) = (marks(keys::DROPPED), marks(keys::DROPPED_PARTS));
     let first = namespaces.chain(parts).next();
     Ok(first.transpose()?.is_some() || recent::has_expired(reader)?)
+}
+
+/// Returns whether so many records of deleted namespaces and keys are left that their removal frees noticeable space.
+/// It reads at most [`MUCH_DROPPED_BYTES`].
+pub(crate) fn has_much_dropped(reader: &dyn Reader) -> Result<bool, EngineError> {
+    let marks = |tag| scan(reader, keys::all(tag), false);
+    let mut bytes = 0;
+
+    for mark in marks(keys::DROPPED).chain(marks(keys::DROPPED_PARTS)) {
+        let (place, stored) = mark?;
+        let key = Key::decode(&place)?;
+        let last = record::decode::<DroppedRecord>(key, &stored)?.reclaimed_to;
+
+        let mut ranges = Vec::new();
+        if let Key::Dropped(id) = key {
+            let last = last.map(|key| Key::Entry(id, &key).encode());
+            ranges.push(keys::resume(keys::entries(id, KeyRange::ALL), last));
+        } else if let Key::DroppedParts(id) = key {
+            ranges.extend(keys::parts(id, last.as_deref()));
+        }
+
+        // The mark counts, too, so that a million small keys do not make this slow.
+        let records = ranges
+            .into_iter()
+            .flat_map(|range| scan(reader, range, false));
+        for found in std::iter::once(Ok((place, stored))).chain(records) {
+            let (place, stored) = found?;
+            bytes += KEPT_RECORD_BYTES + (place.len() + stored.len()) as u64;
+
+            // A record of a dropped history stands for a whole collection.
+            if kept::id_in(&place)?.is_some() {
+                bytes += kept::Kept::decode(&place, &stored)?.bytes;
+            }
+            if bytes >= MUCH_DROPPED_BYTES {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Removes entries of dropped namespaces and dropped parts, at most `limit`, lowest id

@@ -1,24 +1,30 @@
 //! Decides who gives up space when memory or a disk is short.
 //!
-//! Deleted data goes first, then caches, and then histories. Each gives only what the earlier ones cannot.
+//! Space is taken in this order, and each step gives only what the earlier ones cannot:
+//!
+//! 1. Records that are already dropped. They only need time.
+//! 2. Histories, down to [`Shortage::history_floor`], if a cache would otherwise lose a key.
+//! 3. Caches.
+//! 4. The rest of the histories.
 //!
 //! The caches give up the keys that were used least recently among them all, so an idle one gives way to a busy one.
 //! Among histories, the largest shrinks to the size of the next, and from there on they shrink together. So no history
 //! loses anything while another one has more.
 //!
-//! A history that spares a large change owes its share until writes are about to fail. Others do not pay for it. The
+//! A history that spares a large change owes its share until the shortage is urgent. Others do not pay for it. The
 //! changes of a history and the collections that it keeps divide its share in the same way.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
-use super::{evict::unlocked_caches, reclaim::has_dropped};
+use super::{evict::unlocked_caches, reclaim::has_much_dropped};
 use crate::engine::{EngineError, Reader};
 use crate::limits::{MAX_EVICTED, RESERVED_HISTORY_BYTES};
 use crate::state_machine::derived::cache::{self, Amount, BY_AGE};
 use crate::state_machine::derived::history::{
     self, HistoryRecord, kept,
     large::{Spared, is_recorded_delete},
-    limits::{SLACK_BYTES, Shortage, trimmable},
+    limits::{SLACK_BYTES, trimmable},
+    retention::Shortage,
 };
 use crate::state_machine::layout::keys::{self, NamespaceId};
 use crate::state_machine::layout::large_change::large_changes;
@@ -40,31 +46,93 @@ fn shares<T>(mut holders: Vec<(u64, T)>, needed: u64) -> Vec<(u64, T)> {
 /// Returns the next steps that relieve a shortage.
 pub fn plan_relief(reader: &dyn Reader, shortage: Shortage) -> Result<Vec<Upkeep>, EngineError> {
     let mut steps = Vec::new();
-    if shortage.cache_bytes > 0 {
-        let needed = shortage
-            .bytes
-            .saturating_sub(take_from_caches(reader, shortage, &mut steps)?);
-        if needed > 0 && (shortage.is_urgent || !has_dropped(reader)?) {
-            take_from_histories(reader, needed, shortage.is_urgent, &mut steps)?;
+    if shortage.bytes == 0 && shortage.cache_bytes == 0 {
+        return Ok(steps);
+    }
+    let deleted = deleted(reader)?;
+    if deleted.is_being_freed {
+        return Ok(steps);
+    }
+
+    let mut caches = unlocked_caches(reader)?;
+    caches.retain(|cache| Amount::evictable(cache).keys > 0);
+    let cached: u64 = caches
+        .iter()
+        .map(|cache| Amount::evictable(cache).memory())
+        .sum();
+    let mut from_caches = shortage
+        .cache_bytes
+        .min(cached.saturating_sub(shortage.cache_floor));
+
+    // No cache loses a key for deleted data, not even for a large change.
+    let surplus = deleted.in_histories.saturating_sub(shortage.history_floor);
+    if from_caches > 0 && surplus > 0 {
+        let freed = surplus.min(shortage.bytes.max(shortage.cache_bytes));
+        take_from_histories(reader, freed, true, &mut steps)?;
+
+        // The size of a history is an estimate. So after a large step, the next measurement decides on the caches.
+        if !steps.is_empty() {
+            from_caches = from_caches.saturating_sub(freed);
+            if freed <= shortage.history_floor {
+                take_from_caches(reader, &caches, from_caches, &mut steps)?;
+            }
+            return Ok(steps);
         }
+    }
+
+    take_from_caches(reader, &caches, from_caches, &mut steps)?;
+    if let needed @ 1.. = shortage.bytes.saturating_sub(from_caches) {
+        take_from_histories(reader, needed, shortage.is_urgent, &mut steps)?;
     }
     Ok(steps)
 }
 
-/// Adds the steps for caches. Returns the space that they free.
+/// The data that no key has any more, and whose space the leader can take back.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Deleted {
+    /// The size of the histories that can shrink.
+    pub in_histories: u64,
+    /// Whether much is dropped, and not yet removed. Its size is unknown.
+    pub is_being_freed: bool,
+}
+
+/// Measures the deleted data. It reads the records of all histories.
+pub fn deleted(reader: &dyn Reader) -> Result<Deleted, EngineError> {
+    // A running undo needs its history.
+    let mut undos = large_changes(reader)?;
+    undos.retain(|large| !large.is_delete());
+
+    let mut in_histories = 0;
+    for found in history::all(reader) {
+        let (id, history) = found?;
+        if undos.iter().all(|undo| undo.id != id) {
+            in_histories += history.size();
+        }
+    }
+
+    Ok(Deleted {
+        in_histories: if can_shrink(in_histories) {
+            in_histories
+        } else {
+            0
+        },
+        is_being_freed: has_much_dropped(reader)?,
+    })
+}
+
+/// Returns whether histories of this total size have more than their reserve, by enough for a step.
+fn can_shrink(total: u64) -> bool {
+    total > 2 * RESERVED_HISTORY_BYTES
+}
+
+/// Adds the steps that take this much from caches.
 fn take_from_caches(
     reader: &dyn Reader,
-    shortage: Shortage,
+    caches: &[NamespaceRecord],
+    needed: u64,
     steps: &mut Vec<Upkeep>,
-) -> Result<u64, EngineError> {
-    let mut caches = unlocked_caches(reader)?;
-    caches.retain(|it| Amount::evictable(it).keys > 0);
-    let sizes = caches.iter().map(|it| Amount::evictable(it).memory());
-    let total = sizes.sum::<u64>();
-    let taken = shortage
-        .cache_bytes
-        .min(total.saturating_sub(shortage.cache_floor));
-    for (mut bytes, namespace) in shares_of_caches(reader, &caches, taken)? {
+) -> Result<(), EngineError> {
+    for (mut bytes, namespace) in shares_of_caches(reader, caches, needed)? {
         // A history keeps the evicted values, so it yields first.
         if let kept @ 1.. = trimmable(reader, namespace)? {
             steps.push(Upkeep::Trim { namespace, bytes });
@@ -72,7 +140,7 @@ fn take_from_caches(
         }
         steps.extend((bytes > 0).then_some(Upkeep::Evict { namespace, bytes }));
     }
-    Ok(taken)
+    Ok(())
 }
 
 /// Divides `needed` among caches that can evict, by the age of their keys. A key counts as an average one of its cache.
@@ -138,7 +206,7 @@ fn take_from_histories(
         }
     }
     let total = histories.iter().map(|(size, _)| size).sum::<u64>();
-    if total <= 2 * RESERVED_HISTORY_BYTES {
+    if !can_shrink(total) {
         return Ok(());
     }
     let taken = needed

@@ -49,11 +49,7 @@ pub(crate) fn start(
         done: 0,
         growth: (0, 0),
     };
-    history::large::begin(&mut store.recorder, &mut store.cx, &large, !is_delete)?;
-    // A delete must free space if that is short.
-    if is_delete && store.recorder.is_short() {
-        history::large::abandon(&mut store.recorder, &mut store.cx, &large)?;
-    }
+    history::large::begin(&mut store.recorder, &mut store.cx, &large)?;
     postpone::begin(store, &large);
     store.events.note_start(&large);
     store.cx.locks.put(&mut store.cx.batch, large);

@@ -220,7 +220,7 @@ pub fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<UndoReply, StoreError>
 /// # Errors
 /// [`Error::UpgradeRequired`]. The undo itself reports all other errors.
 pub fn check_level1_undo(view: &dyn Reader, undo: &Undo) -> Result<(), Error> {
-    let plan = |revert: Revert| undo::plan_revert(view, &revert, 0, PIECE_KEYS).ok();
+    let plan = |revert: Revert| undo::plan_revert(view, &revert, 0, 0, PIECE_KEYS).ok();
     let Some(safe) = plan(undo.clone().into()) else {
         return Ok(());
     };

@@ -5,22 +5,33 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`scope`] | Finds the changes to revert, and conflicts. |
-//! | [`plan`](mod@plan) | Decides the effect on each key. |
+//! | [`trails`] | Follows the keys that have moved. |
+//! | [`moves`] | Decides whether each of those moves back. |
+//! | [`plan`](mod@plan) | Decides the effect on each other key. |
 //! | [`parts`] | The rules for collections and Bloom filters. |
-//! | [`restore`] | Applies a piece of a plan. |
+//! | [`tally`] | Adds up the effects, and checks the quotas. |
+//! | [`deletes`] | Finds the deleted collections that the plan leaves out. |
+//! | [`restore`], [`move_back`] | Apply a piece of a plan. |
 //! | [`compat`] | The undo of a cluster whose upgrade is not finished. |
 //!
 //! # Invariants
 //!
 //! - An undo replaces only what the history can keep. So it can be undone, and never removes the only copy of an
 //!   element.
+//! - An undo removes the new name of a moved key only if the old name gets the key back.
+//! - A user gets only the contents and the names of keys that the user may read.
 //! - Expiry is nobody's decision. So it is never the latest change, and never a conflict.
 
 pub(crate) mod compat;
+mod deletes;
+mod move_back;
+mod moves;
 mod parts;
-pub(crate) mod plan;
-pub(crate) mod restore;
+mod plan;
+mod restore;
 mod scope;
+pub(crate) mod tally;
+mod trails;
 
 use common::protocol::{Feature, Outcome, Revert, Reverted, Undo};
 
@@ -29,16 +40,17 @@ use crate::engine::{EngineError, Reader};
 use crate::limits::{MAX_PLAN_WORK, PIECE_KEYS};
 use crate::state_machine::context::{Context, locks::require_unlocked};
 use crate::state_machine::derived::history::{
-    limits::{self, Shortage},
-    log::Log,
-    recorder,
+    limits,
+    log::{Log, Place},
+    retention::{self, Shortage},
 };
-use crate::state_machine::layout::large_change::Task;
+use crate::state_machine::layout::large_change::{Piece, Task};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::moment::revision_at;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-use plan::Plan;
+pub(crate) use move_back::Return;
+use tally::Plan;
 
 pub(crate) fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<Outcome, StoreError> {
     match store.has(Feature::SafeUndo) {
@@ -63,11 +75,37 @@ pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome,
     };
     store.atomically(|store| {
         let mut pieces = plan.pieces.iter();
-        pieces.try_for_each(|piece| restore::apply(store, name, piece).map(drop))
+        pieces.try_for_each(|piece| apply_piece(store, name, piece, store.index).map(drop))
     })?;
     let mut reply = Box::new(plan.preview.effects);
     reply.revision = store.index;
     Ok(Outcome::Undone(reply))
+}
+
+/// The result of a piece.
+#[derive(Default)]
+pub(crate) struct AppliedPiece {
+    /// The changes whose entries are current again.
+    pub restored: Vec<Place>,
+    /// The number of keys that have moved back.
+    pub moved: u64,
+    /// The keys that could not, because another client has written one of their names after the plan.
+    pub missed: Vec<Return>,
+}
+
+/// Applies a piece of an undo in the log entry `index`.
+pub(crate) fn apply_piece(
+    store: &mut Store<'_>,
+    name: &str,
+    piece: &Piece,
+    index: u64,
+) -> Result<AppliedPiece, StoreError> {
+    let mut applied = AppliedPiece::default();
+    match move_back::has_moves(piece) {
+        true => (applied.moved, applied.missed) = move_back::apply(store, name, piece, index)?,
+        false => applied.restored = restore::apply(store, name, piece)?,
+    }
+    Ok(applied)
 }
 
 /// Returns the plan of an undo, unless making or applying it would delay other writes.
@@ -76,12 +114,12 @@ fn plan_if_small(store: &Store<'_>, revert: &Revert) -> Result<Option<Plan>, Sto
     (state.clock, state.date) = (store.clock, store.date);
     state.batch.interrupt_at(MAX_PLAN_WORK);
     let log = Log::open(&state.batch, &revert.namespace, store.index - 1)?;
-    match plan::plan(&state, &log, revert, PIECE_KEYS) {
+    match plan::plan(&state, &log, revert, store.author.user, PIECE_KEYS) {
         Err(StoreError::Engine(EngineError::Interrupted)) if state.batch.work() > MAX_PLAN_WORK => {
             Ok(None)
         }
         plan => Ok(Some(plan?).filter(|plan| {
-            recorder::is_small(
+            retention::is_small(
                 plan.needs.keys,
                 plan.needs.recorded + plan.needs.copied,
                 store.max_small_keys,
@@ -90,13 +128,14 @@ fn plan_if_small(store: &Store<'_>, revert: &Revert) -> Result<Option<Plan>, Sto
     }
 }
 
-/// Plans an undo on a view, in pieces of at most `piece_keys`. It ignores locks. `now_ms` is today's date.
+/// Plans the undo of a user on a view, in pieces of at most `piece_keys`. It ignores locks. `now_ms` is today's date.
 ///
 /// # Errors
 /// Those that the undo would have.
 pub fn plan_revert(
     view: &dyn Reader,
     revert: &Revert,
+    user: u64,
     now_ms: u64,
     piece_keys: u32,
 ) -> Result<Plan, StoreError> {
@@ -104,7 +143,7 @@ pub fn plan_revert(
     state.date = now_ms;
     state.clock = postpone::start_in(view, &revert.namespace)?.unwrap_or(state.clock);
     let log = Log::of_view(view, &revert.namespace)?;
-    plan::plan(&state, &log, revert, piece_keys)
+    plan::plan(&state, &log, revert, user, piece_keys)
 }
 
 /// Plans an undo for a client.
@@ -114,12 +153,16 @@ pub fn plan_revert(
 pub fn preview_undo(
     view: &dyn Reader,
     revert: &Revert,
+    user: u64,
     now_ms: u64,
     shortage: Shortage,
 ) -> Result<Plan, StoreError> {
     require_unlocked(view, &revert.namespace, KeyRange::from(&revert.target))?;
-    let mut plan = plan_revert(view, revert, now_ms, PIECE_KEYS)?;
+    let mut plan = plan_revert(view, revert, user, now_ms, PIECE_KEYS)?;
     let log = Log::of_view(view, &revert.namespace)?;
     plan.preview.is_at_risk = limits::is_at_risk(&log, plan.first, shortage)?;
+
+    let deletes = deletes::notes(&log, revert, &plan)?;
+    plan.preview.notes.extend(deletes);
     Ok(plan)
 }

@@ -1,5 +1,7 @@
 //! The rules of an undo for collections and Bloom filters, whose [parts](kept) the history keeps.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use common::types::Put;
 
@@ -13,6 +15,7 @@ use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, Life};
+use crate::state_machine::layout::user::KeyRights;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
@@ -50,6 +53,54 @@ pub(super) fn may_have_moved_elements(
     Ok(has_source)
 }
 
+/// The keys under which one revision has removed parts. An undo visits its revisions in order, so it scans each once.
+#[derive(Default)]
+pub(super) struct Removers {
+    revision: u64,
+    /// By the id of the parts.
+    keys: BTreeMap<u64, Bytes>,
+}
+
+impl Removers {
+    /// Returns whether the user may read the last key that had these parts. Only that key had all their elements.
+    pub(super) fn is_readable(
+        &mut self,
+        log: &Log<'_>,
+        rights: &KeyRights<'_>,
+        kept: &Kept,
+    ) -> Result<bool, EngineError> {
+        // A user who may read every key needs no scan.
+        if rights.may_read(log.name, &[])? {
+            return Ok(true);
+        }
+        if self.revision != kept.revision {
+            *self = Self::of(log, kept.revision)?;
+        }
+
+        match self.keys.get(&kept.id) {
+            Some(key) => rights.may_read(log.name, key),
+            None => Ok(false),
+        }
+    }
+
+    fn of(log: &Log<'_>, revision: u64) -> Result<Self, EngineError> {
+        let (mut keys, mut replaced) = (BTreeMap::new(), Replaced::new(log.space.id));
+        log.after(revision - 1, |change| {
+            if change.head.revision > revision {
+                return STOP;
+            }
+            if let Some(old) = change.old
+                && let place = Key::Entry(log.space.id, change.key)
+                && let Some(id) = entry::parts_id(place, replaced.read(log.reader, old)?)?
+            {
+                keys.insert(id, Bytes::copy_from_slice(change.key));
+            }
+            CONTINUE
+        })?;
+        Ok(Self { revision, keys })
+    }
+}
+
 /// Returns whether an undo has written this entry. Only that gives a new key an earlier revision of creation.
 pub(super) fn was_restored(current: &Found) -> bool {
     current.head.version == 1 && current.head.create_revision < current.head.revision
@@ -85,7 +136,7 @@ pub(super) fn restore(
         (value, size) = (merged.encode(), merged.bytes);
         (life, former) = (current.head.life, Fate::Merged);
     }
-    kept::take(&mut store.recorder, &mut store.cx, (id, index), kept);
+    kept::take(&mut store.recorder, &mut store.cx, (id, index), kept)?;
     let content = Content::RestoredParts {
         id: kept.id,
         size,

@@ -1,124 +1,120 @@
-//! Decides what an undo does to each key, and checks the result against the quotas.
+//! Decides what an undo does to each key.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use common::{
-    Error,
     protocol::{Feature, Newer, Revert},
-    types::{MAX_UNDO_AUTHORS, MAX_UNDO_KEYS, UndoEffect, UndoPreview, WatchTarget},
+    types::{UndoEffect, UndoNote, WatchTarget},
 };
 
 use super::{
-    parts,
+    moves::{MovePlanner, Moves},
+    parts::{self, Removers},
     restore::Pieces,
     scope::{self, KeyHash, Role, Scope},
+    tally::{Plan, Tally},
+    trails,
 };
 use crate::engine::EngineError;
-use crate::limits::{HELD_BYTES, MAX_PLAN_BYTES, MAX_PLAN_WORK};
+use crate::limits::HELD_BYTES;
+use crate::state_machine::commands::put;
 use crate::state_machine::context::Context;
-use crate::state_machine::derived::class::{Class, is_contender};
+use crate::state_machine::derived::class::is_contender;
 use crate::state_machine::derived::history::{
     kept::Kept,
-    log::{Change, Head, Log, Replaced},
+    log::{Change, Log, Replaced},
     recorder,
 };
-use crate::state_machine::derived::quota::{self, Wanted};
 use crate::state_machine::layout::collection::Record;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
-use crate::state_machine::layout::large_change::{Decision, Piece};
+use crate::state_machine::layout::large_change::Reversal;
 use crate::state_machine::layout::record::{self, EntryHead, Life};
-use crate::state_machine::layout::user;
+use crate::state_machine::layout::user::KeyRights;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
-/// The effects of an undo.
-#[derive(Debug, Default)]
-pub struct Plan {
-    pub preview: UndoPreview,
-    pub needs: UndoNeeds,
-    pub(super) pieces: Vec<Piece>,
-    /// The first revision that it reverts.
-    pub(super) first: u64,
-    /// Whether it skips a key to keep the collection or Bloom filter that is there now.
-    pub(super) spares_parts: bool,
-}
-
-/// The sizes from which the leader decides whether an undo fits.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct UndoNeeds {
-    /// The number of keys that it changes.
-    pub keys: u64,
-    /// The size of their names.
-    pub key_bytes: u64,
-    /// How many of them it creates again.
-    pub recreated: u64,
-    /// How many of them it deletes.
-    pub deleted: u64,
-    /// The size of the values that it restores.
-    pub value_bytes: u64,
-    /// The part of that which takes new memory. Other values move out of the history.
-    pub copied: u64,
-    /// See [`recorder::memory_of`].
-    pub recorded: u64,
-    /// Whether it leaves a part of a revision, which a later undo may need.
-    pub is_partial: bool,
-}
-
-impl UndoNeeds {
-    /// Returns whether the undo fits in the overdraft of a full cluster.
-    pub fn is_small(&self) -> bool {
-        recorder::fits(self.recorded, 0) && self.value_bytes <= MAX_PLAN_WORK
-    }
-}
-
-impl Plan {
-    /// Returns the decision that runs the plan in pieces.
-    pub fn accept(self, is_recorded: bool) -> Decision {
-        Decision::Run {
-            reply: self.preview.effects,
-            pieces: self.pieces,
-            first: self.first,
-            is_recorded,
-        }
-    }
-}
-
-/// Plans an undo. `state` has the same records as the log, and the time.
+/// Plans the undo of a user. `state` has the same records as the log, and the time.
 pub(super) fn plan(
     state: &Context<'_>,
     log: &Log<'_>,
     revert: &Revert,
+    user: u64,
     piece_keys: u32,
 ) -> Result<Plan, StoreError> {
     let scope = Scope::of(log, revert, state.date)?;
     let (range, newer) = (KeyRange::from(&revert.target), revert.changes.newer());
-    let mut planner = Planner {
-        state,
-        log,
-        scope,
-        range,
-        newer,
-        names_key: matches!(revert.target, WatchTarget::Key(_)),
-        may_have_moved_elements: None,
-        pieces: Pieces::new(piece_keys),
-        moved: BTreeMap::new(),
-        tally: Tally::default(),
-        plan: Plan::default(),
+    let rights = &KeyRights::new(log.reader, user);
+
+    // An undo that only brings back what is missing removes no name, so it cannot lose a moved key.
+    let only_adds = matches!(scope, Scope::After(_)) && newer.is_some();
+    let trails = match state.has(Feature::Moves) && !only_adds {
+        true => trails::find(log, scope, range)?,
+        false => Vec::new(),
     };
-    let mut replaced = Replaced::new(log.space.id);
-    scope.visit(log, range, newer.is_some(), |change, role| {
-        planner.pieces.pass(change);
-        planner.visit(change, role, &mut replaced)
-    })?;
-    planner.check()?;
-    planner.finish()
+
+    // Plan again if a moved key would be left under neither name. The second plan holds those keys.
+    let mut stranded = BTreeSet::new();
+    loop {
+        let mut tally = Tally::default();
+        let of_moves = MovePlanner {
+            state,
+            log,
+            rights,
+            stranded: &stranded,
+            keeps_newer: newer.is_some(),
+        };
+        let moves = of_moves.plan(&trails, piece_keys, &mut tally)?;
+
+        let mut planner = Planner {
+            state,
+            log,
+            rights,
+            scope,
+            range,
+            newer,
+            names_key: matches!(revert.target, WatchTarget::Key(_)),
+            may_have_moved_elements: None,
+            removers: Removers::default(),
+            pieces: Pieces::new(piece_keys),
+            referred: BTreeMap::new(),
+            moves: (!trails.is_empty()).then_some(&moves),
+            restored_names: BTreeSet::new(),
+            tally,
+        };
+        let mut replaced = Replaced::new(log.space.id);
+        scope.visit(log, range, newer.is_some(), |change, role| {
+            planner.pieces.pass(change);
+            planner.visit(change, role, &mut replaced)
+        })?;
+
+        let Planner {
+            tally,
+            pieces,
+            restored_names,
+            ..
+        } = planner;
+        let skipped = moves
+            .replaced
+            .keys()
+            .filter(|name| !restored_names.contains(*name));
+        let newly_stranded = moves.stranded(skipped.copied().collect());
+        if !newly_stranded.is_empty() {
+            stranded.extend(newly_stranded);
+            continue;
+        }
+
+        // Keys move back first, because other pieces may fill the names that they leave.
+        tally.check(state, log, scope)?;
+        return tally.finish(log, scope, [moves.pieces, pieces.finish()].concat());
+    }
 }
 
 struct Planner<'a> {
     state: &'a Context<'a>,
     log: &'a Log<'a>,
+    rights: &'a KeyRights<'a>,
     scope: Scope,
     range: KeyRange<'a>,
     newer: Option<Newer>,
@@ -126,31 +122,16 @@ struct Planner<'a> {
     names_key: bool,
     /// See [`parts::may_have_moved_elements`]. It is found when it is first needed.
     may_have_moved_elements: Option<bool>,
+    removers: Removers,
     pieces: Pieces,
     /// The keys whose value is in a later change: the revision that it replaced, and the life to restore. See
     /// [`values`](crate::state_machine::reads::past::values).
-    moved: BTreeMap<KeyHash, (u64, Life)>,
+    referred: BTreeMap<KeyHash, (u64, Life)>,
+    /// The decisions on moved keys, if there are any.
+    moves: Option<&'a Moves>,
+    /// The [replaced](Moves::replaced) names that have their former contents after the undo.
+    restored_names: BTreeSet<KeyHash>,
     tally: Tally,
-    plan: Plan,
-}
-
-/// The running totals of the planner.
-#[derive(Default)]
-struct Tally {
-    first: Option<Head>,
-    /// The number of changes by the id of their user.
-    authors: BTreeMap<u64, u64>,
-    /// The first changed keys, and the first skipped ones.
-    named: [BTreeMap<Bytes, UndoEffect>; 2],
-    /// The bytes that the namespace gains.
-    added: u64,
-    /// The bytes that it loses.
-    removed: u64,
-    largest: u64,
-    /// Whether it deletes a key, or replaces its contents.
-    overwrites: bool,
-    /// A key whose contents are not kept and may have moved to another one, and the revision that wrote it.
-    lost: Option<(Bytes, u64)>,
 }
 
 /// The entry that a key had before the changes.
@@ -197,7 +178,7 @@ impl Planner<'_> {
         let head = change.head;
         if role == Role::OtherKey {
             let mut spared = self.log.history.large.spared.iter();
-            self.plan.needs.is_partial |= change.old.is_some()
+            self.tally.plan.needs.is_partial |= change.old.is_some()
                 && (!self.is_to_moment() || spared.any(|it| it.revision == head.revision));
             return Ok(());
         }
@@ -208,12 +189,12 @@ impl Planner<'_> {
         if role != Role::Later {
             return self.revert(change, role, None, replaced);
         }
-        if !self.moved.is_empty()
+        if !self.referred.is_empty()
             && let hash = scope::hash(change.key)
-            && let Some(&(revision, life)) = self.moved.get(&hash)
+            && let Some(&(revision, life)) = self.referred.get(&hash)
             && revision == head.old_revision
         {
-            self.moved.remove(&hash);
+            self.referred.remove(&hash);
             return self.revert(change, role, Some(life), replaced);
         }
         Ok(())
@@ -229,8 +210,15 @@ impl Planner<'_> {
     ) -> Result<(), EngineError> {
         let (reader, key) = (self.log.reader, change.key);
         let place = Key::Entry(self.log.space.id, key);
-        let encoded = place.encode();
-        let found = Found::get(reader, place)?;
+
+        // A key that moves back has its plan already, and the name that it leaves is missing by now.
+        let moves = self.moves.map(|moves| (moves, scope::hash(key)));
+        if moves.is_some_and(|(moves, name)| moves.returned.contains(&name)) {
+            return Ok(());
+        }
+        let is_vacated = moves.is_some_and(|(moves, name)| moves.vacated.contains(&name));
+
+        let found = Found::get(reader, place)?.filter(|_| !is_vacated);
         let current = found.as_ref().filter(|it| it.is_live(self.state.clock));
         let is_newer = role == Role::Outdated
             || (self.is_to_moment() && self.newer.is_some() && current.is_some());
@@ -259,7 +247,8 @@ impl Planner<'_> {
                     }
                     (Some(_), _) if is_newer => Before::Entry(head, None),
                     (Some(revision), _) => {
-                        self.moved.insert(scope::hash(key), (revision, head.life));
+                        self.referred
+                            .insert(scope::hash(key), (revision, head.life));
                         return Ok(());
                     }
                 }
@@ -269,24 +258,103 @@ impl Planner<'_> {
             true => self.effect_on_newer(key, before, current)?,
             false => self.effect(key, before, current)?,
         };
+        let effect = moves.map_or(effect, |(moves, name)| {
+            self.with_moves(moves, name, before, effect)
+        });
+
+        if is_vacated {
+            self.count_vacated(key, effect);
+        } else if let Some(effect) = effect {
+            self.tally.count(key, effect);
+            self.tally.overwrites |= matches!(effect, UndoEffect::Revert | UndoEffect::Delete);
+        }
         let Some(effect) = effect else {
             return Ok(());
         };
-        self.count(key, effect);
         if effect.is_skip() {
-            self.plan.needs.is_partial |= is_newer && change.old.is_some();
+            self.tally.plan.needs.is_partial |= is_newer && change.old.is_some();
+            self.note_fall(key, before, current.filter(|_| is_newer));
             return Ok(());
         }
+
+        let reversal = match other_life {
+            _ if is_vacated => Reversal::Refill(other_life),
+            Some(life) => Reversal::Revive(life),
+            None => Reversal::Restore,
+        };
+        let bytes = self.add_sizes(key, before, found.as_ref(), effect);
+        self.pieces.add(change.place, reversal, bytes);
+        Ok(())
+    }
+
+    /// Returns the effect on a key, given the decisions on moves. It notes an old name that gets its contents back.
+    fn with_moves(
+        &mut self,
+        moves: &Moves,
+        name: KeyHash,
+        before: Before<'_>,
+        effect: Option<UndoEffect>,
+    ) -> Option<UndoEffect> {
+        let is_skipped = effect.is_some_and(UndoEffect::is_skip);
+        if effect.is_some() && !is_skipped && moves.held.contains(&name) {
+            return Some(UndoEffect::SkipMoved);
+        }
+
+        if !is_skipped && before.life().is_some() && moves.replaced.contains_key(&name) {
+            self.restored_names.insert(name);
+        }
+        effect
+    }
+
+    /// Counts a name that a key leaves. `effect` is the one for a missing key, but the user sees a key that exists.
+    fn count_vacated(&mut self, key: &[u8], effect: Option<UndoEffect>) {
+        let shown = match effect {
+            None => UndoEffect::Delete,
+            Some(UndoEffect::Recreate) => UndoEffect::Revert,
+            Some(skip) => {
+                self.tally.count(key, UndoEffect::Delete);
+                skip
+            }
+        };
+        self.tally.count(key, shown);
+    }
+
+    /// Notes a skipped key whose number is now lower than it was.
+    fn note_fall(&mut self, key: &[u8], before: Before<'_>, current: Option<&Found>) {
+        if let (Before::Entry(head, Some(value)), Some(current)) = (before, current)
+            && head.sketch.or(current.head.sketch).is_none()
+            && let Some((was, now)) = put::number(value).zip(put::number(current.stored_value()))
+            && now < was
+        {
+            let key = Bytes::copy_from_slice(key);
+            self.tally.note(UndoNote::Fallen { key, was, now });
+        }
+    }
+
+    /// Adds the sizes for a key that changes, and has the entry `found`. Returns the bytes that this writes.
+    fn add_sizes(
+        &mut self,
+        key: &[u8],
+        before: Before<'_>,
+        found: Option<&Found>,
+        effect: UndoEffect,
+    ) -> u64 {
+        let current = found.filter(|found| found.is_live(self.state.clock));
+        let encoded = Key::Entry(self.log.space.id, key).encode();
+
         let mut restored = 0;
         match before {
             Before::Entry(head, value) => {
                 restored = head.size(value.unwrap_or_default());
-                self.plan.needs.copied += value.map_or(restored, |_| 0);
+                self.tally.plan.needs.copied += value.map_or(restored, |_| 0);
                 self.tally.added += key.len() as u64 + restored;
                 self.tally.largest = self.tally.largest.max(restored);
             }
             // The parts stay where they are, so they only count in the quotas.
-            Before::Parts(head, _) => self.tally.added += key.len() as u64 + head.size(&[]),
+            Before::Parts(head, kept) => {
+                self.tally.added += key.len() as u64 + head.size(&[]);
+                self.tally.plan.restored_parts.insert(kept.id);
+            }
             Before::Missing | Before::Expired => {}
         }
         self.tally.removed += current.map_or(0, |it| entry::size(key, it));
@@ -294,21 +362,19 @@ impl Planner<'_> {
             && let Some(newer) = current.and_then(Found::collection)
         {
             restored = newer.bytes + newer.length * HELD_BYTES;
-            self.plan.needs.copied += restored;
+            self.tally.plan.needs.copied += restored;
             self.tally.added += newer.bytes;
         }
-        let mut recorded = recorder::memory_of(&encoded, found.as_ref().map(|it| &it.stored));
+        let mut recorded = recorder::memory_of(&encoded, found.map(|it| &it.stored));
         // The removal of an expired entry is recorded as a separate change.
         if found.is_some() && current.is_none() {
             recorded += recorder::memory_of(&encoded, None);
         }
-        let needs = &mut self.plan.needs;
+        let needs = &mut self.tally.plan.needs;
         needs.key_bytes += key.len() as u64;
         needs.value_bytes += restored;
         needs.recorded += recorded;
-        self.pieces
-            .add(change.place, other_life, restored + recorded);
-        Ok(())
+        restored + recorded
     }
 
     /// Returns the parts of the entry that a change replaced, if they are kept and the undo may restore them.
@@ -322,7 +388,17 @@ impl Planner<'_> {
             return Ok(None);
         };
         let old = replaced.read(reader, old)?;
-        let kept = all.find(reader, change.head.revision, old)?;
+        let mut kept = all.find(reader, change.head.revision, old)?;
+
+        // The revision may have renamed the collection and added elements, before it deleted it under the other name.
+        if let Some(found) = &kept
+            && (*found.entry != *old || change.head.old_revision == change.head.revision)
+            && self.state.has(Feature::TracedParts)
+            && !self.removers.is_readable(self.log, self.rights, found)?
+        {
+            kept = None;
+        }
+
         if kept.as_ref().is_none_or(|it| *it.entry == *old) {
             return Ok(kept);
         }
@@ -434,97 +510,11 @@ impl Planner<'_> {
         };
         Ok(Some(match current.filter(|_| !effect.is_skip()) {
             Some(current) if !current.is_restorable() && !self.may_remove(current, effect)? => {
-                self.plan.spares_parts = true;
+                self.tally.plan.spares_parts = true;
                 UndoEffect::SkipNotKept
             }
             Some(current) if is_lock(current.head.life) => UndoEffect::SkipLock,
             _ => effect,
         }))
-    }
-
-    fn count(&mut self, key: &[u8], effect: UndoEffect) {
-        let needs = &mut self.plan.needs;
-        needs.keys += u64::from(!effect.is_skip());
-        needs.recreated += u64::from(effect == UndoEffect::Recreate);
-        needs.deleted += u64::from(effect == UndoEffect::Delete);
-        self.tally.overwrites |= matches!(effect, UndoEffect::Revert | UndoEffect::Delete);
-        self.plan.preview.effects.skipped += u64::from(effect.is_skip());
-        let named = &mut self.tally.named[usize::from(effect.is_skip())];
-        if named.len() == MAX_UNDO_KEYS {
-            match named.last_entry() {
-                Some(last) if key < &last.key()[..] => last.remove(),
-                _ => return,
-            };
-        }
-        named.insert(Bytes::copy_from_slice(key), effect);
-    }
-
-    /// Fails if the undo must not run.
-    fn check(&self) -> Result<(), StoreError> {
-        let (Log { name, space, .. }, needs, tally) = (self.log, self.plan.needs, &self.tally);
-        if !self.is_to_moment() {
-            if tally.first.is_none() {
-                return Err(scope::not_found(self.log, Some(self.scope.named())));
-            }
-            // Half of a rename or a move would be worse than none of it.
-            if let Some((key, revision)) = tally.lost.clone()
-                && (tally.overwrites || self.plan.spares_parts)
-            {
-                let namespace = (*name).to_owned();
-                return Err(Error::ValueNotKept {
-                    namespace,
-                    key,
-                    revision,
-                }
-                .into());
-            }
-        }
-        let grown =
-            |now: u64, added: u64, removed: u64| (added > removed).then(|| now + added - removed);
-        let wanted = Wanted {
-            keys: grown(space.keys, needs.recreated, needs.deleted),
-            bytes: grown(space.bytes, tally.added, tally.removed),
-            class: Class::Data,
-        };
-        quota::check_value(name, space, tally.largest)?;
-        quota::check_usage(self.state, name, space, wanted)
-    }
-
-    fn finish(self) -> Result<Plan, StoreError> {
-        let Self {
-            mut plan,
-            tally,
-            log,
-            ..
-        } = self;
-        plan.pieces = self.pieces.finish();
-        let size = record::size(&plan.pieces);
-        if size > MAX_PLAN_BYTES {
-            let advice = "fixed; undo longer prefixes one by one";
-            return Err(Error::too_large("plan of the undo", size, MAX_PLAN_BYTES, advice).into());
-        }
-        plan.preview.changes = tally.authors.values().sum();
-        let mut authors = Vec::from_iter(tally.authors);
-        authors.sort_by_key(|(_, changes)| Reverse(*changes));
-        authors.truncate(MAX_UNDO_AUTHORS);
-        let ids = authors
-            .iter()
-            .map(|it| it.0)
-            .chain(tally.first.map(|it| it.user));
-        let names = user::user_names(log.reader, ids)?;
-        let named = |(id, changes)| (names.get(&id).cloned(), changes);
-        plan.preview.authors = authors.into_iter().map(named).collect();
-        let reply = &mut plan.preview.effects;
-        (reply.undone, reply.revision) = (self.scope.named(), log.newest);
-        (reply.restored, reply.deleted) =
-            (plan.needs.keys - plan.needs.deleted, plan.needs.deleted);
-        if let Some(first) = tally.first {
-            (plan.first, reply.at_ms) = (first.revision, first.date);
-            reply.user = names.get(&first.user).cloned();
-        }
-        let [mut keys, mut skipped] = tally.named;
-        keys.append(&mut skipped);
-        reply.keys = keys.into_iter().collect();
-        Ok(plan)
     }
 }

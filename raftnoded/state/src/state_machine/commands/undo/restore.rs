@@ -9,10 +9,12 @@ use super::parts;
 use crate::engine::{EngineError, Slice};
 use crate::limits::{PIECE_BYTES, PIECE_CHANGE_BYTES};
 use crate::state_machine::commands::{delete, large_change::postpone};
+use crate::state_machine::context::lookup;
+use crate::state_machine::derived::history::kept::Kept;
 use crate::state_machine::derived::history::log::{self, CONTINUE, Change, Log, Place, STOP};
 use crate::state_machine::layout::entry;
-use crate::state_machine::layout::keys::Key;
-use crate::state_machine::layout::large_change::{Piece, Span};
+use crate::state_machine::layout::keys::{Key, NamespaceId};
+use crate::state_machine::layout::large_change::{Piece, Reversal, Span};
 use crate::state_machine::layout::record::{self, Life};
 use crate::state_machine::reads::past::values::Values;
 use crate::state_machine::refusal::StoreError;
@@ -47,16 +49,28 @@ impl Pieces {
     }
 
     /// Adds the current change. Reverting it writes this many bytes.
-    pub(super) fn add(&mut self, place: Place, life: Option<Life>, bytes: u64) {
+    pub(super) fn add(&mut self, place: Place, reversal: Reversal, bytes: u64) {
+        self.add_to_span(place, reversal, bytes, self.distance == 1);
+    }
+
+    /// The same, but the caller knows whether the change is the next one that the last span would count.
+    pub(super) fn add_to_span(
+        &mut self,
+        place: Place,
+        reversal: Reversal,
+        bytes: u64,
+        is_next: bool,
+    ) {
         if self.keys >= self.max_keys || self.bytes >= PIECE_BYTES {
             self.close();
         }
+
         match self.open.0.last_mut() {
-            Some(last) if self.distance == 1 && last.life == life => last.count += 1,
+            Some(last) if is_next && last.reversal == reversal => last.count += 1,
             _ => self.open.0.push(Span {
                 first: place,
                 count: 1,
-                life,
+                reversal,
             }),
         }
         (self.keys, self.bytes, self.distance) = (self.keys + 1, self.bytes + bytes, 0);
@@ -82,56 +96,75 @@ struct Step {
     key: Bytes,
     /// The entry to restore, or `None` to delete the key.
     entry: Option<Slice>,
-    life: Option<Life>,
+    reversal: Reversal,
 }
 
-fn steps(log: &Log<'_>, piece: &Piece) -> Result<Vec<Step>, EngineError> {
-    let (mut spans, mut found) = (piece.0.iter().copied().peekable(), Vec::new());
+/// Visits the changes of a piece.
+pub(super) fn visit(
+    log: &Log<'_>,
+    piece: &Piece,
+    mut visit: impl FnMut(&Change<'_>, Reversal) -> Result<(), EngineError>,
+) -> Result<(), EngineError> {
+    let mut spans = piece.0.iter().copied().peekable();
     let chunks = spans
         .peek()
         .map_or(0..0, |span| span.first.0..log.history.end);
+
     // Trimming may have raised the floor since the plan.
     log::visit(log.reader, log.space.id, chunks, false, |change| {
-        if let Some(span) = spans.peek_mut().filter(|it| it.first <= change.place) {
-            let old = change
-                .old
-                .filter(|_| !change.head.is_expiry() || span.life.is_some());
-            found.push((
-                (change.place, change.head.revision),
-                Bytes::copy_from_slice(change.key),
-                old,
-                span.life,
-            ));
+        if let Some(span) = spans.peek_mut().filter(|span| counts(span, change)) {
+            visit(change, span.reversal)?;
             span.count = span.count.saturating_sub(1);
-            spans.next_if(|it| it.count == 0);
+            spans.next_if(|span| span.count == 0);
         }
         if spans.peek().is_some() {
             CONTINUE
         } else {
             STOP
         }
-    })?;
-    let wanted = found
-        .iter()
-        .filter_map(|(_, key, old, _)| Some((&key[..], (*old)?)));
-    let mut values = Values::new(log, wanted)?;
-    let steps = found
-        .into_iter()
-        .map(|((place, revision), key, old, life)| {
-            let entry = old.map(|old| values.read(&key, old)).transpose()?;
-            Ok(Step {
-                place,
-                revision,
-                key,
-                entry,
-                life,
-            })
-        });
-    steps.collect()
+    })
 }
 
-/// Applies a piece, and returns the places of its changes. The plan has checked the quotas.
-pub(crate) fn apply(
+/// Returns whether a change is the next one of an unfinished span.
+fn counts(span: &Span, change: &Change<'_>) -> bool {
+    let has_kind = match span.reversal {
+        Reversal::MoveBack { is_arrival, .. } => change
+            .link
+            .is_some_and(|link| link.is_arrival == is_arrival),
+        Reversal::Restore | Reversal::Revive(_) | Reversal::Refill(_) => true,
+    };
+    span.first <= change.place && has_kind
+}
+
+fn steps(log: &Log<'_>, piece: &Piece) -> Result<Vec<Step>, EngineError> {
+    let (mut steps, mut olds) = (Vec::new(), Vec::new());
+    visit(log, piece, |change, reversal| {
+        let has_entry = !change.head.is_expiry() || reversal.life().is_some();
+        olds.push(change.old.filter(|_| has_entry));
+        steps.push(Step {
+            place: change.place,
+            revision: change.head.revision,
+            key: Bytes::copy_from_slice(change.key),
+            entry: None,
+            reversal,
+        });
+        Ok(())
+    })?;
+
+    // Read all entries together, because each may need a scan of the log.
+    let wanted = steps
+        .iter()
+        .zip(&olds)
+        .filter_map(|(step, old)| Some((&step.key[..], (*old)?)));
+    let mut values = Values::new(log, wanted)?;
+    for (step, old) in steps.iter_mut().zip(olds) {
+        step.entry = old.map(|old| values.read(&step.key, old)).transpose()?;
+    }
+    Ok(steps)
+}
+
+/// Applies a piece without moves, and returns the places of its changes. The plan has checked the quotas.
+pub(super) fn apply(
     store: &mut Store<'_>,
     name: &str,
     piece: &Piece,
@@ -139,39 +172,73 @@ pub(crate) fn apply(
     let log = Log::open(&store.batch, name, store.index)?;
     let (id, steps) = (log.space.id, steps(&log, piece)?);
     let all_kept = log.history.kept;
-    for Step {
-        revision,
-        key,
-        entry,
-        life,
-        ..
-    } in &steps
-    {
-        postpone::before_change(store, id, key)?;
-        let Some(stored) = entry else {
-            delete::one(store, name, key)?;
-            continue;
-        };
-        let kept = all_kept.find(&store.batch, *revision, stored)?;
-        let stored = kept.as_ref().map_or(stored, |it| &it.entry);
-        let (head, value) = record::decode_entry(Key::Entry(id, key), stored)?;
-        // The entry that held the value has expired during a large change that is not recorded.
-        if head.sketch.is_some() && kept.is_none() {
+
+    let mut reverted = Vec::with_capacity(steps.len());
+    for step in steps {
+        postpone::before_change(store, id, &step.key)?;
+
+        // The key could not move back, so it has the only copy of its value.
+        if matches!(step.reversal, Reversal::Refill(_))
+            && lookup::find_live(store, Key::Entry(id, &step.key))?.is_some()
+        {
             continue;
         }
-        let mut life = life.unwrap_or(head.life);
+        reverted.push(step.place);
+
+        let Some(stored) = step.entry else {
+            delete::one(store, name, &step.key)?;
+            continue;
+        };
+        let kept = all_kept.find(&store.batch, step.revision, &stored)?;
+        let past = PastEntry {
+            id,
+            index: all_kept.index,
+            stored,
+            kept,
+        };
+        past.write(store, (name, &step.key), step.reversal.life())?;
+    }
+    Ok(reverted)
+}
+
+/// An entry from a history.
+pub(super) struct PastEntry {
+    /// The namespace.
+    pub id: NamespaceId,
+    /// The id of the index of kept parts.
+    pub index: u64,
+    pub stored: Slice,
+    pub kept: Option<Kept>,
+}
+
+impl PastEntry {
+    /// Gives the entry back to its key, with its own life or another one.
+    pub(super) fn write(
+        &self,
+        store: &mut Store<'_>,
+        (name, key): (&str, &Bytes),
+        life: Option<Life>,
+    ) -> Result<(), StoreError> {
+        let stored = self.kept.as_ref().map_or(&self.stored, |kept| &kept.entry);
+        let (head, value) = record::decode_entry(Key::Entry(self.id, key), stored)?;
+
+        // The entry that held the value has expired during a large change that is not recorded.
+        if head.sketch.is_some() && self.kept.is_none() {
+            return Ok(());
+        }
+
         // It was live at the revision of the large change, and expires next. Its lease may be gone.
-        let has_ended = entry::end_of(&store.batch, life)?.is_some_and(|it| it <= store.clock);
+        let mut life = life.unwrap_or(head.life);
+        let has_ended = entry::end_of(&store.batch, life)?.is_some_and(|end| end <= store.clock);
         // As a TTL, a date would be postponed.
         if has_ended && !(matches!(life, Life::Date(_)) && store.has(Feature::Owners)) {
             life = Life::Until(store.clock);
         }
-        if let Some(kept) = &kept {
-            parts::restore(store, (name, key), (id, all_kept.index), kept, life)?;
-            continue;
+
+        if let Some(kept) = &self.kept {
+            return parts::restore(store, (name, key), (self.id, self.index), kept, life);
         }
         let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));
-        write::put(store, &put, Content::Restored(head.value_type), Some(life))?;
+        write::put(store, &put, Content::Restored(head.value_type), Some(life)).map(drop)
     }
-    Ok(steps.into_iter().map(|step| step.place).collect())
 }

@@ -14,7 +14,7 @@ use common::{
 use siphasher::sip128::SipHasher13;
 
 use crate::engine::EngineError;
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, STOP};
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, STOP, Visited};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::moment::revision_at;
 use crate::state_machine::refusal::StoreError;
@@ -88,6 +88,36 @@ impl Scope {
         }
     }
 
+    /// Returns the revision before the scope, unless that is only one change of a revision.
+    pub(super) fn before(self) -> Option<u64> {
+        match self {
+            Self::Change(..) => None,
+            Self::Revision(revision) => Some(revision - 1),
+            Self::After(revision) => Some(revision),
+        }
+    }
+
+    /// Passes the changes of all keys from the start of the scope on, and whether each is in the scope.
+    pub(super) fn scan(
+        self,
+        log: &Log<'_>,
+        mut visit: impl FnMut(&Change<'_>, bool) -> Visited,
+    ) -> Result<(), EngineError> {
+        match self {
+            // The key has no later change.
+            Self::Change(_, place) => {
+                log.visit(place.0, false, |change| match change.place == place {
+                    true => visit(change, true).and(STOP),
+                    false => CONTINUE,
+                })
+            }
+            Self::Revision(revision) => log.after(revision - 1, |change| {
+                visit(change, change.head.revision == revision)
+            }),
+            Self::After(revision) => log.after(revision, |change| visit(change, true)),
+        }
+    }
+
     /// Visits the changes in the scope, oldest first.
     ///
     /// # Errors
@@ -102,13 +132,8 @@ impl Scope {
         let (before, last) = match self {
             Self::After(revision) => (revision, u64::MAX),
             Self::Revision(revision) => (revision - 1, revision),
-            Self::Change(_, place) => {
-                return Ok(
-                    log.visit(place.0, false, |change| match change.place == place {
-                        true => visit(change, Role::First).and(STOP),
-                        false => CONTINUE,
-                    })?,
-                );
+            Self::Change(..) => {
+                return Ok(self.scan(log, |change, _| visit(change, Role::First).and(CONTINUE))?);
             }
         };
         // Whether each created key was visited.

@@ -4,32 +4,32 @@
 //! consists of parts, too, so clearing a history takes constant time.
 //!
 //! ```text
-//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, and then their last entry
+//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, flags, the hash of their key, their last entry
 //! ```
 //!
 //! Kept parts have the size limit of their history once more. So they never push other changes out, however large they
 //! are. The leader proposes [`Upkeep::Release`](crate::state_machine::Upkeep::Release) for those beyond the limit or
-//! below the floor, oldest first.
+//! below the floor. [`rebuilt`] ones go first, and then the oldest.
 //!
 //! # Invariants
 //!
 //! - Each id has exactly one owner: something live, a record of such an index, or a mark of dropped parts.
 //! - No parts are released while a large undo runs in their namespace, because its plan counts on them.
 
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
+use common::protocol::Feature;
 use serde::{Deserialize, Serialize};
 
 use super::{
     HistoryRecord,
     large::{Spared, spare},
-    limits,
+    limits, rebuilt,
     recorder::Recorder,
+    retention::{self, Item, Space, Verdict},
 };
 use crate::engine::{EngineError, RawKey, Reader, Slice};
-use crate::limits::{
-    KEPT_RECORD_BYTES, LARGE_FRACTION, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES,
-};
+use crate::limits::{KEPT_RECORD_BYTES, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::entry::{self, Found};
@@ -39,8 +39,21 @@ use crate::state_machine::layout::record::{self, scan};
 
 pub(crate) const SECTION: u8 = 9;
 
+/// The flags in a record of the index.
+const IS_MERGED: u8 = 1;
+const HAS_KEY: u8 = 2;
+
 /// The order of the index: the revision that removed some parts, and their id.
-type Position = (u64, u64);
+pub(super) type Position = (u64, u64);
+
+/// The part of a history's record that came with [`Feature::TracedParts`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Released {
+    /// The latest revision whose parts were released before its changes.
+    pub revision: u64,
+    /// The numbers in the queue of [`rebuilt`] parts.
+    pub(super) queue: Range<u64>,
+}
 
 /// The part of a history's record that concerns kept parts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +80,8 @@ pub(crate) struct Kept {
     pub bytes: u64,
     /// Whether an undo has copied the elements into another collection. They must not be added to that again.
     pub is_merged: bool,
+    /// The hash of their key, with [`Feature::TracedParts`].
+    pub key_hash: Option<u64>,
     /// The last record of their entry. The history has earlier ones with the same id, but their elements are gone.
     pub entry: Slice,
 }
@@ -86,6 +101,7 @@ impl Kept {
             id: found.parts_id()?,
             bytes: found.size() + records * KEPT_RECORD_BYTES,
             is_merged,
+            key_hash: None,
             entry: Slice::clone(&found.stored),
         })
     }
@@ -94,14 +110,35 @@ impl Kept {
         let key = Key::decode(place)?;
         let (revision, id) =
             position(key).ok_or_else(|| record::corrupt(key, "it is among the kept parts"))?;
-        let ((bytes, is_merged), entry) = record::split(key, stored)?;
+        let ((bytes, flags), mut entry): ((u64, u8), _) = record::split(key, stored)?;
+
+        let mut key_hash = None;
+        if flags & HAS_KEY != 0 {
+            let (hash, rest) = entry
+                .split_first_chunk()
+                .ok_or_else(|| record::corrupt(key, "it is too short"))?;
+            (key_hash, entry) = (Some(u64::from_le_bytes(*hash)), rest);
+        }
+
         Ok(Self {
             revision,
             id,
             bytes,
-            is_merged,
+            is_merged: flags & IS_MERGED != 0,
+            key_hash,
             entry: entry.into(),
         })
+    }
+
+    fn encode(&self) -> Slice {
+        let flags = if self.is_merged { IS_MERGED } else { 0 };
+        match self.key_hash {
+            Some(hash) => {
+                let tail = [&hash.to_le_bytes()[..], &self.entry].concat();
+                record::encode_with_tail(&(self.bytes, flags | HAS_KEY), &tail)
+            }
+            None => record::encode_with_tail(&(self.bytes, flags), &self.entry),
+        }
     }
 
     /// Reads their entry.
@@ -109,7 +146,7 @@ impl Kept {
         Found::read(reader, Key::Entry(0, &[]), Slice::clone(&self.entry))
     }
 
-    fn position(&self) -> Position {
+    pub(super) fn position(&self) -> Position {
         (self.revision, self.id)
     }
 }
@@ -159,7 +196,16 @@ impl KeptParts {
         let Some(id) = entry::parts_id(Key::Entry(0, &[]), replaced)? else {
             return Ok(None);
         };
-        let place = place(self.index, (revision, id));
+        self.get(reader, (revision, id))
+    }
+
+    /// Returns the parts at a position of the index, if they are still kept.
+    pub(super) fn get(
+        &self,
+        reader: &dyn Reader,
+        position: Position,
+    ) -> Result<Option<Kept>, EngineError> {
+        let place = place(self.index, position);
         let stored = reader.get(&place)?;
         stored.map(|it| Kept::decode(&place, &it)).transpose()
     }
@@ -167,6 +213,11 @@ impl KeptParts {
     /// Returns the revisions that do not count against the limit.
     fn exempt(&self) -> impl Iterator<Item = &Spared> {
         self.spared.iter().chain(&self.largest)
+    }
+
+    /// Returns whether the parts of a revision do not count against the limit.
+    pub(super) fn is_exempt(&self, revision: u64) -> bool {
+        self.exempt().any(|exempt| exempt.revision == revision)
     }
 
     /// Returns the size that counts against the limit.
@@ -181,7 +232,7 @@ impl KeptParts {
     }
 
     /// Ends the exemption of the revisions that `is_over` accepts.
-    fn count(&mut self, is_over: impl Fn(&Spared) -> bool) {
+    fn end_exemption(&mut self, is_over: impl Fn(&Spared) -> bool) {
         let first = self.exempt().filter(|it| is_over(it));
         if let Some(revision) = first.map(|it| it.revision).min() {
             self.from = self.from.min((revision, 0));
@@ -191,7 +242,7 @@ impl KeptParts {
     }
 
     pub(super) fn raise_floor(&mut self, floor: u64) {
-        self.count(|it| it.revision <= floor);
+        self.end_exemption(|it| it.revision <= floor);
     }
 
     /// Stops sparing a revision. It stays exempt if it is the largest.
@@ -199,10 +250,10 @@ impl KeptParts {
         let Some(&ended) = self.spared.iter().find(|it| it.revision == revision) else {
             return;
         };
-        self.count(|it| it.revision == revision);
+        self.end_exemption(|it| it.revision == revision);
         if self.largest.is_none_or(|it| it.bytes <= ended.bytes) {
             let former = self.largest;
-            self.count(|it| Some(*it) == former);
+            self.end_exemption(|it| Some(*it) == former);
             self.largest = Some(ended);
         }
     }
@@ -233,7 +284,7 @@ impl KeptParts {
         for own in exempt.filter(|it| it.revision == kept.revision) {
             own.bytes = own.bytes.saturating_sub(kept.bytes);
         }
-        self.count(|it| it.bytes == 0);
+        self.end_exemption(|it| it.bytes == 0);
     }
 
     /// Returns the oldest parts that count against the limit.
@@ -242,7 +293,7 @@ impl KeptParts {
         while self.bytes > 0
             && let Some(kept) = listed(reader, self.index, from).next().transpose()?
         {
-            if self.exempt().all(|it| it.revision != kept.revision) {
+            if !self.is_exempt(kept.revision) {
                 return Ok(Some(kept));
             }
             from = (kept.revision + 1, 0);
@@ -257,10 +308,13 @@ pub(crate) fn take(
     cx: &mut Context<'_>,
     (id, index): (NamespaceId, u64),
     kept: &Kept,
-) {
+) -> Result<(), EngineError> {
     cx.batch.delete(place(index, kept.position()));
+    rebuilt::forget(cx, index, kept)?;
+
     let handover = Handover::FromHistory(kept.clone());
     recorder.handovers.push((id, handover));
+    Ok(())
 }
 
 /// Completes the handovers of the current log entry, after its changes were appended.
@@ -270,15 +324,14 @@ pub(super) fn settle(recorder: &mut Recorder, cx: &mut Context<'_>) -> Result<()
     }
     let mut handovers = std::mem::take(&mut recorder.handovers);
     handovers.sort_by_key(|(id, _)| *id);
-    // A delete must free space if that is short.
-    let may_spare = !recorder.is_short();
+    let space = recorder.space();
     for own in handovers.chunk_by(|a, b| a.0 == b.0) {
         let mut history = recorder.change(&cx.batch, own[0].0)?;
         let (mut revision, mut bytes) = (0, 0);
         for (_, handover) in own {
             match (handover, &mut history) {
                 (Handover::ToHistory(kept), Some(history)) if history.floor < kept.revision => {
-                    store(cx, &mut history.kept, kept)?;
+                    store(cx, history, kept)?;
                     (revision, bytes) = (kept.revision, bytes + kept.bytes);
                 }
                 (Handover::ToHistory(kept), _) => parts::store_dropped(cx, kept.id, None),
@@ -288,22 +341,30 @@ pub(super) fn settle(recorder: &mut Recorder, cx: &mut Context<'_>) -> Result<()
         }
         if let Some(history) = history.filter(|_| bytes > 0) {
             let is_piece = revision != cx.index;
-            let is_large = is_piece || bytes >= history.limit() / LARGE_FRACTION;
-            let spared_since = (is_large && may_spare).then_some(cx.date);
+            let verdict =
+                retention::decide(history, Item::NewCollections { bytes, is_piece }, space);
+
+            // Parts that are dropped count, too, until the leader releases them.
+            let spared_since = (verdict == Verdict::Spared).then_some(cx.date);
             history.kept.add(revision, bytes, spared_since);
         }
     }
     Ok(())
 }
 
-fn store(cx: &mut Context<'_>, all: &mut KeptParts, kept: &Kept) -> Result<(), EngineError> {
-    if all.index == 0 {
-        all.index = parts::next_id(&cx.batch)?;
-        parts::take_id(cx, all.index);
+fn store(
+    cx: &mut Context<'_>,
+    history: &mut HistoryRecord,
+    kept: &Kept,
+) -> Result<(), EngineError> {
+    if history.kept.index == 0 {
+        history.kept.index = parts::next_id(&cx.batch)?;
+        parts::take_id(cx, history.kept.index);
     }
-    let stored = record::encode_with_tail(&(kept.bytes, kept.is_merged), &kept.entry);
-    cx.batch.put(place(all.index, kept.position()), stored);
-    Ok(())
+
+    cx.batch
+        .put(place(history.kept.index, kept.position()), kept.encode());
+    rebuilt::note(cx, history, kept)
 }
 
 /// Gives up some parts for good.
@@ -313,7 +374,9 @@ pub(super) fn discard(
     kept: &Kept,
 ) -> Result<(), EngineError> {
     cx.batch.delete(place(all.index, kept.position()));
+    rebuilt::forget(cx, all.index, kept)?;
     all.subtract(kept);
+
     let found = kept.read(&cx.batch)?;
     parts::abandon(cx, &found)
 }
@@ -343,8 +406,12 @@ fn next_due(
     let Some(first) = all.first_counted(reader)? else {
         return Ok(None);
     };
-    let is_over = all.bytes > left || all.counted() > history.limit();
-    Ok((is_over || first.revision <= history.floor).then_some(first))
+    let oldest = Item::Collection {
+        revision: first.revision,
+    };
+    let space = Space::lacking(all.bytes.saturating_sub(left));
+    let verdict = retention::decide(history, oldest, space);
+    Ok((verdict == Verdict::Dropped).then_some(first))
 }
 
 /// Gives up the parts that are due, at most `limit` of them.
@@ -355,11 +422,26 @@ pub(super) fn discard_due(
     limit: usize,
 ) -> Result<(), EngineError> {
     for _ in 0..limit {
-        let Some(kept) = next_due(&cx.batch, history, left)? else {
+        let Some(oldest) = next_due(&cx.batch, history, left)? else {
             break;
         };
-        history.kept.count(|it| it.revision == kept.revision);
-        history.kept.from = kept.position();
+
+        // If it is due only for its space, a rebuilt collection goes in its place.
+        let may_stay = oldest.revision > history.floor && !history.kept.is_exempt(oldest.revision);
+        let kept = match rebuilt::next(cx, history, may_stay)? {
+            Some(rebuilt) => rebuilt,
+            None => {
+                history
+                    .kept
+                    .end_exemption(|it| it.revision == oldest.revision);
+                history.kept.from = oldest.position();
+                oldest
+            }
+        };
+
+        if cx.has(Feature::TracedParts) && kept.revision > history.floor {
+            history.released.revision = history.released.revision.max(kept.revision);
+        }
         discard(cx, &mut history.kept, &kept)?;
     }
     Ok(())

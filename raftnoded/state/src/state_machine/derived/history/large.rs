@@ -13,6 +13,7 @@ use super::{
     HistoryRecord, limits,
     log::{self, Place},
     recorder::{Recorder, Waiting},
+    retention::{self, Item, Verdict},
 };
 use crate::engine::{EngineError, Reader};
 use crate::limits::{CHUNK_OVERHEAD, LARGE_CHUNK_BYTES, MAX_SPARED, RESERVED_CHUNKS};
@@ -79,19 +80,19 @@ fn change(
     Ok(())
 }
 
-/// Reserves the chunks of a new large change. If it `reads_past`, all earlier ones stay, too.
+/// Reserves the chunks of a new large change. An undo also keeps all earlier ones, because it reads them.
 pub(crate) fn begin(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
     large: &LargeChange,
-    reads_past: bool,
 ) -> Result<(), EngineError> {
-    change(recorder, cx, large.id, |_, history| {
+    let space = recorder.space();
+    change(recorder, cx, large.id, |cx, history| {
         history.large.running = Some(Running {
-            pinned: if reads_past {
-                history.first
-            } else {
+            pinned: if large.is_delete() {
                 history.end
+            } else {
+                history.first
             },
             first: history.end,
             next: history.end,
@@ -99,6 +100,13 @@ pub(crate) fn begin(
         });
         history.end += RESERVED_CHUNKS;
         (history.open_ms, history.newest_ms) = (None, large.date);
+
+        if large.is_delete()
+            && retention::decide(history, Item::LargeDelete, space) == Verdict::Dropped
+        {
+            history.raise_floor(large.revision, large.date);
+            history.note_cut(cx);
+        }
         Ok(())
     })
 }
@@ -169,9 +177,11 @@ fn append<'a>(
     let (mut changes, mut replaced) = (Vec::new(), Vec::new());
     let mut waiting = waiting.peekable();
     while let Some(change) = waiting.next() {
-        change
-            .head(large.revision, large.date, large.user)?
-            .append(change.key(), &mut changes);
+        change.head(large.revision, large.date, large.user)?.append(
+            change.key(),
+            change.link(),
+            &mut changes,
+        );
         replaced.extend_from_slice(change.old.as_deref().unwrap_or_default());
         let size = changes.len() + replaced.len();
         if size >= LARGE_CHUNK_BYTES || waiting.peek().is_none() {

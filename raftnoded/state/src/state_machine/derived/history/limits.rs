@@ -16,6 +16,7 @@ use super::{
     large::SPARED_FOR,
     log::{self, Chunk, Head, Replaced},
     recorder::Recorder,
+    retention::{self, Item, Shortage, Space, Verdict},
 };
 use crate::engine::{Batch, EngineError, Reader, Slice};
 use crate::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
@@ -207,7 +208,7 @@ pub(crate) fn rewrite(
                 *bytes = bytes.saturating_sub(old.len().saturating_sub(new.len()) as u64);
             }
         }
-        change.head.append(change.key, &mut changes);
+        change.head.append(change.key, change.link, &mut changes);
     }
     log::write(batch, id, chunk, &changes, &replaced);
     let after = (changes.len() + replaced.len()) as u64;
@@ -215,16 +216,25 @@ pub(crate) fn rewrite(
     Ok(())
 }
 
-/// Whether a history has to lose its first chunk, which ends with this change.
-fn is_due(
+/// Judges the first chunk of a history, which ends with this change.
+fn judge_chunk(
     reader: &dyn Reader,
     (id, history): (NamespaceId, &HistoryRecord),
     last: &Head,
     today: &Today,
-) -> Result<bool, EngineError> {
-    Ok(last.revision <= history.floor
-        || history.counted() > history.limit()
-        || (today.is_older(last.date, history.max_age) && !is_owed(reader, id, last.revision)?))
+    space: Space,
+) -> Result<Verdict, EngineError> {
+    let revision = last.revision;
+    let is_too_old = today.is_older(last.date, history.max_age) && !is_owed(reader, id, revision)?;
+
+    Ok(retention::decide(
+        history,
+        Item::Changes {
+            revision,
+            is_too_old,
+        },
+        space,
+    ))
 }
 
 /// Returns whether etcd clients may still ask for a revision, because they have not compacted it.
@@ -254,13 +264,16 @@ pub(crate) fn trim(
         let Some(first) = log::first_chunk(&cx.batch, id, history.unpinned())? else {
             break;
         };
-        let is_wanted = removed < bytes && !history.spares(first.last.revision);
-        if !is_due(&cx.batch, (id, &history), &first.last, &today)? {
-            if !is_wanted {
+        let judge = |space| judge_chunk(&cx.batch, (id, &history), &first.last, &today, space);
+
+        // A chunk within the limits goes only for a shortage, and `health` then says so.
+        if judge(Space::AMPLE)? != Verdict::Dropped {
+            if judge(Space::lacking(bytes.saturating_sub(removed)))? != Verdict::Dropped {
                 break;
             }
             history.note_cut(cx);
         }
+
         removed += remove_first(cx, id, &mut history, &first);
         if removed >= TRIM_BYTES && cx.has(Feature::Jobs) {
             break;
@@ -280,38 +293,21 @@ pub(crate) fn trimmable(reader: &dyn Reader, id: NamespaceId) -> Result<u64, Eng
     Ok(if is_free { history.bytes } else { 0 })
 }
 
-/// The space that caches and histories should give up.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Shortage {
-    /// The bytes that histories must free, unless caches can.
-    pub bytes: u64,
-    /// The bytes that caches must free. Caches shrink first, so this is at least `bytes`.
-    pub cache_bytes: u64,
-    /// The total size below which caches do not shrink.
-    pub cache_floor: u64,
-    /// Whether writes are about to fail. No large change is spared then.
-    pub is_urgent: bool,
-}
-
-impl Shortage {
-    /// Returns a shortage for which caches may lose all their keys.
-    pub fn new(bytes: u64, is_urgent: bool) -> Self {
-        Self {
-            bytes,
-            cache_bytes: bytes,
-            cache_floor: 0,
-            is_urgent,
-        }
-    }
-}
-
 /// Returns whether a shortage may make a history drop a revision at any moment.
 pub(crate) fn is_at_risk(
     log: &log::Log<'_>,
     revision: u64,
     shortage: Shortage,
 ) -> Result<bool, EngineError> {
-    if shortage.bytes == 0 || (log.history.spares(revision) && !shortage.is_urgent) {
+    let changes = Item::Changes {
+        revision,
+        is_too_old: false,
+    };
+    let space = Space {
+        shortage,
+        ..Space::AMPLE
+    };
+    if shortage.bytes == 0 || retention::decide(&log.history, changes, space) != Verdict::Dropped {
         return Ok(false);
     }
     let sizes = history::all(log.reader).map(|found| found.map(|(_, history)| history.size()));
@@ -339,7 +335,9 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
         let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
             continue;
         };
-        if is_due(reader, (id, &history), &first.last, &today)? {
+        if judge_chunk(reader, (id, &history), &first.last, &today, Space::AMPLE)?
+            == Verdict::Dropped
+        {
             due.push(trim(id, 0));
         }
         for spared in history.spared() {

@@ -3,21 +3,23 @@
 //! The log consists of numbered chunks. A chunk has two records:
 //!
 //! ```text
-//! Key::Changes     for each change: a Head in postcard, then the key
+//! Key::Changes     for each change: a Head in postcard, then the key, and for a move the other name
 //! Key::Replaced    for each change: the record of the entry that it replaced, if there was one
 //! ```
 //!
 //! So a scan reads no values. If a value is not kept, its entry is [brief](record::brief). The numbers have a gap
 //! after each [large change](super::large).
+//!
+//! A move is a delete and a write that [name](Link) each other. They are in two histories if the key has changed its
+//! namespace.
 
 use std::ops::{ControlFlow, Range};
 
 use common::{
     Error,
     transport::Appender,
-    types::{EventKind, Moment},
+    types::{EventKind, KeyName, Moment},
 };
-use serde::{Deserialize, Serialize};
 
 use super::{Break, HistoryRecord};
 use crate::engine::{Batch, EngineError, Reader, Slice};
@@ -29,8 +31,46 @@ use crate::state_machine::layout::namespace;
 use crate::state_machine::layout::record::{self, NamespaceRecord, scan};
 use crate::state_machine::refusal::StoreError;
 
+/// The kinds of changes, by their stored number.
+const KINDS: [EventKind; 5] = [
+    EventKind::Put,
+    EventKind::Delete,
+    EventKind::Expire,
+    EventKind::NamespaceDeleted,
+    EventKind::Change,
+];
+
+/// A change of a move adds one of these to the number of its kind.
+const DEPARTURE: u8 = 8;
+const ARRIVAL: u8 = 16;
+
+/// The stored fields of a [`Head`], in their order.
+type StoredHead = (u64, u64, u64, u8, u64, usize, usize);
+
+/// The other name in a move.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Link<'a> {
+    /// Whether the key has come from that name. Otherwise it has left for it.
+    pub is_arrival: bool,
+    /// It is empty if both names are in one namespace.
+    pub namespace: &'a str,
+    pub key: &'a [u8],
+}
+
+impl Link<'_> {
+    /// Returns the other name of a change in the namespace `own`.
+    pub(crate) fn name(&self, own: &str) -> KeyName {
+        let namespace = if self.namespace.is_empty() {
+            own
+        } else {
+            self.namespace
+        };
+        KeyName::new(namespace, self.key.to_vec())
+    }
+}
+
 /// The fields of a change before its key.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Head {
     pub revision: u64,
     /// In milliseconds since 1970.
@@ -56,11 +96,59 @@ impl Head {
     }
 
     /// Appends a change to the first record of a chunk.
-    pub(crate) fn append(&self, key: &[u8], changes: &mut Vec<u8>) {
-        postcard::serialize_with_flavor(self, Appender(changes))
-            .expect("numbers always fit in a vector");
+    pub(crate) fn append(&self, key: &[u8], link: Option<Link<'_>>, changes: &mut Vec<u8>) {
+        const FITS: &str = "numbers, strings and bytes always fit in a vector";
+
+        let side = link.map_or(0, |link| if link.is_arrival { ARRIVAL } else { DEPARTURE });
+        let stored: StoredHead = (
+            self.revision,
+            self.date,
+            self.user,
+            self.kind as u8 | side,
+            self.old_revision,
+            self.old_length,
+            self.key_length,
+        );
+        postcard::serialize_with_flavor(&stored, Appender(changes)).expect(FITS);
         changes.extend_from_slice(key);
+
+        if let Some(link) = link {
+            let name = (link.namespace, link.key);
+            postcard::serialize_with_flavor(&name, Appender(changes)).expect(FITS);
+        }
     }
+}
+
+/// The head, the key and the link of a change.
+type StoredChange<'a> = (Head, &'a [u8], Option<Link<'a>>);
+
+/// Decodes the first change in the record of a chunk, and returns the bytes after it.
+fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
+    let (fields, rest): (StoredHead, _) = postcard::take_from_bytes(stored).ok()?;
+    let (revision, date, user, number, old_revision, old_length, key_length) = fields;
+    let side = number & (DEPARTURE | ARRIVAL);
+    let head = Head {
+        revision,
+        date,
+        user,
+        kind: *KINDS.get(usize::from(number ^ side))?,
+        old_revision,
+        old_length,
+        key_length,
+    };
+
+    let (key, rest) = rest.split_at_checked(key_length)?;
+    if side == 0 {
+        return Some(((head, key, None), rest));
+    }
+
+    let ((namespace, other), rest) = postcard::take_from_bytes(rest).ok()?;
+    let link = Link {
+        is_arrival: side == ARRIVAL,
+        namespace,
+        key: other,
+    };
+    Some(((head, key, Some(link)), rest))
 }
 
 /// The place of a change: its chunk, and its number in that.
@@ -81,6 +169,8 @@ pub(crate) struct Change<'a> {
     pub key: &'a [u8],
     pub place: Place,
     pub old: Option<Old>,
+    /// The other name, if the change is a side of a move.
+    pub link: Option<Link<'a>>,
 }
 
 /// Returns the changes of a chunk. It has at least one.
@@ -92,13 +182,13 @@ pub(crate) fn decode(
     let damaged = || record::corrupt(Key::Changes(id, chunk), "a change is incomplete");
     let (mut changes, mut offset) = (Vec::with_capacity(rest.len() / 24), 0usize);
     while !rest.is_empty() || changes.is_empty() {
-        let (head, tail): (Head, _) = postcard::take_from_bytes(rest).map_err(|_| damaged())?;
-        let key;
-        (key, rest) = tail.split_at_checked(head.key_length).ok_or_else(damaged)?;
+        let (head, key, link);
+        ((head, key, link), rest) = take_change(rest).ok_or_else(damaged)?;
         let length = head.old_length;
         changes.push(Change {
             head,
             key,
+            link,
             place: (chunk, changes.len() as u32),
             old: (length > 0).then_some(Old {
                 chunk,
@@ -161,6 +251,21 @@ pub(crate) fn visit(
         }
     }
     Ok(())
+}
+
+/// Calls `read` with the change at a place.
+pub(crate) fn read_change<T>(
+    reader: &dyn Reader,
+    id: NamespaceId,
+    (chunk, number): Place,
+    read: impl FnOnce(&Change<'_>) -> Option<T>,
+) -> Result<T, EngineError> {
+    let key = Key::Changes(id, chunk);
+    let stored = record::require(reader, key)?;
+    let changes = decode(id, chunk, &stored)?;
+
+    let found = changes.get(number as usize).and_then(read);
+    found.ok_or_else(|| record::corrupt(key, "it lacks a change"))
 }
 
 /// The summary of a chunk.

@@ -7,9 +7,11 @@
 //! | file | job |
 //! | --- | --- |
 //! | [`log`] | The format, and scans. |
+//! | [`retention`] | Decides what a history keeps. |
 //! | [`recorder`] | Appends the changes of each log entry. |
 //! | [`patch`] | The past contents of short bitmaps. |
 //! | [`kept`] | The contents of deleted collections and Bloom filters. |
+//! | [`rebuilt`] | Finds those that a program deletes again and again. |
 //! | [`large`] | Appends the pieces of large changes. |
 //! | [`limits`] | Settings, trimming and purging. |
 //!
@@ -34,7 +36,9 @@ pub(crate) mod large;
 pub(crate) mod limits;
 pub(crate) mod log;
 pub(crate) mod patch;
+pub(crate) mod rebuilt;
 pub(crate) mod recorder;
+pub(crate) mod retention;
 
 use std::time::Duration;
 
@@ -82,6 +86,9 @@ pub(crate) struct HistoryRecord {
     /// It follows `dropped` unless it is empty.
     #[serde(skip)]
     pub kept: kept::KeptParts,
+    /// It follows `kept` unless it is empty.
+    #[serde(skip)]
+    pub released: kept::Released,
 }
 
 /// A summary of the changes below the floor, with [`Feature::LastingHistories`].
@@ -116,7 +123,8 @@ impl HistoryRecord {
             let is_stored = tail.is_some() || *part != T::default();
             is_stored.then(|| record::encode_with_tail(part, tail.as_deref().unwrap_or_default()))
         }
-        let tail = prepend(&self.dropped, prepend(&self.kept, None));
+        let tail = prepend(&self.kept, prepend(&self.released, None));
+        let tail = prepend(&self.dropped, tail);
         let tail = prepend(&self.large, prepend(&self.breaks, tail));
         record::encode_with_tail(self, tail.as_deref().unwrap_or_default())
     }
@@ -133,7 +141,10 @@ impl HistoryRecord {
             (history.dropped, tail) = record::split(key, tail)?;
         }
         if !tail.is_empty() {
-            history.kept = record::decode(key, tail)?;
+            (history.kept, tail) = record::split(key, tail)?;
+        }
+        if !tail.is_empty() {
+            history.released = record::decode(key, tail)?;
         }
         Ok(history)
     }

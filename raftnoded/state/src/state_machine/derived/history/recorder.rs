@@ -5,18 +5,22 @@
 
 use std::collections::{BTreeMap, btree_map};
 
-use common::{protocol::Feature, types::EventKind};
+use common::{
+    protocol::Feature,
+    types::{EventKind, KeyName},
+};
 
 use super::{
     HistoryRecord,
     kept::{self, Handover, Kept},
     large, limits,
-    log::{self, Head},
+    log::{self, Head, Link},
+    retention::{self, Item, Space, Verdict},
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
 use crate::limits::{
     CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE, DEFAULT_ROOM, ENTRY_HEAD_BYTES,
-    LARGE_FRACTION, MAX_REVISION_BYTES, RESERVED_HISTORY_BYTES,
+    RESERVED_HISTORY_BYTES,
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
@@ -30,9 +34,19 @@ pub(super) struct Waiting {
     kind: EventKind,
     place: RawKey,
     pub old: Option<Slice>,
+    /// The fields of its [`Link`].
+    link: Option<Box<(bool, KeyName)>>,
 }
 
 impl Waiting {
+    pub(super) fn link(&self) -> Option<Link<'_>> {
+        self.link.as_deref().map(|(is_arrival, other)| Link {
+            is_arrival: *is_arrival,
+            namespace: &other.namespace,
+            key: &other.key,
+        })
+    }
+
     pub(super) fn key(&self) -> &[u8] {
         &self.place[Key::ENTRY_PREFIX..]
     }
@@ -55,16 +69,6 @@ impl Waiting {
 /// Returns the memory that recording a change takes, given the record that it replaces.
 pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
     CHANGE_BYTES + place.len() as u64 + old.map_or(0, |it| entry::kept_size(it))
-}
-
-/// Returns whether changes with this much memory are recorded, if the leader has `room` for their log entry.
-pub(crate) fn fits(bytes: u64, room: u64) -> bool {
-    bytes <= room.clamp(RESERVED_HISTORY_BYTES, MAX_REVISION_BYTES)
-}
-
-/// Returns whether histories must not grow, if the leader has this much room.
-pub(crate) fn is_short(room: u64) -> bool {
-    room < RESERVED_HISTORY_BYTES
 }
 
 /// A history that the batch uses.
@@ -118,12 +122,17 @@ impl Recorder {
     }
 
     fn has_room(&self, more: u64) -> bool {
-        fits(self.bytes.saturating_add(more), self.room)
+        retention::fits(self.bytes.saturating_add(more), self.room)
     }
 
-    /// See [`is_short`].
+    /// See [`retention::is_short`].
     pub(crate) fn is_short(&self) -> bool {
-        is_short(self.room)
+        retention::is_short(self.room)
+    }
+
+    /// Returns the space for the current log entry.
+    pub(super) fn space(&self) -> Space {
+        Space::with_room(self.room)
     }
 
     /// Whether work that can be split should leave the rest to another log entry.
@@ -232,19 +241,28 @@ impl Recorder {
         place: &RawKey,
         old: Option<&Slice>,
     ) -> Result<(), EngineError> {
-        if !cx.has(Feature::Histories) || self.open(&cx.batch, id)?.is_none() {
+        if !cx.has(Feature::Histories) {
             return Ok(());
         }
-        self.bytes += memory_of(place, old);
+        let (earlier, space) = (self.bytes, self.space());
+        let Some(open) = self.open(&cx.batch, id)? else {
+            return Ok(());
+        };
+
+        let bytes = earlier + memory_of(place, old);
+        let verdict = retention::decide(&open.history, Item::NewChanges { bytes }, space);
+        self.bytes = bytes;
+
         let change = Waiting {
             id,
             kind,
             place: place.clone(),
             old: old.cloned(),
+            link: None,
         };
         if cx.locks.holder_of(place).is_some() {
             self.locked.push(change);
-        } else if self.has_room(0) {
+        } else if verdict != Verdict::Dropped {
             self.waiting.push(change);
         } else {
             // A gap would clear the history that a large change needs. A command can wait for that, but expiry cannot.
@@ -255,6 +273,25 @@ impl Recorder {
             }
         }
         Ok(())
+    }
+
+    /// Returns the numbers of the changes that wait, for [`link`](Self::link).
+    pub(crate) fn lengths(&self) -> [usize; 2] {
+        [self.waiting.len(), self.locked.len()]
+    }
+
+    /// Makes the last change a side of a move, if it was recorded after the [`lengths`](Self::lengths) were taken.
+    pub(crate) fn link(&mut self, lengths: [usize; 2], link: Link<'_>) {
+        for (changes, length) in [&mut self.waiting, &mut self.locked]
+            .into_iter()
+            .zip(lengths)
+        {
+            if let Some(change) = changes[length..].last_mut() {
+                let other = KeyName::new(link.namespace, link.key.to_vec());
+                change.link = Some(Box::new((link.is_arrival, other)));
+                self.bytes += (link.namespace.len() + link.key.len()) as u64;
+            }
+        }
     }
 
     /// Whether the namespace has a history that can keep the deletion of all its entries.
@@ -346,7 +383,7 @@ impl Open {
         }
         let size = |open: &Self| open.changes.len() + open.replaced.len();
         let filled = size(self);
-        head.append(change.key(), &mut self.changes);
+        head.append(change.key(), change.link(), &mut self.changes);
         self.replaced
             .extend_from_slice(change.old.as_deref().unwrap_or_default());
         self.history.bytes += (size(self) - filled) as u64;
@@ -359,8 +396,15 @@ impl Open {
         }
         let added = self.history.bytes - before;
         self.count(head.revision, added);
+
+        // A write enforces only the size. The leader removes what is too old, or below the floor.
+        let recorded = Item::Changes {
+            revision: u64::MAX,
+            is_too_old: false,
+        };
         self.trim(cx, id, |history, removed| {
-            removed < 2 * added && history.counted() > history.limit()
+            removed < 2 * added
+                && retention::decide(history, recorded, Space::AMPLE) == Verdict::Dropped
         })?;
         Ok(completed)
     }
@@ -392,14 +436,9 @@ impl Open {
         };
         let (history, bytes) = (&mut self.history, earlier + added);
         self.added = (revision, bytes);
-        if bytes >= history.limit() / LARGE_FRACTION && revision > history.floor {
+        if retention::is_large(history, bytes) && revision > history.floor {
             history.largest.retain(|(_, other)| *other > bytes);
             history.largest.push((revision, bytes));
         }
     }
-}
-
-/// Returns whether a change is small. Even a full cluster records such a change.
-pub(crate) fn is_small(keys: u64, recorded: u64, max_keys: u32) -> bool {
-    keys <= u64::from(max_keys) && fits(recorded, 0)
 }

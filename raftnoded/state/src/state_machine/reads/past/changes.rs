@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 use bytes::Bytes;
 use common::{
     protocol::ListChanges,
-    types::{Cursor, EventKind, HistoryPage, PastChange, Rejection},
+    types::{Cursor, EventKind, HistoryPage, KeyName, Moved, PastChange, Rejection},
 };
 
 use super::{
@@ -50,6 +50,8 @@ struct Picked {
     old: Option<Old>,
     /// The entry that the change wrote, unless it is current.
     new: Option<Old>,
+    /// Whether it is the arrival of a move, and the other name.
+    link: Option<(bool, KeyName)>,
 }
 
 /// The changes for a page.
@@ -61,16 +63,19 @@ struct Selection {
 
 impl Selection {
     /// Adds a change, unless the page is full.
-    fn add(&mut self, change: &Change<'_>, limit: usize) -> bool {
+    fn add(&mut self, namespace: &str, change: &Change<'_>, limit: usize) -> bool {
         let has_room = self.picked.len() < limit && self.key_bytes < MAX_KEY_BYTES;
         if has_room {
-            self.key_bytes += change.key.len();
+            self.key_bytes += change.key.len() + change.link.map_or(0, |link| link.key.len());
             self.picked.push(Picked {
                 head: change.head,
                 key: change.key.to_vec(),
                 place: change.place,
                 old: change.old,
                 new: None,
+                link: change
+                    .link
+                    .map(|link| (link.is_arrival, link.name(namespace))),
             });
         }
         has_room
@@ -264,7 +269,7 @@ pub fn events(
             current = current.max(Cursor::at(change.head.revision));
             current.seen += 1;
             if current > from {
-                is_complete = page.add(change, MAX_CHANGES);
+                is_complete = page.add(namespace, change, MAX_CHANGES);
                 cursors.push(current);
             }
         }
@@ -279,13 +284,14 @@ pub fn events(
     Ok((events.into_iter().zip(cursors).collect(), next))
 }
 
-/// Returns a page of changes, newest first.
+/// Returns a page of changes, newest first. A move has its other name if the `user` may read that key.
 ///
 /// # Errors
 /// [`Error::NoHistory`](common::Error::NoHistory), or the requested revision or page is not valid.
 pub fn list_changes(
     view: &dyn Reader,
     list: &ListChanges,
+    user: u64,
     max_bytes: usize,
 ) -> Result<HistoryPage, StoreError> {
     let log = Log::of_view(view, &list.namespace)?;
@@ -315,7 +321,7 @@ pub fn list_changes(
             && range.contains(change.key)
             && (!list.only_deleted || is_deleted()?)
         {
-            is_complete = selection.add(change, limit);
+            is_complete = selection.add(log.name, change, limit);
         }
         if is_complete { CONTINUE } else { STOP }
     })?;
@@ -331,6 +337,7 @@ pub fn list_changes(
         list.with_values,
     )?;
     let users = user::user_names(view, picked.iter().map(|it| it.head.user))?;
+    let rights = user::KeyRights::new(view, user);
     let mut page = HistoryPage::default();
     for (event, picked) in events.iter().zip(&*picked) {
         let mut change = PastChange::from(event.read(true, !list.with_values)?);
@@ -338,6 +345,11 @@ pub fn list_changes(
         let is_sketch = event.kind == EventKind::Change;
         change.lacks_value = is_sketch || event.lacks_value();
         change.lacks_previous = (is_sketch && picked.old.is_some()) || event.lacks_previous();
+        change.moved = match picked.link.clone() {
+            Some((true, old_name)) => Some(Moved::From(rights.shown(old_name)?)),
+            Some((false, new_name)) => Some(Moved::To(rights.shown(new_name)?)),
+            None => None,
+        };
         page.changes.push(change);
     }
     if !is_complete || events.len() < picked.len() {

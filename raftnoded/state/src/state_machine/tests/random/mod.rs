@@ -2,6 +2,7 @@
 //! agree after each move, whatever the batches are, and across snapshots and restarts.
 
 pub(super) mod drafts;
+mod losses;
 mod past;
 mod undo;
 

@@ -444,7 +444,7 @@ impl Game {
         };
         let mut listed = Vec::new();
         loop {
-            let page = list_changes(engine, &request, max_bytes).unwrap();
+            let page = list_changes(engine, &request, 0, max_bytes).unwrap();
             listed.extend(page.changes.into_iter().map(|change| change.event));
             request.page = page.next;
             if request.page.is_none() {

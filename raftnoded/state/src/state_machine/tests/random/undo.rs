@@ -304,7 +304,7 @@ impl Game {
 
     fn undo(&mut self, prefix: Name, to: usize, between: Option<&[Write]>) {
         let request = revert(prefix, Reverted::After((to as u64).into()));
-        let plan = preview_undo(&**self.store.engine(), &request, 0, Shortage::default());
+        let plan = preview_undo(&**self.store.engine(), &request, 0, 0, Shortage::default());
         let mut expected = plan.unwrap().preview.effects;
         assert_eq!(expected.keys, self.model.undo(prefix, to), "to {to}");
         expected.revision += 1;

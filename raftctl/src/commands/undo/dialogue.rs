@@ -1,0 +1,306 @@
+//! The dialogue of an undo with its user: the preview, the question, and the report.
+
+use bytes::Bytes;
+use common::{
+    Client,
+    json::{Note, Undone},
+    types::{UndoNote, UndoPreview, UndoReply},
+};
+use serde_json::json;
+
+use super::{AT_RISK, Invocation, Undo, notes, report};
+use crate::{
+    connection::creation,
+    operations::undo::{Changes, Plan, changed},
+    output::{self, Exit, Failure, Format, Output, Record, text::counted},
+};
+
+impl Undo<'_> {
+    /// Prints the plan of a pinned undo: on stdout for a dry run, and else on stderr.
+    async fn show(
+        &self,
+        plan: &Plan,
+        is_dry_run: bool,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        let (output, scope, preview) = (&invocation.output, &self.scope, &plan.preview);
+        let (namespace, effects) = (scope.namespace, &preview.effects);
+        // JSON has the skipped keys in its record, and stderr may have to hold an error.
+        let is_json = output.format() == Format::Json;
+        let sample = match self.changes.moment() {
+            _ if is_json || changed(effects) == 0 => report::Sample::new(),
+            Some(_) => {
+                let sample = report::sample_of_moment(client, scope, effects);
+                output.spin("comparing", sample).await
+            }
+            None => {
+                report::sample_of_revision(
+                    client,
+                    namespace,
+                    effects,
+                    self.changes.revision().is_none(),
+                )
+                .await
+            }
+        };
+        let from = format!("--from {}", effects.undone);
+        let diff = scope.command(&invocation.program, "diff", &from);
+        let text = |style| match self.changes.moment() {
+            Some(_) if changed(effects) == 0 => unchanged(effects),
+            Some(_) if self.is_rollback() => report::plan_of_moment(preview, &sample, &diff, style),
+            Some(_) => report::plan_of_missing(effects, style),
+            None => report::plan_of_revision(effects, &sample, style),
+        };
+        if is_dry_run {
+            let mut record = report::record(namespace, effects, true);
+            if !plan.is_basic {
+                record = record.with_json(&Undone::of_preview(namespace, preview));
+            }
+            output.print_as(&record, || text(output.style()))?;
+            output.flush()?;
+        } else if !is_json {
+            output.preview(text);
+        }
+        if !is_json {
+            for line in notes::moves(namespace, &preview.notes, "moves") {
+                output.note(&line);
+            }
+            notes::warn_of_skips(namespace, effects, &preview.notes);
+            notes::warn_of_counters(namespace, &preview.notes, invocation);
+            if preview.is_at_risk {
+                output::warning(AT_RISK);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the clause for the question.
+    fn effect(&self, preview: &UndoPreview) -> String {
+        let keys = counted(changed(&preview.effects), "key");
+        let undone = preview.effects.undone;
+        let what = match (self.changes.moment(), self.changes.revision()) {
+            (Some(_), _) if !self.is_rollback() => {
+                format!("restores {keys} from revision {undone}")
+            }
+            (Some(_), _) => format!("discards all changes after revision {undone} to {keys}"),
+            (None, Some(_)) => format!("reverts what revision {undone} did to {keys}"),
+            (None, None) => format!("reverts the latest change of {keys}"),
+        };
+        format!("this {what} in namespace {:?}", self.scope.namespace)
+    }
+
+    /// Fails if the undo can change no key. Keys that already have the state of `--to` are no failure.
+    async fn require_effect(
+        &self,
+        (effects, notes): (&UndoReply, &[UndoNote]),
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<(), Failure> {
+        if changed(effects) > 0 || (self.changes.moment().is_some() && effects.skipped == 0) {
+            return Ok(());
+        }
+        if invocation.output.format() != Format::Json {
+            notes::warn_of_skips(self.scope.namespace, effects, notes);
+            notes::warn_of_counters(self.scope.namespace, notes, invocation);
+        }
+        self.offer_rest(effects, notes, client, invocation).await;
+        Err(nothing_restorable(effects, notes))
+    }
+
+    fn print(&self, reply: &UndoReply, notes: &[UndoNote], output: &Output) -> Result<(), Failure> {
+        let text = || match changed(reply) {
+            _ if output.is_quiet() => String::new(),
+            0 if self.changes.moment().is_none() => {
+                "OK  nothing to undo: the keys have moved back already\n".to_owned()
+            }
+            0 => unchanged(reply),
+            _ if self.is_rollback() => report::summary(reply, "back at"),
+            _ if self.changes.moment().is_some() => report::summary(reply, "from"),
+            _ => report::summary(reply, "undid"),
+        };
+
+        let namespace = self.scope.namespace;
+        let json = Undone::new(namespace, reply, false).with_notes(notes);
+        output.print_as(
+            &report::record(namespace, reply, false).with_json(&json),
+            text,
+        )?;
+        output.flush()
+    }
+
+    /// Previews the undo and asks for it, as far as the options want that. It then names the changes by their revision.
+    /// Returns the preview, unless the command is done.
+    pub(super) async fn preview(
+        &mut self,
+        is_dry_run: bool,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<Option<UndoPreview>, Failure> {
+        let output = &invocation.output;
+        let mut plan = self.plan(client, invocation).await;
+
+        // Only somebody who sees the preview may take a namespace for empty.
+        let is_seen = is_dry_run || !invocation.prompt.assumes_yes();
+        if let (Err(error), Some(to), true) = (&plan, self.changes.moment(), is_seen)
+            && let Some(empty) = creation::empty_state(to, error, client, output).await
+        {
+            self.changes = Changes::After(empty);
+            plan = self.plan(client, invocation).await;
+        }
+
+        // A script may undo a move in both of its namespaces, and the first undo has done it all.
+        if let (Err(error), false) = (&plan, is_dry_run)
+            && let Some(effects) = self.if_moved_back(error, client, invocation).await
+        {
+            return self.print(&effects, &[], output).map(|()| None);
+        }
+
+        let plan = self.explain(plan, client, invocation).await?;
+        let (effects, notes) = (&plan.preview.effects, &plan.preview.notes[..]);
+        self.require_effect((effects, notes), client, invocation)
+            .await?;
+        self.changes = plan.changes;
+
+        if changed(effects) == 0 {
+            self.scope.note_folder(client, output).await;
+            self.offer_rest(effects, notes, client, invocation).await;
+            if !is_dry_run {
+                return self.print(effects, notes, output).map(|()| None);
+            }
+        }
+        if is_seen {
+            self.show(&plan, is_dry_run, client, invocation).await?;
+        }
+
+        if !is_dry_run {
+            invocation
+                .prompt
+                .confirm(self.effect(&plan.preview))
+                .await?;
+            return Ok(Some(plan.preview));
+        }
+        output.remark("this was a dry run; nothing was changed");
+        if self.is_rollback() && changed(effects) > 0 {
+            let options = format!(
+                "--to {} --unless-changed-since {}",
+                effects.undone, effects.revision
+            );
+            let command = self.scope.command(&invocation.program, "undo", &options);
+            output.remark(&format!("to do exactly this: {command}"));
+        }
+        self.offer_flush(&plan.preview, client, invocation).await;
+        Ok(None)
+    }
+
+    /// Notes the other keys of a delete that the undo of one key has found.
+    pub(super) async fn offer_flush(
+        &self,
+        preview: &UndoPreview,
+        client: &Client,
+        invocation: &Invocation,
+    ) {
+        if self.scope.is_key() && preview.is_of_delete() && !invocation.output.is_quiet() {
+            self.offer_other_keys(preview.effects.undone, client, invocation)
+                .await;
+        }
+    }
+
+    /// Returns the notes for an undo that is done.
+    ///
+    /// Clients may have kept writing since the preview, if there was one. So a new one finds the counters that are low
+    /// now, and the reasons for the keys that are still skipped.
+    async fn final_notes(
+        &self,
+        reply: &UndoReply,
+        previewed: Option<&UndoPreview>,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Vec<UndoNote> {
+        let mut notes = previewed.map_or_else(Vec::new, |preview| preview.notes.clone());
+        if reply.skipped == 0 || (previewed.is_some() && self.newer.is_none()) {
+            return notes;
+        }
+
+        let again = Undo {
+            scope: self.scope.clone(),
+            changes: match self.changes {
+                Changes::After(_) => Changes::After(reply.undone.into()),
+                Changes::Latest(_) | Changes::Revision(_) => Changes::Revision(Some(reply.undone)),
+            },
+            newer: self.newer,
+            unchanged_since: None,
+        };
+        let Ok(Plan { preview, .. }) = again.plan(client, invocation).await else {
+            return notes;
+        };
+        if previewed.is_none() {
+            return preview.notes;
+        }
+
+        // A key that the undo has restored is no counter that it has left low.
+        let is_restored = |key: &Bytes| {
+            reply
+                .keys
+                .iter()
+                .any(|(own, effect)| own == key && !effect.is_skip())
+        };
+        let is_fall =
+            |note: &UndoNote| matches!(note, UndoNote::Fallen { key, .. } if !is_restored(key));
+        notes.retain(|note| !matches!(note, UndoNote::Fallen { .. }));
+        notes.extend(preview.notes.into_iter().filter(is_fall));
+        notes
+    }
+
+    /// Reports an undo that is done.
+    pub(super) async fn report(
+        &self,
+        reply: &UndoReply,
+        previewed: Option<&UndoPreview>,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Result<Vec<UndoNote>, Failure> {
+        let (output, namespace) = (&invocation.output, self.scope.namespace);
+        let notes = self.final_notes(reply, previewed, client, invocation).await;
+        self.require_effect((reply, &notes), client, invocation)
+            .await?;
+        self.print(reply, &notes, output)?;
+
+        // JSON has all this in its record. People need not read again what the preview has shown.
+        let shown = previewed.filter(|_| !invocation.prompt.assumes_yes());
+        if output.format() != Format::Json {
+            let has_missed =
+                previewed.is_some_and(|preview| reply.skipped > preview.effects.skipped);
+            if shown.is_none() && !has_missed {
+                notes::moves(namespace, &notes, "moved")
+                    .iter()
+                    .for_each(|line| output.remark(line));
+            }
+            if reply.skipped != shown.map_or(0, |preview| preview.effects.skipped) {
+                notes::warn_of_skips(namespace, reply, &notes);
+            }
+            notes::warn_of_counters(namespace, &notes, invocation);
+        }
+        Ok(notes)
+    }
+}
+
+fn unchanged(reply: &UndoReply) -> String {
+    format!(
+        "OK  nothing to undo: no key differs from revision {}\n",
+        reply.undone
+    )
+}
+
+fn nothing_restorable(plan: &UndoReply, notes: &[UndoNote]) -> Failure {
+    let message = format!(
+        "no key of revision {} can be restored; nothing was changed",
+        plan.undone
+    );
+
+    let notes = Vec::from_iter(notes.iter().map(Note::from));
+    let details = Record::new()
+        .json("keys", report::keys(plan))
+        .json("notes", (!notes.is_empty()).then(|| json!(notes)));
+    Failure::new(Exit::PRECONDITION, "not_restorable", message).with_details(details)
+}

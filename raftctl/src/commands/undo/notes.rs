@@ -1,0 +1,130 @@
+//! Tells what an undo does besides its counts: the keys that it moves back or skips, and the counters that have fallen.
+
+use common::types::{MoveObstacle, Moved, UndoEffect, UndoNote, UndoReply};
+
+use super::Invocation;
+use crate::{
+    operations::undo::{name_in, noted_reason},
+    output::{
+        self,
+        shell::word,
+        text::{counted, quote},
+    },
+};
+
+/// The maximum number of moves that people see.
+const SHOWN_MOVES: usize = 8;
+
+/// Returns a line for each of the first keys that move back. `verb` is "moves" or "moved".
+pub(super) fn moves(namespace: &str, notes: &[UndoNote], verb: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    for note in notes {
+        let UndoNote::MovesBack { from, to } = note else {
+            continue;
+        };
+        if lines.len() == SHOWN_MOVES {
+            lines.push(format!("it {verb} further keys back"));
+            break;
+        }
+
+        let (from, to) = (name_in(namespace, from), name_in(namespace, to));
+        lines.push(format!("the undo {verb} {from} back to {to}"));
+    }
+    lines
+}
+
+/// Names each skipped key with its reason. Each may be a job that does not come back.
+pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) {
+    let first = reply.keys.iter().filter(|(_, effect)| effect.is_skip());
+    let further = notes.iter().filter_map(|note| match note {
+        UndoNote::Skipped { key, effect } => Some((key, effect)),
+        _ => None,
+    });
+
+    // The notes may be those of an earlier preview, in which other keys were the first.
+    let named = first.map(|(key, effect)| (key, effect));
+    let last = named.clone().next_back().map(|(key, _)| key);
+    let further = further.filter(|(key, _)| Some(*key) > last);
+
+    let mut left = reply.skipped;
+    for (key, effect) in named.chain(further).take(reply.skipped as usize) {
+        // A key that has changed again is skipped for that reason, whatever the history keeps of it.
+        let noted =
+            noted_reason(namespace, key, notes).filter(|_| *effect != UndoEffect::SkipNewer);
+        let reason = noted.as_deref().unwrap_or_else(|| reason_of(*effect));
+
+        output::warning(&format!("key {} is skipped: {reason}", quote(key)));
+        left -= 1;
+    }
+    if left > 0 {
+        output::warning(&format!("{} skipped", counted(left, "more key")));
+    }
+}
+
+fn reason_of(effect: UndoEffect) -> &'static str {
+    match effect {
+        UndoEffect::SkipExpired => "its previous value would have expired",
+        UndoEffect::SkipLock => "it belongs to a lease, as a lock does",
+        UndoEffect::SkipNewer => "it has changed again",
+        UndoEffect::SkipMoved => "it was moved, and cannot move back",
+        _ => {
+            "its previous contents are not kept, or it has a collection or a sketch that an undo must not remove"
+        }
+    }
+}
+
+/// Warns of each counter that is lower than it was, with the command that raises it.
+pub(super) fn warn_of_counters(namespace: &str, notes: &[UndoNote], invocation: &Invocation) {
+    for note in notes {
+        let UndoNote::Fallen { key, was, now } = note else {
+            continue;
+        };
+
+        // An increment is right even if producers keep counting, and a put would not be.
+        let separator = if key.starts_with(b"-") { " --" } else { "" };
+        let (program, by) = (&invocation.program, was.saturating_sub(*now));
+        let command = format!(
+            "{program} incr {}{separator} {} {by}",
+            word(namespace),
+            word(key)
+        );
+
+        output::warning(&format!(
+            "the counter {} was {was} and is now {now}; if it numbers jobs, new ones overwrite the old ones until you raise it: {command}",
+            quote(key)
+        ));
+    }
+}
+
+/// Returns what the user can do about the first key that cannot move back.
+pub(super) fn way_back(namespace: &str, notes: &[UndoNote]) -> Option<String> {
+    notes.iter().find_map(|note| {
+        let UndoNote::CannotMoveBack {
+            key,
+            moved,
+            obstacle,
+        } = note
+        else {
+            return None;
+        };
+
+        Some(match (obstacle, moved) {
+            (MoveObstacle::Taken, Moved::From(Some(old))) => {
+                format!(
+                    "move or delete {} first, and then repeat this undo",
+                    name_in(namespace, old)
+                )
+            }
+            (MoveObstacle::Forbidden, Moved::To(_)) => {
+                format!(
+                    "--keep-newer restores a copy of {}, and leaves its new name alone",
+                    quote(key)
+                )
+            }
+            (MoveObstacle::Forbidden, _) => {
+                "a user who may write both names can undo the move".to_owned()
+            }
+            _ => format!("`raftctl mv` moves {} as it is now", quote(key)),
+        })
+    })
+}
