@@ -146,15 +146,18 @@ async fn an_interrupted_move_can_be_undone() {
     moving.signal(Signal::INT);
     let (code, stderr) = moving.finish();
     assert!(code == Some(130) && stderr.contains("interrupted: moved"));
-    let (_, undos) = stderr.trim().split_once(": raftctl ").expect("undo");
-    let (source, destination) = undos.split_once(" && raftctl --yes ").expect("two sides");
+    let (_, printed) = stderr.trim().split_once(": raftctl ").expect("undo");
     let undo = |line: &str| raftctl.run(&Vec::from_iter(line.split(' ').chain(["--yes"])));
-    assert_eq!(undo(source).code, 0, "{stderr}");
-    // A rollback keeps a later write.
+
+    // The printed rollback fails after a later write. Without its guard, it moves that write back, too.
     direct.put("new", key(0), "newer").await.expect("put");
-    assert_eq!(undo(destination).code, 4, "{stderr}");
-    let (unguarded, _) = destination.split_once(" --unless").expect("guard");
+    assert_eq!(undo(printed).code, 4, "{stderr}");
+    let (unguarded, _) = printed.split_once(" --unless").expect("guard");
     assert_eq!(undo(unguarded).code, 0, "{stderr}");
+    assert_eq!(
+        value(&client, "default", &key(0)).await.as_deref(),
+        Some("newer")
+    );
     assert_eq!(count(&client, "default").await, KEYS);
     assert_eq!(count(&client, "new").await, 0);
 }

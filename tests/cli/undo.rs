@@ -223,7 +223,7 @@ async fn an_import_counts_the_changes_of_other_clients() {
 }
 
 #[tokio::test]
-async fn an_undo_spares_the_rest_of_a_pipeline_and_a_renamed_list() {
+async fn an_undo_spares_the_rest_of_a_pipeline_and_a_new_list() {
     let (cluster, raftctl, _) = single().await;
     let mut redis = resp::Client::connect(cluster.address(0));
     redis.pipeline(
@@ -236,7 +236,6 @@ async fn an_undo_spares_the_rest_of_a_pipeline_and_a_renamed_list() {
     let before = write(&raftctl, "undo default color --yes");
     assert_eq!(redis.run("GET color; RPUSH old a b c"), "green; 3");
     assert_eq!(redis.run("RENAME old new; SET color black"), "OK; OK");
-    assert_eq!(run(&raftctl, "undo default new --yes").code, 4);
     has(
         &run(&raftctl, &format!("undo default --to {before} --yes")).stderr,
         "key \"new\" is skipped",

@@ -22,7 +22,7 @@ use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use crate::harness::{
     cluster::{Cluster, Direct, Http, Slot, wait_for},
     faults::disks::{Disks, Filler},
-    seed, skip,
+    resp, seed, skip,
 };
 
 /// Settings for members on small file systems.
@@ -475,4 +475,61 @@ async fn a_disk_of_the_same_size_takes_a_store_and_health_warns_without_room_for
     cluster.allow_rejoin(lost);
     cluster.member(lost).start();
     cluster.await_voters().await;
+
+    // The advice of the alarm works.
+    space.delete_prefix("0").await.expect("delete");
+    cluster
+        .await_problem(lost, ProblemCode::NoRoomForCopy, false)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "test-all: needs root and RocksDB"]
+async fn a_deleted_list_leaves_a_small_disk_before_a_write_fails_or_a_cache_loses_a_key() {
+    for (store, values) in [("memory", 900), ("rocksdb", 1500)] {
+        let mut cluster = Cluster::prepare(1, &["--store", store]);
+        let disks = match Disks::under(&mut cluster, 200 << 20) {
+            Ok(disks) => disks,
+            Err(why) => return skip(format!("no small file systems: {why}")),
+        };
+        let cluster = cluster.started().await;
+        let small = &Small { cluster, disks };
+
+        let mut rng = StdRng::seed_from_u64(seed());
+        let mut value = || {
+            let mut value = vec![0_u8; 60_000];
+            rng.fill(&mut value[..]);
+            value
+        };
+        let mut redis = resp::Client::connect(small.cluster.address(0));
+        let mut store = |command: &str| {
+            let reply = redis.pipeline(&[resp::command(command).arg(value()).to_owned()]);
+            assert!(!reply[0].starts_with('-'), "{store}: {command}: {reply:?}");
+        };
+
+        let client = small.cluster.client().await;
+        let created = small
+            .cluster
+            .raftctl(0)
+            .run(&["ns", "create", "cache", "--evict"]);
+        assert_eq!(created.code, 0);
+        let cache = client.namespace("cache");
+        for number in 0..50 {
+            cache
+                .put(format!("page{number}"), vec![0; 60_000])
+                .await
+                .expect("put");
+        }
+
+        // The disk has room for the list or for the values, but not for both.
+        (0..values).for_each(|_| store("RPUSH batch"));
+        client
+            .namespace("default")
+            .delete("batch")
+            .await
+            .expect("delete");
+        (0..values).for_each(|number| store(&format!("SET {number}")));
+
+        assert_eq!(cache.count("").await, Ok(50));
+    }
 }

@@ -133,6 +133,20 @@ async fn no_preview_predicts_what_the_level_cannot_do() {
 }
 
 #[tokio::test]
+async fn a_move_between_namespaces_works_before_the_cluster_can_move_keys() {
+    let cluster = found_at_level(4, false, &[]).await;
+    let mut redis = crate::harness::resp::Client::connect(cluster.address(0));
+    assert_eq!(redis.run("SET a 1; RPUSH queue x y"), "OK; 2");
+
+    let moved = cluster.raftctl(0).run(&["mv", "default", "1"]);
+    assert_eq!(moved.code, 0, "{moved:?}");
+    assert_eq!(
+        redis.run("DBSIZE; SELECT 1; GET a; LLEN queue"),
+        "0; OK; 1; 2"
+    );
+}
+
+#[tokio::test]
 async fn an_operator_finishes_when_every_member_confirms() {
     let mut cluster = at_level(LATEST - 1, true).await;
     let admin = cluster.raftctl(0);

@@ -147,8 +147,8 @@ impl UndoRequest {
     /// Restores what it can, and skips the keys that have changed since the [`revision`](Self::revision). With
     /// [`to`](Self::to), it only brings back the keys that are missing now.
     ///
-    /// With neither, the undo of one key passes over the changes of a collection's elements, which no undo reverts. It
-    /// reverts the latest delete of a collection instead.
+    /// With neither, the undo of one key passes over the changes of a collection's elements, which no undo reverts, and
+    /// over earlier undos that restored it. It reverts the latest delete of a collection instead.
     pub fn keep_newer(mut self) -> Self {
         self.newer = self.newer.or(Some(Newer::Keep));
         self
@@ -180,6 +180,14 @@ impl UndoRequest {
     pub async fn preview(&self) -> Result<UndoPreview, Error> {
         let mut preview = self.ask_preview().await?;
         let Some((earlier, note)) = self.earlier_delete(&preview) else {
+            // Repeating the request must not take the restored elements out again.
+            if self.seeks_delete() && preview.removes_restored() {
+                let namespace = self.revert.namespace.clone();
+                return Err(Error::ChangeNotFound {
+                    namespace,
+                    revision: None,
+                });
+            }
             return Ok(preview);
         };
 
@@ -187,7 +195,9 @@ impl UndoRequest {
         of_delete.notes.retain(|other| *other != note);
 
         // The undo of a whole revision does not restore a collection that the same revision has created.
-        if of_delete.effects.restored + of_delete.effects.skipped == 0 {
+        if of_delete.effects.restored + of_delete.effects.skipped == 0
+            && !preview.removes_restored()
+        {
             preview.notes.retain(|other| *other != note);
             return Ok(preview);
         }
@@ -215,7 +225,7 @@ impl UndoRequest {
             return None;
         }
         let effects = &preview.effects;
-        let has_effect = effects.restored + effects.deleted > 0;
+        let has_effect = effects.restored + effects.deleted > 0 && !preview.removes_restored();
 
         preview.notes.iter().find_map(|note| match note {
             UndoNote::Deleted { revision, .. } if !has_effect || *revision == effects.undone => {

@@ -224,7 +224,18 @@ pub enum Note<'a> {
         /// The current number.
         now: i64,
     },
-    /// The undo skips a key that `keys` has no room for.
+    /// The undo removes a collection that an earlier undo has restored or merged.
+    RemovesRestored {
+        /// The key.
+        #[serde(flatten)]
+        key: Key<'a>,
+    },
+    /// Some of the skipped keys were created after the moment, and have lost nothing. `skipped` then names all others.
+    New {
+        /// The number of those keys.
+        count: u64,
+    },
+    /// The undo skips a key that `keys` has no room for, or that is not new.
     Skipped {
         /// The key.
         #[serde(flatten)]
@@ -268,6 +279,8 @@ impl<'a> From<&'a UndoNote> for Note<'a> {
                 was: *was,
                 now: *now,
             },
+            UndoNote::RemovesRestored { key } => Self::RemovesRestored { key: Key::new(key) },
+            UndoNote::New { count } => Self::New { count: *count },
             UndoNote::Skipped { key, effect } => Self::Skipped {
                 key: Key::new(key),
                 effect: effect.as_str(),

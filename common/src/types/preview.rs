@@ -28,6 +28,13 @@ pub struct UndoPreview {
 }
 
 impl UndoPreview {
+    /// Returns whether the undo [removes](UndoNote::RemovesRestored) what an earlier one has restored.
+    pub fn removes_restored(&self) -> bool {
+        self.notes
+            .iter()
+            .any(|note| matches!(note, UndoNote::RemovesRestored { .. }))
+    }
+
     /// Returns whether a [note](UndoNote::Deleted) names the reverted revision as the delete of a collection.
     pub fn is_of_delete(&self) -> bool {
         self.notes.iter().any(

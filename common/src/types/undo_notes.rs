@@ -74,7 +74,19 @@ pub enum UndoNote {
         /// The current number.
         now: i64,
     },
-    /// The undo skips a key that [`UndoReply::keys`](super::UndoReply::keys) has no room for.
+    /// The undo removes a collection that an earlier undo has restored or merged.
+    RemovesRestored {
+        /// The key.
+        key: Bytes,
+    },
+    /// Some of the skipped keys are newer than the moment of an undo that keeps newer keys, so they have lost nothing.
+    /// [`Skipped`](Self::Skipped) then names all others.
+    New {
+        /// The number of those keys.
+        count: u64,
+    },
+    /// The undo skips a key that [`UndoReply::keys`](super::UndoReply::keys) has no room for, or that is not
+    /// [`New`](Self::New).
     Skipped {
         /// The key.
         key: Bytes,

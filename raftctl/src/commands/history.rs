@@ -34,7 +34,8 @@ const TERMINAL_LIMIT: u64 = 50;
 
 const DETAILS: &str = "\
 Lists changes, newest first. KIND is put, delete, expire, or change for a collection or a \
-sketch. A move or a rename is a delete and a write, and MOVED has the other name of each. Only a secured cluster knows users. Times are in UTC.
+sketch. A move or a rename is a delete and a write, and a table shows the other name of each. Only a \
+secured cluster knows users. Times are in UTC.
 
 If --limit leaves more changes, the token for --page is printed on stderr. For a namespace with \
 the name purge, write `raftctl history -- purge`.
@@ -433,6 +434,11 @@ fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types)
         .as_ref()
         .filter(|_| with_values && !change.lacks_previous)
         .map(|it| &it.value);
+    let moved = change
+        .moved
+        .as_ref()
+        .map(|moved| other_name(namespace, moved));
+
     let record = Record::new()
         .field("revision", Value::Id(event.revision))
         .field("time", date(event.at_ms))
@@ -442,19 +448,13 @@ fn record(namespace: &str, change: &PastChange, with_values: bool, types: Types)
         .title("kind")
         .tone(tone)
         .field("key", &event.key)
+        .shown(moved.map(|other| format!("{}  (moved {other})", escape(&event.key))))
         .tone(Tone::Accent)
         .last()
         .field("version", is_write(change).then_some(event.version))
         .rank(1)
         .field("size", is_put.then_some(Value::Size(event.size)))
         .rank(2)
-        .table(
-            "moved",
-            change
-                .moved
-                .as_ref()
-                .map(|moved| other_name(namespace, moved)),
-        )
         .with_json(&TypedChange {
             change: json::PastChange::new(namespace, change, with_values),
             value_kind: types.new.map(|it| it.kind.name()),

@@ -107,11 +107,18 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
         } else {
             progress.keys
         };
-        let mut offer = of_side(&route.to, (first, last), extent(changes), job).await;
-        if matches!(offer, Some(Offer::NoHistory)) {
-            offer = of_side(&route.from, (first, last), extent(progress.keys), job).await;
+        let offer = of_side(&route.to, (first, last), extent(changes), job).await;
+        if !matches!(offer, Some(Offer::NoHistory)) {
+            return or_else(offer, opposite);
         }
-        return or_else(offer, opposite);
+
+        let offer = of_side(&route.from, (first, last), extent(progress.keys), job).await;
+        let mut offers = or_else(offer, opposite);
+        if job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant {
+            let loss = "nothing brings back the keys that this has overwritten: the destination keeps no history";
+            offers.insert(0, Offer::Warning(loss.to_owned()));
+        }
+        return offers;
     }
 
     match (mover.collections.named.first(), &opposite) {

@@ -248,7 +248,19 @@ impl Undo<'_> {
         let is_fall =
             |note: &UndoNote| matches!(note, UndoNote::Fallen { key, .. } if !is_restored(key));
         notes.retain(|note| !matches!(note, UndoNote::Fallen { .. }));
-        notes.extend(preview.notes.into_iter().filter(is_fall));
+
+        // A key may have been written between the preview and the undo.
+        let is_skipped = |key: &Bytes| {
+            reply
+                .keys
+                .iter()
+                .any(|(own, effect)| own == key && effect.is_skip())
+        };
+        let is_late_skip =
+            |note: &UndoNote| matches!(note, UndoNote::Skipped { key, .. } if is_skipped(key));
+        let mut later = preview.notes;
+        later.retain(|note| is_fall(note) || (is_late_skip(note) && !notes.contains(note)));
+        notes.extend(later);
         notes
     }
 

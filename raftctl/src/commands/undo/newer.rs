@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     protocol::Newer,
-    types::{Consistency, Get, Revision, UndoEffect, UndoNote, UndoReply},
+    types::{Consistency, Event, EventKind, Get, Revision, UndoEffect, UndoNote, UndoReply},
 };
 
 use super::{Invocation, Scope, Undo, notes};
@@ -18,6 +18,9 @@ use crate::{
         text::{counted, quote},
     },
 };
+
+/// The number of changes of a revision that are searched for further deletes.
+const SEARCHED_CHANGES: u32 = 100;
 
 /// Returns the option of the command line.
 pub(super) fn flag(newer: Newer) -> &'static str {
@@ -152,7 +155,7 @@ impl Undo<'_> {
             return;
         }
 
-        let mut remark = notes::way_back(self.scope.namespace, notes);
+        let mut remark = notes::way_back(self.scope.namespace, reply, notes);
         if remark.is_none() && reply.skipped > 0 {
             remark = self.way_to_merge(client, invocation).await;
         }
@@ -173,15 +176,18 @@ impl Undo<'_> {
     ) {
         let all = Scope::new(self.scope.namespace, None, None);
         let history = client.namespace(all.namespace).history("");
-        let Ok(page) = history.revision(deleted).only_deleted().limit(2).await else {
+        let Ok(page) = history.revision(deleted).limit(SEARCHED_CHANGES).await else {
             return;
         };
 
         // Only a rollback also brings back a key that was written and deleted again, as that of a finished job is.
+        let is_other_delete = |event: &Event| {
+            event.kind == EventKind::Delete && !self.scope.target.includes(&event.key)
+        };
         if page
             .changes
             .iter()
-            .any(|change| !self.scope.target.includes(&change.event.key))
+            .any(|change| is_other_delete(&change.event))
         {
             let options = format!("--to {} --merge", deleted - 1);
             let command = all.command(&invocation.program, "undo", &options);

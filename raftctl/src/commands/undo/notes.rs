@@ -1,6 +1,8 @@
 //! Tells what an undo does besides its counts: the keys that it moves back or skips, and the counters that have fallen.
 
-use common::types::{MoveObstacle, Moved, UndoEffect, UndoNote, UndoReply};
+use std::collections::BTreeMap;
+
+use common::types::{MAX_NOTED_SKIPS, MoveObstacle, Moved, UndoEffect, UndoNote, UndoReply};
 
 use super::Invocation;
 use crate::{
@@ -35,29 +37,49 @@ pub(super) fn moves(namespace: &str, notes: &[UndoNote], verb: &str) -> Vec<Stri
 
 /// Names each skipped key with its reason. Each may be a job that does not come back.
 pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) {
+    let (mut noted, mut new_keys) = (BTreeMap::new(), None);
+    for note in notes {
+        match note {
+            UndoNote::Skipped { key, effect } => drop(noted.insert(key, *effect)),
+            UndoNote::New { count } => new_keys = Some(*count),
+            _ => {}
+        }
+    }
+
+    // The notes may be those of a preview. So the reply decides on the first keys, and the notes only on later ones.
     let first = reply.keys.iter().filter(|(_, effect)| effect.is_skip());
-    let further = notes.iter().filter_map(|note| match note {
-        UndoNote::Skipped { key, effect } => Some((key, effect)),
-        _ => None,
-    });
+    let mut skipped = BTreeMap::from_iter(first.map(|(key, effect)| (key, *effect)));
+    let last = skipped
+        .keys()
+        .next_back()
+        .copied()
+        .filter(|_| reply.skipped > skipped.len() as u64);
 
-    // The notes may be those of an earlier preview, in which other keys were the first.
-    let named = first.map(|(key, effect)| (key, effect));
-    let last = named.clone().next_back().map(|(key, _)| key);
-    let further = further.filter(|(key, _)| Some(*key) > last);
+    skipped.retain(|key, _| new_keys.is_none() || noted.contains_key(key));
+    skipped.extend(
+        noted
+            .iter()
+            .filter(|(key, _)| last.is_some_and(|last| **key > last)),
+    );
 
-    let mut left = reply.skipped;
-    for (key, effect) in named.chain(further).take(reply.skipped as usize) {
+    for (key, effect) in &skipped {
         // A key that has changed again is skipped for that reason, whatever the history keeps of it.
         let noted =
             noted_reason(namespace, key, notes).filter(|_| *effect != UndoEffect::SkipNewer);
         let reason = noted.as_deref().unwrap_or_else(|| reason_of(*effect));
-
         output::warning(&format!("key {} is skipped: {reason}", quote(key)));
-        left -= 1;
     }
-    if left > 0 {
-        output::warning(&format!("{} skipped", counted(left, "more key")));
+
+    // Unless the notes were cut off, all other keys are new. Their number changes while producers run.
+    let left = reply.skipped.saturating_sub(skipped.len() as u64);
+    let is_complete = new_keys.is_some() && noted.len() < MAX_NOTED_SKIPS;
+    match left {
+        0 => {}
+        _ if is_complete => output::warning(&format!(
+            "{} left alone, as newer than that moment",
+            counted(left, "new key")
+        )),
+        _ => output::warning(&format!("{} skipped", counted(left, "more key"))),
     }
 }
 
@@ -97,7 +119,7 @@ pub(super) fn warn_of_counters(namespace: &str, notes: &[UndoNote], invocation: 
 }
 
 /// Returns what the user can do about the first key that cannot move back.
-pub(super) fn way_back(namespace: &str, notes: &[UndoNote]) -> Option<String> {
+pub(super) fn way_back(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) -> Option<String> {
     notes.iter().find_map(|note| {
         let UndoNote::CannotMoveBack {
             key,
@@ -111,11 +133,14 @@ pub(super) fn way_back(namespace: &str, notes: &[UndoNote]) -> Option<String> {
         Some(match (obstacle, moved) {
             (MoveObstacle::Taken, Moved::From(Some(old))) => {
                 format!(
-                    "move or delete {} first, and then repeat this undo",
+                    "to repeat this undo, first move {} to another name",
                     name_in(namespace, old)
                 )
             }
-            (MoveObstacle::Forbidden, Moved::To(_)) => {
+            // The history has no copy of a moved collection.
+            (MoveObstacle::Forbidden, Moved::To(_))
+                if reply.keys.contains(&(key.clone(), UndoEffect::SkipMoved)) =>
+            {
                 format!(
                     "--keep-newer restores a copy of {}, and leaves its new name alone",
                     quote(key)

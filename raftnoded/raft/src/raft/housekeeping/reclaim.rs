@@ -169,6 +169,8 @@ impl Reclaimer {
                 // Writes wait for this pass, also if another member leads.
                 Level::Low if self.voter_space.has_large_caches() => Level::Full,
                 Level::Low if self.consensus.free_space().disk_awaits_deleted() => Level::Full,
+                // Deleted data takes the room for a copy of the store.
+                Level::Ok if self.consensus.free_space().awaits_room_for_copy() => Level::Full,
                 // The size of the files is the size of the snapshot that the leader offers.
                 Level::Ok if is_needed && self.is_incremental() => Level::Low,
                 level => level,

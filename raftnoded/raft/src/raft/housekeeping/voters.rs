@@ -14,6 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use common::protocol::Feature;
 use parking_lot::Mutex;
 
 use crate::{
@@ -54,6 +55,8 @@ struct Pressure {
     waited_at: Option<Instant>,
     /// When the short disk last had deleted data that could end the lack, and the applied index at that time.
     deleted_at: Option<(Instant, u64)>,
+    /// The largest size of the data since the disk has lacked room for a copy, or since its last compaction for that.
+    peak: Option<u64>,
     /// When the disk was last short for deleted data.
     freeing_at: Option<Instant>,
 }
@@ -64,8 +67,17 @@ impl Pressure {
         self.disk_since = is_disk_low.then_some(self.disk_since.unwrap_or(now));
         self.process_since = lacks_memory.then_some(self.process_since.unwrap_or(now));
         if !is_disk_low {
-            (self.reclaimed, self.deleted_at) = (None, None);
+            (self.reclaimed, self.deleted_at, self.peak) = (None, None, None);
         }
+    }
+
+    /// Returns whether the data has shrunk by `excess` since its peak. It then starts a new peak.
+    fn has_shrunk(&mut self, size: u64, excess: u64) -> bool {
+        let peak = self.peak.unwrap_or(size).max(size);
+        let has_shrunk = peak - size >= excess.max(1);
+
+        self.peak = Some(if has_shrunk { size } else { peak });
+        has_shrunk
     }
 
     /// Returns whether the disk still has the files with deleted data that could end its lack.
@@ -103,7 +115,7 @@ impl VoterSpace {
     /// Updates what follows from the space of the voters. It is called regularly.
     pub(super) fn note_capacity(&self) {
         let space = self.consensus.free_space();
-        let is_disk_low = space.disk_level() > Level::Ok;
+        let is_disk_low = space.disk_level() > Level::Ok || space.excess_for_copy().is_some();
         let lacks_memory = space.memory().lacking().is_some();
         self.pressure.lock().update(is_disk_low, lacks_memory);
         let scales = self
@@ -118,15 +130,43 @@ impl VoterSpace {
     /// Follows deleted data on a short disk: from a history, through its removal, until the files are replaced.
     fn note_deleted(&self) {
         let space = self.consensus.free_space();
-        let is_short = space.disk_level() > Level::Ok;
-        let has_deleted = is_short
-            && (space.histories_can_free_disk() || space.memory().deleted().is_being_freed);
+        let has_deleted = match space.excess_for_copy() {
+            _ if space.disk_level() > Level::Ok => {
+                space.histories_can_free_disk() || space.memory().deleted().is_being_freed
+            }
+            Some(excess) => self.histories_take(excess) || self.has_shrunk_by(excess),
+            None => false,
+        };
 
         let mut pressure = self.pressure.lock();
         if has_deleted {
             pressure.deleted_at = Some((Instant::now(), self.consensus.applied()));
         }
         space.set_freeing_disk(pressure.is_freeing());
+    }
+
+    /// Returns whether histories have this much, and the leader would take it from them instead of from caches.
+    fn histories_take(&self, bytes: u64) -> bool {
+        let deleted = self.consensus.free_space().memory().deleted();
+        self.consensus.has(Feature::TracedParts) && bytes.max(1) <= deleted.in_histories
+    }
+
+    /// Returns whether clients have deleted so much that a compaction would free this many bytes.
+    fn has_shrunk_by(&self, bytes: u64) -> bool {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let held = state_machine::holdings(&**self.consensus.engine()).unwrap_or_default();
+        let has_shrunk = self
+            .pressure
+            .lock()
+            .has_shrunk(held.kept_bytes + held.spare_bytes, bytes);
+
+        has_shrunk
+            || self
+                .consensus
+                .free_space()
+                .memory()
+                .deleted()
+                .is_being_freed
     }
 
     fn note_followers(&self) {
@@ -192,6 +232,10 @@ impl VoterSpace {
         let disk = self.consensus.free_space().disk();
         let memory = self.consensus.free_space().memory();
         let applied = self.consensus.applied();
+        let for_copy = self.consensus.free_space().excess_for_copy();
+        let for_copy =
+            for_copy.filter(|bytes| disk.level() == Level::Ok && self.histories_take(*bytes));
+
         let pressure = self.pressure.lock();
         let has_lasted = |since: Option<Instant>| since.is_some_and(|it| it.elapsed() >= GRACE);
         let has_tables = self.consensus.engine().may_block();
@@ -211,6 +255,16 @@ impl VoterSpace {
                 snapshot_room: snapshot::ROOM.of(free),
                 index,
             });
+
+        // Only histories make room for a copy, so this lack has no headroom for caches.
+        let of_copy = for_copy
+            .filter(|_| has_lasted(pressure.disk_since))
+            .zip(pressure.reclaimed);
+        let of_copy = of_copy.map(|(bytes, index)| Lack {
+            is_disk: true,
+            ..Lack::of_memory(bytes, true, snapshot::ROOM.of(free), index)
+        });
+
         let of_process = memory
             .lacking()
             .filter(|_| has_lasted(pressure.process_since));
@@ -219,7 +273,7 @@ impl VoterSpace {
             scale: memory.scale().get(),
             memory: memory.usage(),
             applied,
-            lack: of_process.or(of_disk),
+            lack: of_process.or(of_disk).or(of_copy),
         }
     }
 

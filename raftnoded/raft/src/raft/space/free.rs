@@ -294,9 +294,13 @@ impl FreeSpace {
         self.is_freeing_disk.store(is_freeing, Relaxed);
     }
 
+    fn is_freeing_disk(&self) -> bool {
+        self.is_freeing_disk.load(Relaxed)
+    }
+
     /// Returns whether the disk is short only because of deleted data, which is still in a history or in old files.
     fn is_short_for_deleted(&self) -> bool {
-        self.is_freeing_disk.load(Relaxed) || self.histories_can_free_disk()
+        self.is_freeing_disk() || self.histories_can_free_disk()
     }
 
     /// Returns whether writes should wait until deleted data has left the disk, because they would soon fail.
@@ -372,6 +376,14 @@ impl FreeSpace {
 
     /// Returns why this member rejects writes, if it does.
     pub fn read_only(&self) -> Option<Problem> {
+        // Writes only wait while the leader frees deleted data.
+        if self.disk_level() == Level::Full
+            && self.memory.level() < Level::Full
+            && self.is_short_for_deleted()
+        {
+            return None;
+        }
+
         match policy::full_part(self.disk_level(), self.memory.level()) {
             Some(Full::Disk) => Some(self.full_disk()),
             Some(Full::Memory) => Some(self.memory.full()),
@@ -387,7 +399,7 @@ impl FreeSpace {
         } else if self.disk_level() == Level::Low {
             // What the leader can free needs no operator.
             found.extend((!self.is_short_for_deleted()).then(|| problems::disk_low(&self.disk)));
-        } else if let Some(needed) = self.lacks_for_copy() {
+        } else if let Some(needed) = self.lacks_for_copy().filter(|_| !self.is_freeing_disk()) {
             found.push(problems::no_room_for_copy(&self.disk, needed));
         }
         found.extend(self.memory.low());
@@ -405,6 +417,17 @@ impl FreeSpace {
     fn lacks_for_copy(&self) -> Option<u64> {
         let needed = self.copy_bytes.load(Relaxed) + self.disk.threshold(reserve::EXHAUSTED);
         (self.disk.free() < needed).then_some(needed)
+    }
+
+    /// Returns how much smaller the store must become to have room for its copy. Each byte that it loses is also free.
+    pub(crate) fn excess_for_copy(&self) -> Option<u64> {
+        let needed = self.lacks_for_copy()?;
+        Some(needed.saturating_sub(self.disk.free()).div_ceil(2))
+    }
+
+    /// Returns whether only deleted data takes the room for a copy of the store.
+    pub(crate) fn awaits_room_for_copy(&self) -> bool {
+        self.is_freeing_disk() && self.lacks_for_copy().is_some()
     }
 
     /// Returns whether the disk has all the room that this member may need.

@@ -13,7 +13,7 @@ use common::{
 
 use super::put;
 use crate::state_machine::context::lookup;
-use crate::state_machine::derived::history::log::Link;
+use crate::state_machine::derived::history::log::{Link, Stamp};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::{keys::Key, namespace};
 use crate::state_machine::refusal::StoreError;
@@ -83,19 +83,22 @@ fn move_entry(
     entry: &Found,
 ) -> Result<PutReply, StoreError> {
     store.atomically(|store| {
-        depart(store, from, to)?;
+        depart(store, from, to, entry, store.index)?;
         arrive(store, from, to, entry)
     })
 }
 
-/// Removes the old name of a key. The caller writes the new one.
+/// Removes the old name of a key. The caller writes the new one, at the revision `arrival`.
 pub(crate) fn depart(
     store: &mut Store<'_>,
     from: Name<'_>,
     to: Name<'_>,
+    entry: &Found,
+    arrival: u64,
 ) -> Result<(), StoreError> {
     let (namespace, key) = from;
-    linked(store, link(namespace, to, false), |store| {
+    let link = link(namespace, to, entry, arrival);
+    linked(store, link, |store| {
         write::remove_key(store, namespace, key, Fate::Spared)
     })
 }
@@ -108,17 +111,25 @@ pub(crate) fn arrive(
     entry: &Found,
 ) -> Result<PutReply, StoreError> {
     let (namespace, key) = to;
-    linked(store, link(namespace, from, true), |store| {
+    let link = Link {
+        is_arrival: true,
+        ..link(namespace, from, entry, entry.head.revision)
+    };
+    linked(store, link, |store| {
         put::moved(store, namespace, key, entry)
     })
 }
 
-/// Returns the link from a change in the namespace `own` to the other name.
-fn link<'a>(own: &str, (namespace, key): Name<'a>, is_arrival: bool) -> Link<'a> {
+/// Returns the link from a departure in the namespace `own` to the other name, which has the entry at a revision.
+fn link<'a>(own: &str, (namespace, key): Name<'a>, entry: &Found, revision: u64) -> Link<'a> {
     Link {
-        is_arrival,
+        is_arrival: false,
         namespace: if namespace == own { "" } else { namespace },
         key,
+        entry: Stamp {
+            revision,
+            parts_id: entry.parts_id(),
+        },
     }
 }
 

@@ -46,6 +46,8 @@ pub(crate) enum Reversal {
         last: Option<(u64, u32)>,
         /// Whether that name also gets back what the move has overwritten, because no other span covers it.
         refills: bool,
+        /// Whether the old name may have an entry. The undo has locked it, and discards that.
+        overwrites: bool,
     },
 }
 

@@ -249,6 +249,59 @@ fn a_key_whose_old_name_is_taken_stays_and_the_preview_says_why() {
 }
 
 #[test]
+fn the_undo_of_the_old_name_leaves_a_new_name_alone_that_has_changed() {
+    for mut store in stores() {
+        store.steps([set("a", "1"), mv("a", "b"), delete("b"), set("b", "1")]);
+        store.undo_all(&of_key("a", Reverted::Latest));
+        assert_eq!(store.shown(), "a=1 b=1");
+
+        store.steps([
+            push("q", End::Back, 0..3),
+            mv("q", "r"),
+            pop("r", End::Front),
+        ]);
+        let preview = store.undo_all(&of_key("q", Reverted::Latest));
+        assert_eq!(
+            obstacles(&preview),
+            [(MoveObstacle::Changed, Moved::To(Some(name("r"))))]
+        );
+    }
+}
+
+#[test]
+fn a_rollback_restores_a_value_that_was_changed_in_another_namespace() {
+    for mut store in stores() {
+        let before = store.steps([set("a", "good")]);
+        store.steps([
+            mv("a", "other:a"),
+            set("other:a", "bad"),
+            mv("other:a", "b"),
+        ]);
+
+        store.undo_all(&revert("", Reverted::After(before.into())));
+        assert_eq!(store.shown(), "a=good other:a=bad");
+    }
+}
+
+#[test]
+fn the_undo_of_an_overwriting_move_can_be_undone() {
+    for mut store in stores() {
+        let moved = store.steps([
+            push("a", End::Back, 0..3),
+            push("b", End::Back, 3..5),
+            mv("a", "b"),
+        ]);
+        store.undo_all(&of_key("b", Reverted::Latest));
+        store.undo_all(&of_key("b", Reverted::Revision(moved + 1)));
+
+        assert_eq!(
+            (store.shown(), store.jobs("b")),
+            ("b=".to_owned(), vec![0, 1, 2])
+        );
+    }
+}
+
+#[test]
 fn a_name_that_is_written_during_a_large_undo_is_not_overwritten() {
     let [_, mut store] = stores();
     let revision = store.steps([set("a", "1"), set("b", "2"), mv("a", "b")]) + 1;
@@ -354,8 +407,12 @@ fn a_preview_finds_the_delete_of_a_queue_behind_finished_jobs() {
     let after = Reverted::AfterBeside(before.into(), Newer::Merge);
     for undo in [of_key("q", Reverted::Latest), revert("", after)] {
         assert_eq!(
-            store.preview(&undo, Author::default()).unwrap().notes,
-            std::slice::from_ref(&deleted)
+            store
+                .preview(&undo, Author::default())
+                .unwrap()
+                .notes
+                .last(),
+            Some(&deleted)
         );
     }
 }
@@ -375,6 +432,8 @@ fn a_preview_names_all_skipped_keys_and_the_counters_that_have_fallen() {
             .chain([set("last", "2"), set("risen", "5")]),
     );
 
+    store.steps([set("job/new", "new")]);
+
     let undo = revert("", Reverted::AfterBeside(before.into(), Newer::Merge));
     let preview = store.preview(&undo, Author::default()).unwrap();
     let fallen = UndoNote::Fallen {
@@ -383,5 +442,6 @@ fn a_preview_names_all_skipped_keys_and_the_counters_that_have_fallen() {
         now: 2,
     };
     assert_eq!(effects(&preview), [SkipNewer; MAX_UNDO_KEYS]);
-    assert_eq!((&preview.notes[0], preview.notes.len()), (&fallen, 1 + 52));
+    assert_eq!(preview.notes[..2], [fallen, UndoNote::New { count: 1 }]);
+    assert_eq!(preview.notes.len(), 2 + 152);
 }

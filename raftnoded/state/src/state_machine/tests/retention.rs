@@ -1,6 +1,6 @@
 //! The recorder, the preview of a delete and the reach of a history agree, and deleted data gives way to live data.
 
-use common::protocol::{End, PreviewDelete, Reverted, SetEviction, SetHistory};
+use common::protocol::{End, Newer, PreviewDelete, Reverted, SetEviction, SetHistory};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use super::{
@@ -99,8 +99,17 @@ fn the_preview_and_the_reach_agree_with_what_the_history_keeps() {
                 } else {
                     told.oldest
                 };
+
+                // An undo skips the values that were deleted again, so only a list must really come back.
+                let undo = revert("", Reverted::RevisionBeside(revision, Newer::Keep));
+                let is_planned = plan_revert(&**store.engine(), &undo, 0, 0, 1000).is_ok();
+                let is_kept = if is_list {
+                    store.is_kept(revision)
+                } else {
+                    is_planned
+                };
                 if revision >= oldest {
-                    assert_eq!(store.is_kept(revision), revision > oldest, "seed {seed}");
+                    assert_eq!(is_kept, revision > oldest, "seed {seed}");
                 }
             }
         }

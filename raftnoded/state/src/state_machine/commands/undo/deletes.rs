@@ -30,7 +30,10 @@ pub(super) fn notes(
 
     // A delete before the reverted changes may have been intended. A queue that was empty at a moment has no skipped key.
     let (first, wants_all) = match revert.changes {
-        Reverted::Latest if is_key => (0, !plan.restored_parts.is_empty()),
+        Reverted::Latest if is_key => (
+            0,
+            !plan.restored_parts.is_empty() || plan.preview.removes_restored(),
+        ),
         Reverted::Latest | Reverted::Revision(_) | Reverted::RevisionBeside(..) => {
             (effects.undone, false)
         }

@@ -30,6 +30,7 @@ pub(crate) struct Return {
     pub to: KeyName,
     /// See [`Reversal::MoveBack`].
     refills: bool,
+    overwrites: bool,
 }
 
 /// Returns the name that the change at a place has moved a key to.
@@ -48,7 +49,7 @@ pub(super) fn find_live(state: &Context<'_>, name: &KeyName) -> Result<Option<Fo
     Ok(found.filter(|found| found.is_live(state.clock)))
 }
 
-/// Returns why an entry cannot move to a name, if it cannot.
+/// Returns why an entry cannot move to a name, even if that is free.
 pub(super) fn obstacle(
     state: &Context<'_>,
     to: &KeyName,
@@ -88,7 +89,7 @@ pub(super) fn obstacle(
         return Ok(Some(MoveObstacle::Namespace));
     }
 
-    Ok(find_live(state, to)?.map(|_| MoveObstacle::Taken))
+    Ok(None)
 }
 
 /// Returns the entry that a move has overwritten at this name, if the history can restore it. `found` is the moved entry.
@@ -108,16 +109,14 @@ pub(super) fn overwritten(
         Err(StoreError::Refused(_)) => return Ok(None),
     };
 
-    // Only the last change of the key has written its current entry.
+    // The revision may have moved several keys to this name, and only the last is still there.
     let mut old = None;
     log.after(revision - 1, |change| {
         if change.head.revision > revision {
             return STOP;
         }
-        if change.key == name.key {
-            old = change
-                .old
-                .filter(|_| change.link.is_some_and(|link| link.is_arrival));
+        if change.key == name.key && change.link.is_some_and(|link| link.is_arrival) {
+            old = change.old;
         }
         CONTINUE
     })?;
@@ -160,11 +159,21 @@ pub(super) fn apply(
     let log = Log::open(&store.batch, name, store.index)?;
     let mut returns = Vec::new();
     restore::visit(&log, piece, |change, reversal| {
-        if let Reversal::MoveBack { last, refills, .. } = reversal
+        if let Reversal::MoveBack {
+            last,
+            refills,
+            overwrites,
+            ..
+        } = reversal
             && let Some((to, moved_to)) = trails::names(name, change)
         {
             let from = last.map_or(Ok(moved_to), |last| destination(&log, last))?;
-            returns.push(Return { from, to, refills });
+            returns.push(Return {
+                from,
+                to,
+                refills,
+                overwrites,
+            });
         }
         Ok(())
     })?;
@@ -199,7 +208,8 @@ fn move_back(store: &mut Store<'_>, step: &Return, index: u64) -> Result<bool, S
     let Some(found) = lookup::find_live(store, Key::Entry(source, &step.from.key))? else {
         return Ok(false);
     };
-    if obstacle(store, &step.to, &found)?.is_some() {
+    let is_taken = !step.overwrites && find_live(store, &step.to)?.is_some();
+    if is_taken || obstacle(store, &step.to, &found)?.is_some() {
         return Ok(false);
     }
     let overwritten = match step.refills {
@@ -210,7 +220,7 @@ fn move_back(store: &mut Store<'_>, step: &Return, index: u64) -> Result<bool, S
     let from = (&step.from.namespace[..], &step.from.key);
     let to = (&step.to.namespace[..], &step.to.key);
     at_revision(store, source_revision, |store| {
-        moves::depart(store, from, to)
+        moves::depart(store, from, to, &found, target_revision)
     })?;
     at_revision(store, target_revision, |store| {
         moves::arrive(store, from, to, &found)

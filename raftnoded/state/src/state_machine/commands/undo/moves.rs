@@ -5,7 +5,7 @@
 //!
 //! | decision | when | effect |
 //! | --- | --- | --- |
-//! | move back | The old name is free, and the user may write both. | The entry moves, with the TTL that it has now. |
+//! | move back | The old name is free or is reverted anyway, and the user may write both. | The entry moves, with the TTL that it has now. |
 //! | replace | The undo also restores the old name from the history. | Both names are reverted like any key. |
 //! | hold | Neither is possible. | The key is skipped, and a note says why. |
 //! | ignore | The new name is outside the undo, and has changed again. | The old name is reverted like any key. |
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::types::{KeyName, MoveObstacle, Moved, UndoEffect, UndoNote};
 
 use super::{
-    move_back,
+    move_back, parts,
     restore::Pieces,
     scope::{self, KeyHash},
     tally::Tally,
@@ -77,10 +77,13 @@ pub(super) struct MovePlanner<'a> {
     pub stranded: &'a BTreeSet<KeyHash>,
     /// Whether the user has asked to leave alone what the undo cannot revert.
     pub keeps_newer: bool,
+    /// Whether the undo goes back to a moment.
+    pub is_rollback: bool,
 }
 
 enum Decision {
-    MoveBack(Box<Found>),
+    /// It has the entry of the key, and the entry at the old name that the undo discards.
+    MoveBack(Box<(Found, Option<Found>)>),
     Replace,
     Hold(MoveObstacle),
     Ignore,
@@ -99,6 +102,7 @@ impl MovePlanner<'_> {
             return Ok(moves);
         };
 
+        let current_names = BTreeSet::from_iter(trails.iter().map(|trail| trail.name));
         let mut trails = trails.iter().peekable();
         let mut replaced = Replaced::new(self.log.space.id);
         // The old names that are promised to a key, in any namespace.
@@ -123,10 +127,14 @@ impl MovePlanner<'_> {
             let current =
                 last.map_or(Ok(moved_to), |last| move_back::destination(self.log, last))?;
             let promise = (scope::hash(old.namespace.as_bytes()), scope::hash(&old.key));
-            let is_promised = promised.contains(&promise);
+
+            // An old name that has another moved key must not be overwritten, whatever becomes of that one.
+            let has_other = trail.starts_inside && current_names.contains(&scope::hash(&old.key));
+            let is_promised = has_other || promised.contains(&promise);
 
             match self.decide(trail, change, (&old, &current), is_promised, &mut replaced)? {
-                Decision::MoveBack(found) => {
+                Decision::MoveBack(entries) => {
+                    let (found, discarded) = *entries;
                     promised.insert(promise);
                     moves
                         .returned
@@ -139,8 +147,10 @@ impl MovePlanner<'_> {
                         is_arrival: link.is_arrival,
                         last,
                         refills: !trail.ends_inside,
+                        overwrites: discarded.is_some(),
                     };
-                    let bytes = self.count(trail, (old, current), &found, tally)?;
+                    let bytes =
+                        self.count(trail, (old, current), &found, discarded.as_ref(), tally)?;
                     pieces.add_to_span(
                         change.place,
                         reversal,
@@ -198,61 +208,70 @@ impl MovePlanner<'_> {
             return Ok(Decision::Ignore);
         };
 
+        // The undo leaves a name outside its scope alone, unless that still has what the old name has lost. But no history
+        // has a copy of a moved collection.
+        if !trail.ends_inside && !self.is_unchanged(trail, &found, first, replaced)? {
+            let is_same_collection =
+                !found.is_restorable() && found.parts_id() == trail.entry.parts_id;
+            return Ok(match is_same_collection {
+                true => Decision::Hold(MoveObstacle::Changed),
+                false => Decision::Ignore,
+            });
+        }
+
+        let mut discarded = None;
         let obstacle = if !trail.starts_inside && !self.rights.may_write(old)? {
             Some(MoveObstacle::Forbidden)
         } else if is_promised {
             Some(MoveObstacle::Taken)
-        } else {
+        } else if trail.starts_inside && !trail.is_intact {
             // A rollback of the old name must give it its former contents, not the current ones.
-            let is_changed = trail.starts_inside && !trail.is_intact;
+            Some(MoveObstacle::Changed)
+        } else {
+            discarded = move_back::find_live(self.state, old)?;
+            let is_taken = discarded
+                .as_ref()
+                .is_some_and(|entry| !self.discards(trail, entry));
             move_back::obstacle(self.state, old, &found)?
-                .or(is_changed.then_some(MoveObstacle::Changed))
+                .or(is_taken.then_some(MoveObstacle::Taken))
         };
-
-        // The undo leaves a name outside its scope alone, unless that still has what the old name has lost.
-        if !trail.ends_inside {
-            return Ok(
-                match obstacle.is_none() && self.has_contents(&found, first, replaced)? {
-                    true => Decision::MoveBack(Box::new(found)),
-                    false => Decision::Ignore,
-                },
-            );
-        }
 
         let can_replace =
             trail.starts_inside && !self.stranded.contains(&scope::hash(&current.key));
         Ok(match obstacle {
-            None => Decision::MoveBack(Box::new(found)),
+            None => Decision::MoveBack(Box::new((found, discarded))),
+            Some(_) if !trail.ends_inside => Decision::Ignore,
             Some(_) if can_replace => Decision::Replace,
             Some(obstacle) => Decision::Hold(obstacle),
         })
     }
 
-    /// Returns whether an entry has the value or the collection that a change has moved away.
-    fn has_contents(
+    /// Returns whether the undo would overwrite this entry at the old name of a key, even if the key had not moved.
+    fn discards(&self, trail: &Trail, entry: &Found) -> bool {
+        let may_remove = entry.is_restorable() || (parts::was_restored(entry) && !self.is_rollback);
+        trail.starts_inside && !self.keeps_newer && entry.head.life.lease().is_none() && may_remove
+    }
+
+    /// Returns whether a key is as its last move has left it. `first` is the change of its first move.
+    fn is_unchanged(
         &self,
+        trail: &Trail,
         found: &Found,
-        change: &Change<'_>,
+        first: &Change<'_>,
         replaced: &mut Replaced,
     ) -> Result<bool, EngineError> {
-        let is_unchanged = found.head.revision == change.head.revision;
-        let is_departure = change.link.is_some_and(|link| !link.is_arrival);
-        let Some(old) = change.old.filter(|_| is_departure) else {
-            return Ok(is_unchanged);
+        if (found.head.revision, found.parts_id()) != (trail.entry.revision, trail.entry.parts_id) {
+            return Ok(false);
+        }
+
+        // The revision of the move may also have written another value.
+        let is_departure = first.link.is_some_and(|link| !link.is_arrival);
+        let Some(old) = first.old.filter(|_| is_departure) else {
+            return Ok(true);
         };
-
-        let place = Key::Entry(self.log.space.id, change.key);
-        let stored = replaced.read(self.log.reader, old)?;
-        let (head, value) = record::decode_entry(place, stored)?;
-
-        Ok(match entry::parts_id(place, stored)? {
-            Some(id) => found.parts_id() == Some(id),
-            None if head.sketch.is_none() => {
-                found.parts_id().is_none() && found.stored_value() == value
-            }
-            // The value was purged, or is a short bitmap.
-            None => is_unchanged,
-        })
+        let place = Key::Entry(self.log.space.id, first.key);
+        let (head, value) = record::decode_entry(place, replaced.read(self.log.reader, old)?)?;
+        Ok(head.sketch.is_some() || found.stored_value() == value)
     }
 
     /// Counts a key that moves back. Returns the bytes that this writes.
@@ -261,11 +280,12 @@ impl MovePlanner<'_> {
         trail: &Trail,
         (old, current): (KeyName, KeyName),
         found: &Found,
+        discarded: Option<&Found>,
         tally: &mut Tally,
     ) -> Result<u64, EngineError> {
         let (own, value) = (self.log.name, found.stored.len() as u64);
         let recorded = recorder::memory_of(&current.key, Some(&found.stored))
-            + recorder::memory_of(&old.key, None);
+            + recorder::memory_of(&old.key, discarded.map(|entry| &entry.stored));
         let mut bytes = value + recorded;
 
         let needs = &mut tally.plan.needs;
@@ -275,7 +295,11 @@ impl MovePlanner<'_> {
         needs.recorded += recorded;
 
         if old.namespace == own {
-            tally.count(&old.key, UndoEffect::Recreate);
+            tally.count(
+                &old.key,
+                discarded.map_or(UndoEffect::Recreate, |_| UndoEffect::Revert),
+            );
+            tally.removed += discarded.map_or(0, |entry| entry::size(&old.key, entry));
             tally.added += entry::size(&old.key, found);
         } else {
             tally.count_elsewhere(&old.namespace, entry::size(&old.key, found));

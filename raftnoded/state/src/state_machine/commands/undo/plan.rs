@@ -58,12 +58,14 @@ pub(super) fn plan(
     let mut stranded = BTreeSet::new();
     loop {
         let mut tally = Tally::default();
+        tally.new_keys = only_adds.then_some(0);
         let of_moves = MovePlanner {
             state,
             log,
             rights,
             stranded: &stranded,
             keeps_newer: newer.is_some(),
+            is_rollback: matches!(scope, Scope::After(_)),
         };
         let moves = of_moves.plan(&trails, piece_keys, &mut tally)?;
 
@@ -264,6 +266,8 @@ impl Planner<'_> {
 
         if is_vacated {
             self.count_vacated(key, effect);
+        } else if is_newer && self.is_to_moment() && effect.is_some() && before.life().is_none() {
+            self.tally.count_new(key);
         } else if let Some(effect) = effect {
             self.tally.count(key, effect);
             self.tally.overwrites |= matches!(effect, UndoEffect::Revert | UndoEffect::Delete);
@@ -275,6 +279,16 @@ impl Planner<'_> {
             self.tally.plan.needs.is_partial |= is_newer && change.old.is_some();
             self.note_fall(key, before, current.filter(|_| is_newer));
             return Ok(());
+        }
+
+        // A second undo reverts the first, but one that looks for a delete must pass over it.
+        let was_merged = matches!(before, Before::Parts(_, kept) if kept.is_merged);
+        let is_restored = current.is_some_and(|current| {
+            !current.is_restorable() && (was_merged || parts::was_restored(current))
+        });
+        if is_restored && effect != UndoEffect::Merge {
+            let key = Bytes::copy_from_slice(key);
+            self.tally.note(UndoNote::RemovesRestored { key });
         }
 
         let reversal = match other_life {

@@ -98,8 +98,10 @@ pub(super) struct Tally {
     pub lost: Option<(Bytes, u64)>,
     /// The first changed keys, and the first skipped ones.
     named: [BTreeMap<Bytes, UndoEffect>; 2],
-    /// Further skipped keys, and their size.
-    more_skipped: (BTreeMap<Bytes, UndoEffect>, usize),
+    /// Many more skipped keys, without the new ones, and their size. Each may be a lost job.
+    skipped: (BTreeMap<Bytes, UndoEffect>, usize),
+    /// The number of skipped keys that are newer than the moment, if the undo only brings back what is missing.
+    pub new_keys: Option<u64>,
     /// The keys and the bytes that move back to each other namespace.
     elsewhere: BTreeMap<String, (u64, u64)>,
     /// The names in other namespaces that a key leaves: those that get an older entry back, and those that do not.
@@ -109,6 +111,22 @@ pub(super) struct Tally {
 impl Tally {
     /// Counts the effect on a key of the undo's own namespace.
     pub(super) fn count(&mut self, key: &[u8], effect: UndoEffect) {
+        self.count_in_reply(key, effect);
+
+        let (skipped, bytes) = &mut self.skipped;
+        if effect.is_skip() && skipped.len() < MAX_NOTED_SKIPS && *bytes < MAX_SKIPPED_BYTES {
+            *bytes += key.len();
+            skipped.insert(Bytes::copy_from_slice(key), effect);
+        }
+    }
+
+    /// Counts a key that is skipped, and had no contents to restore.
+    pub(super) fn count_new(&mut self, key: &[u8]) {
+        self.count_in_reply(key, UndoEffect::SkipNewer);
+        *self.new_keys.get_or_insert(0) += 1;
+    }
+
+    fn count_in_reply(&mut self, key: &[u8], effect: UndoEffect) {
         let needs = &mut self.plan.needs;
         needs.keys += u64::from(!effect.is_skip());
         needs.recreated += u64::from(effect == UndoEffect::Recreate);
@@ -117,29 +135,13 @@ impl Tally {
 
         // The reply names the first keys in their order, whatever the order of their changes.
         let named = &mut self.named[usize::from(effect.is_skip())];
-        let is_beyond = named.len() == MAX_UNDO_KEYS
-            && named
-                .keys()
-                .next_back()
-                .is_some_and(|last| key >= &last[..]);
-        if is_beyond && !effect.is_skip() {
-            return;
+        if named.len() == MAX_UNDO_KEYS {
+            match named.last_entry() {
+                Some(last) if key < &last.key()[..] => last.remove(),
+                _ => return,
+            };
         }
         named.insert(Bytes::copy_from_slice(key), effect);
-        if named.len() <= MAX_UNDO_KEYS {
-            return;
-        }
-
-        // A skipped key may be a lost job, so a preview names many more of those.
-        let (more, bytes) = &mut self.more_skipped;
-        if let Some((key, effect)) = named.pop_last()
-            && effect.is_skip()
-            && more.len() < MAX_NOTED_SKIPS
-            && *bytes < MAX_SKIPPED_BYTES
-        {
-            *bytes += key.len();
-            more.insert(key, effect);
-        }
     }
 
     /// Counts a key of this size that moves back to another namespace.
@@ -257,15 +259,21 @@ impl Tally {
             reply.user = names.get(&first.user).cloned();
         }
 
-        let [mut keys, mut skipped] = self.named;
-        keys.append(&mut skipped);
+        // The notes repeat the skipped keys of the reply only to tell them from new ones.
+        let [mut keys, mut first_skipped] = self.named;
+        let (mut noted, _) = self.skipped;
+        noted.retain(|key, _| self.new_keys.is_some() || !first_skipped.contains_key(key));
+
+        keys.append(&mut first_skipped);
         reply.keys = keys.into_iter().collect();
 
-        let (more_skipped, _) = self.more_skipped;
-        let notes = more_skipped
-            .into_iter()
-            .map(|(key, effect)| UndoNote::Skipped { key, effect });
-        plan.preview.notes.extend(notes);
+        let notes = &mut plan.preview.notes;
+        notes.extend(self.new_keys.map(|count| UndoNote::New { count }));
+        notes.extend(
+            noted
+                .into_iter()
+                .map(|(key, effect)| UndoNote::Skipped { key, effect }),
+        );
         Ok(plan)
     }
 }

@@ -10,7 +10,9 @@ use siphasher::sip128::SipHasher13;
 
 use super::scope::{self, KeyHash, Scope};
 use crate::engine::EngineError;
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Link, Log, Place, Replaced};
+use crate::state_machine::derived::history::log::{
+    CONTINUE, Change, Link, Log, Place, Replaced, Stamp,
+};
 use crate::state_machine::layout::{keys::Key, record};
 use crate::state_machine::range::KeyRange;
 
@@ -20,6 +22,10 @@ pub(super) struct Trail {
     pub first: Place,
     /// A change of its last move. That has its current name.
     pub last: Place,
+    /// The entry that the last move has written.
+    pub entry: Stamp,
+    /// The current name.
+    pub name: KeyHash,
     /// Whether the undo reverts the change of the old name.
     pub starts_inside: bool,
     /// Whether it reverts the change of the current name.
@@ -67,8 +73,11 @@ pub(super) fn find(
     })?;
 
     let mut trails = Vec::new();
-    for (name, trail) in tracer.trails {
-        if name != trail.old_name && !trail.is_new && (trail.starts_inside || trail.ends_inside) {
+    for trail in tracer.trails.into_values() {
+        if trail.name != trail.old_name
+            && !trail.is_new
+            && (trail.starts_inside || trail.ends_inside)
+        {
             trails.push(trail);
         }
     }
@@ -144,15 +153,30 @@ impl Tracer<'_> {
         // The move overwrites the key at its destination, which ends the trail of that key.
         self.trails.remove(&destination);
 
+        // Another key may have taken the name while it was in another namespace. The first one has then left for good.
+        let mut earlier = self.trails.remove(&source);
+        if link.is_arrival
+            && !link.namespace.is_empty()
+            && let Some(trail) = earlier.as_mut().filter(|trail| trail.entry != link.entry)
+        {
+            trail.is_intact = false;
+            earlier.take_if(|trail| {
+                link.entry.parts_id.is_none() || trail.entry.parts_id != link.entry.parts_id
+            });
+        }
+
         let is_other_inside = link.namespace.is_empty() && self.range.contains(link.key);
-        let mut trail = match self.trails.remove(&source) {
+        let mut trail = match earlier {
             Some(trail) => trail,
             None if is_inside || is_other_inside => {
-                self.start(change, source, is_inside && !link.is_arrival)?
+                self.start(change, link, source, is_inside && !link.is_arrival)?
             }
             None => return Ok(()),
         };
-        trail.last = change.place;
+        (trail.last, trail.name, trail.entry) = (change.place, destination, link.entry);
+        if link.is_arrival {
+            trail.entry.revision = change.head.revision;
+        }
         trail.ends_inside = is_inside && link.is_arrival;
         trail.awaited = link
             .namespace
@@ -166,12 +190,15 @@ impl Tracer<'_> {
     fn start(
         &mut self,
         change: &Change<'_>,
+        link: Link<'_>,
         old_name: KeyHash,
         starts_inside: bool,
     ) -> Result<Trail, EngineError> {
         let mut trail = Trail {
             first: change.place,
             last: change.place,
+            entry: link.entry,
+            name: old_name,
             starts_inside,
             ends_inside: false,
             is_intact: true,

@@ -441,6 +441,9 @@ pub(super) fn discard_due(
 
         if cx.has(Feature::TracedParts) && kept.revision > history.floor {
             history.released.revision = history.released.revision.max(kept.revision);
+            if history.kept.bytes > left {
+                history.note_cut(cx);
+            }
         }
         discard(cx, &mut history.kept, &kept)?;
     }

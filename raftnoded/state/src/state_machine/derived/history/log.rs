@@ -20,6 +20,7 @@ use common::{
     transport::Appender,
     types::{EventKind, KeyName, Moment},
 };
+use serde::{Deserialize, Serialize};
 
 use super::{Break, HistoryRecord};
 use crate::engine::{Batch, EngineError, Reader, Slice};
@@ -55,6 +56,16 @@ pub(crate) struct Link<'a> {
     /// It is empty if both names are in one namespace.
     pub namespace: &'a str,
     pub key: &'a [u8],
+    pub entry: Stamp,
+}
+
+/// Identifies the entry of a moved key at its other name. This history may see no later change of that name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    /// The revision that has written it there.
+    pub revision: u64,
+    /// The id of its parts, which a collection keeps through all its changes.
+    pub parts_id: Option<u64>,
 }
 
 impl Link<'_> {
@@ -113,7 +124,7 @@ impl Head {
         changes.extend_from_slice(key);
 
         if let Some(link) = link {
-            let name = (link.namespace, link.key);
+            let name = (link.namespace, link.key, link.entry);
             postcard::serialize_with_flavor(&name, Appender(changes)).expect(FITS);
         }
     }
@@ -142,11 +153,12 @@ fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
         return Some(((head, key, None), rest));
     }
 
-    let ((namespace, other), rest) = postcard::take_from_bytes(rest).ok()?;
+    let ((namespace, other, entry), rest) = postcard::take_from_bytes(rest).ok()?;
     let link = Link {
         is_arrival: side == ARRIVAL,
         namespace,
         key: other,
+        entry,
     };
     Some(((head, key, Some(link)), rest))
 }

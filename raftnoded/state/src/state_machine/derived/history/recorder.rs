@@ -14,7 +14,7 @@ use super::{
     HistoryRecord,
     kept::{self, Handover, Kept},
     large, limits,
-    log::{self, Head, Link},
+    log::{self, Head, Link, Stamp},
     retention::{self, Item, Space, Verdict},
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
@@ -35,15 +35,16 @@ pub(super) struct Waiting {
     place: RawKey,
     pub old: Option<Slice>,
     /// The fields of its [`Link`].
-    link: Option<Box<(bool, KeyName)>>,
+    link: Option<Box<(bool, KeyName, Stamp)>>,
 }
 
 impl Waiting {
     pub(super) fn link(&self) -> Option<Link<'_>> {
-        self.link.as_deref().map(|(is_arrival, other)| Link {
+        self.link.as_deref().map(|(is_arrival, other, entry)| Link {
             is_arrival: *is_arrival,
             namespace: &other.namespace,
             key: &other.key,
+            entry: *entry,
         })
     }
 
@@ -288,7 +289,7 @@ impl Recorder {
         {
             if let Some(change) = changes[length..].last_mut() {
                 let other = KeyName::new(link.namespace, link.key.to_vec());
-                change.link = Some(Box::new((link.is_arrival, other)));
+                change.link = Some(Box::new((link.is_arrival, other, link.entry)));
                 self.bytes += (link.namespace.len() + link.key.len()) as u64;
             }
         }

@@ -217,6 +217,7 @@ impl Game {
                 .filter_map(|key| Some((key, self.read(key)?))),
         );
         self.check_losses(&undo, &preview, &after);
+        self.check_rollback(&undo, &preview, &after);
         if by_tenant {
             self.check_rights(&preview, &after);
         }
@@ -273,6 +274,35 @@ impl Game {
                     Some(former),
                     "the loss of the moved key {context}"
                 );
+            }
+        }
+    }
+
+    /// Checks that a rollback gives each key that it does not skip the contents of its moment.
+    fn check_rollback(
+        &self,
+        undo: &Revert,
+        preview: &UndoPreview,
+        after: &BTreeMap<Name, Contents>,
+    ) {
+        let (effects, Reverted::After(_)) = (&preview.effects, undo.changes) else {
+            return;
+        };
+
+        for key in KEYS {
+            let KeyName {
+                namespace,
+                key: bytes,
+            } = name(key);
+            let is_skipped = effects
+                .keys
+                .iter()
+                .any(|(own, effect)| *own == bytes && effect.is_skip());
+            if namespace == undo.namespace && undo.target.includes(&bytes) && !is_skipped {
+                let former = self.past[effects.undone as usize]
+                    .get(key)
+                    .map(|(_, contents)| contents);
+                assert_eq!(after.get(key), former, "{key}, by {undo:?}: {preview:?}");
             }
         }
     }
