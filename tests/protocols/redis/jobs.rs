@@ -178,7 +178,7 @@ async fn the_steps_of_the_guide_bring_a_flushed_backlog_back_while_the_queue_run
                 .chain(more.iter().copied());
             let result = raftctl.run(&Vec::from_iter(arguments));
             assert_eq!(result.code, 0, "{result:?}");
-            result.text()
+            result.stderr
         };
 
         // Find the flush, raise the counter, wait for the new jobs that have the ids of old ones, and undo.

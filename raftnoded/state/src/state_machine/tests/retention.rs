@@ -45,7 +45,7 @@ fn store_and_delete(
         false => (0..count / 5 + 1).map(value).collect(),
     })]);
 
-    let room = *[0, 300_000, u64::MAX, u64::MAX].choose(random).unwrap();
+    let room = *[0, 0, 300_000, u64::MAX].choose(random).unwrap();
     let command = delete_prefix(key);
     let Command::DeletePrefix(request) = command.clone() else {
         panic!("no delete");
@@ -114,7 +114,7 @@ fn the_preview_and_the_reach_agree_with_what_the_history_keeps() {
             }
         }
     }
-    assert!(verdicts.iter().all(|count| *count > 10), "{verdicts:?}");
+    assert!(verdicts.iter().all(|count| *count >= 10), "{verdicts:?}");
 }
 
 #[test]

@@ -46,6 +46,8 @@ struct Game {
     past: Vec<State>,
     /// The revisions of one step of a client. Only those are one change of each key.
     single: BTreeSet<u64>,
+    /// The revisions in the middle of a large undo. The names that it has not locked change at those.
+    halfway: BTreeSet<u64>,
     next_number: u64,
     /// The numbers that were ever under a key of the tenant.
     known_to_tenant: BTreeSet<u64>,
@@ -201,12 +203,15 @@ impl Game {
         let Ok(preview) = self.store.preview(&undo, author) else {
             return;
         };
+        let first = self.store.index + 1;
 
         self.store.max_small_keys = *[0, 100].choose(&mut self.random).unwrap();
         let outcome = match self.store.submit_as(author, &undo).unwrap() {
             Outcome::Started(revision) => self.store.finish_large(revision).unwrap(),
             outcome => outcome,
         };
+        self.halfway.extend(first..self.store.index);
+
         let mut expected = preview.effects.clone();
         expected.revision += 1;
         assert_eq!(outcome, Outcome::Undone(Box::new(expected)));
@@ -224,6 +229,10 @@ impl Game {
         self.follow(&preview, after);
     }
 
+    fn state_at(&self, revision: u64) -> Option<&State> {
+        (!self.halfway.contains(&revision)).then(|| &self.past[revision as usize])
+    }
+
     fn check_losses(&self, undo: &Revert, preview: &UndoPreview, after: &BTreeMap<Name, Contents>) {
         let live = Vec::from_iter(after.values().flat_map(|contents| &contents.numbers));
         let jobs = after.values().filter(|contents| contents.is_list);
@@ -239,9 +248,9 @@ impl Game {
         let is_one_change =
             undo.changes == Reverted::Latest && matches!(undo.target, WatchTarget::Key(_));
         let start = match undo.changes {
-            Reverted::After(_) | Reverted::AfterBeside(..) => Some(&self.past[undone as usize]),
+            Reverted::After(_) | Reverted::AfterBeside(..) => self.state_at(undone),
             _ if is_one_change && !self.single.contains(&undone) => None,
-            _ => Some(&self.past[undone as usize - 1]),
+            _ => self.state_at(undone - 1),
         };
 
         for (key, (identity, contents)) in &self.current {
@@ -285,7 +294,9 @@ impl Game {
         preview: &UndoPreview,
         after: &BTreeMap<Name, Contents>,
     ) {
-        let (effects, Reverted::After(_)) = (&preview.effects, undo.changes) else {
+        let effects = &preview.effects;
+        let (Some(state), Reverted::After(_)) = (self.state_at(effects.undone), undo.changes)
+        else {
             return;
         };
 
@@ -299,9 +310,7 @@ impl Game {
                 .iter()
                 .any(|(own, effect)| *own == bytes && effect.is_skip());
             if namespace == undo.namespace && undo.target.includes(&bytes) && !is_skipped {
-                let former = self.past[effects.undone as usize]
-                    .get(key)
-                    .map(|(_, contents)| contents);
+                let former = state.get(key).map(|(_, contents)| contents);
                 assert_eq!(after.get(key), former, "{key}, by {undo:?}: {preview:?}");
             }
         }
@@ -366,6 +375,7 @@ fn an_undo_loses_no_live_value_and_reveals_none() {
             current: State::new(),
             past: Vec::new(),
             single: BTreeSet::new(),
+            halfway: BTreeSet::new(),
             next_number: 0,
             known_to_tenant: BTreeSet::new(),
             seen: (0, 0),
