@@ -103,7 +103,7 @@ pub enum MoveObstacle {
     Forbidden,
     /// The old name has another value now.
     Taken,
-    /// The key has changed since, and the old contents cannot be restored.
+    /// One of the names has changed since, and the history lacks the old contents.
     Changed,
     /// The key has a lease, so a running program owns it.
     Leased,

@@ -161,7 +161,7 @@ pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Opt
                 MoveObstacle::Taken => "that name has another value now",
                 MoveObstacle::Leased => "it has a lease",
                 MoveObstacle::Namespace => "that namespace is gone, or cannot store it",
-                _ => "it has changed, and its old contents cannot be restored",
+                _ => "one of the two names has changed since",
             };
             Some(format!(
                 "it was moved {}, and cannot move back: {reason}",

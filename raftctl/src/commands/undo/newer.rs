@@ -162,7 +162,7 @@ impl Undo<'_> {
         if remark.is_none() {
             remark = self.way_to_collection(notes, client, invocation).await;
         }
-        if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, invocation)) {
+        if let Some(remark) = remark.or_else(|| self.way_to_unmerged(reply, notes, invocation)) {
             invocation.output.remark(&remark);
         }
     }
@@ -275,9 +275,14 @@ impl Undo<'_> {
     }
 
     /// Returns how to export the old contents of the first key that `--merge` has skipped.
-    fn way_to_unmerged(&self, reply: &UndoReply, invocation: &Invocation) -> Option<String> {
+    fn way_to_unmerged(
+        &self,
+        reply: &UndoReply,
+        notes: &[UndoNote],
+        invocation: &Invocation,
+    ) -> Option<String> {
         self.newer.filter(|it| *it == Newer::Merge)?;
-        let key = first_with(reply, UndoEffect::SkipNewer)?;
+        let key = first_outdated(reply, notes)?;
         let before = match self.changes.moment() {
             Some(_) => reply.undone,
             None => reply.undone.saturating_sub(1),
@@ -295,8 +300,21 @@ impl Undo<'_> {
     }
 }
 
-/// Returns the first key with an effect.
-fn first_with(reply: &UndoReply, effect: UndoEffect) -> Option<&Bytes> {
-    let found = reply.keys.iter().find(|(_, own)| *own == effect);
+/// Returns the first key that is skipped because it has changed again, and is not new.
+fn first_outdated<'a>(reply: &'a UndoReply, notes: &[UndoNote]) -> Option<&'a Bytes> {
+    let has_new_keys = notes
+        .iter()
+        .any(|note| matches!(note, UndoNote::New { .. }));
+    let had_contents = |skipped: &Bytes| {
+        !has_new_keys
+            || notes
+                .iter()
+                .any(|note| matches!(note, UndoNote::Skipped { key, .. } if key == skipped))
+    };
+
+    let found = reply
+        .keys
+        .iter()
+        .find(|(key, effect)| *effect == UndoEffect::SkipNewer && had_contents(key));
     found.map(|(key, _)| key)
 }

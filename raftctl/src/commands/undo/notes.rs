@@ -149,6 +149,11 @@ pub(super) fn way_back(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) -
             (MoveObstacle::Forbidden, _) => {
                 "a user who may write both names can undo the move".to_owned()
             }
+            (_, Moved::To(Some(new))) => format!(
+                "the elements are still in {}; `raftctl mv` moves it as it is now, and `LMOVE` takes the jobs to a running queue",
+                name_in(namespace, new)
+            ),
+            (_, Moved::To(None)) => "a user who may read the new name sees where the elements are".to_owned(),
             _ => format!("`raftctl mv` moves {} as it is now", quote(key)),
         })
     })

@@ -38,6 +38,8 @@ pub(crate) enum Reversal {
     Revive(Life),
     /// One of the above, but only if the key is missing. An earlier piece has tried to move it back.
     Refill(Option<Life>),
+    /// The key gets the elements of its deleted collection, although the same revision has created it again.
+    Merge,
     /// The change is a move, and the key moves back. A piece with such spans has no others.
     MoveBack {
         /// The span counts only this side of moves, because both sides may alternate.
@@ -57,7 +59,7 @@ impl Reversal {
         match self {
             Self::Revive(life) => Some(life),
             Self::Refill(life) => life,
-            Self::Restore | Self::MoveBack { .. } => None,
+            Self::Restore | Self::Merge | Self::MoveBack { .. } => None,
         }
     }
 }

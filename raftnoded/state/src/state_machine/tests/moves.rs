@@ -315,7 +315,63 @@ fn a_name_that_is_written_during_a_large_undo_is_not_overwritten() {
         panic!("no undo");
     };
     assert_eq!(store.shown(), "a=3 b=1");
-    assert_eq!((reply.skipped, reply.keys[1].1), (1, SkipMoved));
+    assert_eq!(reply.keys, [("b".into(), SkipMoved)]);
+}
+
+#[test]
+fn a_new_name_that_changes_during_a_large_undo_stays_and_the_old_one_gets_a_copy() {
+    for (change, expected) in [(set("b", "2"), "a=1 b=2"), (delete("b"), "a=1")] {
+        let [_, mut store] = stores();
+        let revision = store.steps([set("a", "1"), mv("a", "b")]) + 1;
+        store
+            .submit(Command::Revert(of_key("a", Reverted::Latest)))
+            .unwrap();
+        assert_eq!(store.step_large(revision, 10), None);
+        store.steps([change]);
+
+        let Ok(Outcome::Undone(reply)) = store.finish_large(revision) else {
+            panic!("no undo");
+        };
+        assert_eq!(store.shown(), expected);
+        assert_eq!(
+            (reply.deleted, reply.keys),
+            (0, vec![("a".into(), Recreate)])
+        );
+    }
+}
+
+#[test]
+fn a_merge_keeps_the_jobs_that_came_in_the_revision_of_the_delete() {
+    for mut store in stores() {
+        store.steps([push("q", End::Back, 0..2)]);
+        store.apply(&[together(vec![delete("q"), push("q", End::Back, [2])])]);
+
+        store.undo_all(&of_key(
+            "q",
+            Reverted::RevisionBeside(store.index, Newer::Merge),
+        ));
+        assert_eq!(store.jobs("q"), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn a_preview_names_the_rename_of_a_queue_instead_of_an_earlier_delete() {
+    let mut store = at_level(5);
+    store.lose("q", 3);
+    store.steps([
+        push("q", End::Back, 3..5),
+        mv("q", "r"),
+        push("q", End::Back, [5]),
+    ]);
+
+    let preview = store
+        .preview(&of_key("q", Reverted::Latest), Author::default())
+        .unwrap();
+    assert_eq!(
+        obstacles(&preview),
+        [(MoveObstacle::Changed, Moved::To(Some(name("r"))))]
+    );
+    assert_eq!(preview.notes.len(), 1);
 }
 
 #[test]

@@ -1,12 +1,12 @@
 //! The log entries that continue a large change. Two leaders may propose the same step, so one that is not due changes
 //! nothing.
 
-use std::ops::Bound;
+use std::{collections::BTreeMap, ops::Bound};
 
 use bytes::Bytes;
 use common::{
     protocol::{Feature, Outcome},
-    types::{DeleteReply, UndoEffect},
+    types::{DeleteReply, KeyName, MAX_UNDO_KEYS, UndoEffect},
 };
 
 use super::outcome;
@@ -14,7 +14,7 @@ use crate::engine::EngineError;
 use crate::state_machine::commands::{
     delete,
     large_change::postpone,
-    undo::{self, Return},
+    undo::{self, Misses},
 };
 use crate::state_machine::derived::history::large;
 use crate::state_machine::layout::keys::Key;
@@ -161,7 +161,7 @@ fn restore_piece(
 
         large.done += applied.restored.len() as u64 + 2 * applied.moved;
         large::release(&mut store.recorder, &mut store.cx, large, &applied.restored)?;
-        report_missed(store, large, &applied.missed)?;
+        report_misses(store, large, &applied.misses)?;
     }
     if !numbers.is_empty() {
         large.task = Task::Restore(numbers);
@@ -171,29 +171,47 @@ fn restore_piece(
 }
 
 /// Corrects the reply of an undo, which its plan has written, for the keys that could not move back.
-fn report_missed(
+fn report_misses(
     store: &mut Store<'_>,
     large: &LargeChange,
-    missed: &[Return],
+    misses: &Misses,
 ) -> Result<(), EngineError> {
-    if missed.is_empty() {
+    let Misses { copied, skipped } = misses;
+    if copied.is_empty() && skipped.is_empty() {
         return Ok(());
     }
     let Ok(Outcome::Undone(mut reply)) = stored_reply(store, large)? else {
         return Ok(());
     };
 
-    let count = missed.len() as u64;
-    reply.restored = reply.restored.saturating_sub(count);
-    reply.deleted = reply.deleted.saturating_sub(count);
-    reply.skipped += count;
+    reply.restored = reply.restored.saturating_sub(skipped.len() as u64);
+    reply.deleted = reply
+        .deleted
+        .saturating_sub((copied.len() + skipped.len()) as u64);
+    reply.skipped += skipped.len() as u64;
 
-    let names = missed.iter().flat_map(|step| [&step.from, &step.to]);
-    for name in names.filter(|name| name.namespace == large.namespace) {
-        if let Ok(at) = reply.keys.binary_search_by(|(key, _)| key.cmp(&name.key)) {
-            reply.keys[at].1 = UndoEffect::SkipMoved;
-        }
+    // No new name has changed, and no old name of a skipped key.
+    let own_key = |name: &KeyName| (name.namespace == large.namespace).then(|| name.key.clone());
+    let mut keys = BTreeMap::from_iter(reply.keys.drain(..));
+    let new_names = copied.iter().chain(skipped).map(|step| &step.from);
+    for key in new_names
+        .chain(skipped.iter().map(|step| &step.to))
+        .filter_map(own_key)
+    {
+        keys.remove(&key);
     }
+
+    // A skipped key is listed under the name that the undo covers.
+    let room =
+        MAX_UNDO_KEYS.saturating_sub(keys.values().filter(|effect| effect.is_skip()).count());
+    let names = skipped
+        .iter()
+        .flat_map(|step| [&step.from, &step.to])
+        .filter_map(own_key);
+    let covered = names.filter(|key| large.keys().contains(key)).take(room);
+    keys.extend(covered.map(|key| (key, UndoEffect::SkipMoved)));
+
+    reply.keys = keys.into_iter().collect();
     outcome::store(store, large, &Ok(Outcome::Undone(reply)))
 }
 

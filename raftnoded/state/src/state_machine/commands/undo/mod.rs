@@ -45,11 +45,12 @@ use crate::state_machine::derived::history::{
     retention::{self, Shortage},
 };
 use crate::state_machine::layout::large_change::{Piece, Task};
+use crate::state_machine::layout::user::KeyRights;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::moment::revision_at;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
-pub(crate) use move_back::Return;
+pub(crate) use move_back::Misses;
 use tally::Plan;
 
 pub(crate) fn undo(store: &mut Store<'_>, undo: &Undo) -> Result<Outcome, StoreError> {
@@ -89,8 +90,7 @@ pub(crate) struct AppliedPiece {
     pub restored: Vec<Place>,
     /// The number of keys that have moved back.
     pub moved: u64,
-    /// The keys that could not, because another client has written one of their names after the plan.
-    pub missed: Vec<Return>,
+    pub misses: Misses,
 }
 
 /// Applies a piece of an undo in the log entry `index`.
@@ -102,7 +102,7 @@ pub(crate) fn apply_piece(
 ) -> Result<AppliedPiece, StoreError> {
     let mut applied = AppliedPiece::default();
     match move_back::has_moves(piece) {
-        true => (applied.moved, applied.missed) = move_back::apply(store, name, piece, index)?,
+        true => (applied.moved, applied.misses) = move_back::apply(store, name, piece, index)?,
         false => applied.restored = restore::apply(store, name, piece)?,
     }
     Ok(applied)
@@ -162,7 +162,7 @@ pub fn preview_undo(
     let log = Log::of_view(view, &revert.namespace)?;
     plan.preview.is_at_risk = limits::is_at_risk(&log, plan.first, shortage)?;
 
-    let deletes = deletes::notes(&log, revert, &plan)?;
+    let deletes = deletes::notes(&log, revert, &plan, &KeyRights::new(view, user))?;
     plan.preview.notes.extend(deletes);
     Ok(plan)
 }

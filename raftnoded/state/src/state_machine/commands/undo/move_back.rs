@@ -1,7 +1,8 @@
 //! Moves keys back to their old names.
 //!
 //! A large undo locks only the keys that it names, so other clients can write the other name of a move until its piece
-//! runs. Each move therefore checks again that it overwrites nothing, and is left out otherwise. The change of a name
+//! runs. Each move therefore checks both names again. If the old one is taken, the key stays. If the new one has changed,
+//! it stays, and the old one gets a copy from the history. The change of a name
 //! that is not locked has the revision of the piece's own log entry, because watchers are already past that of the undo.
 
 use common::types::{KeyName, MoveObstacle, Put};
@@ -13,7 +14,7 @@ use super::{
 use crate::engine::{EngineError, Reader};
 use crate::state_machine::commands::{large_change::postpone, moves};
 use crate::state_machine::context::{Context, lookup};
-use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Place, STOP};
+use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Place, STOP};
 use crate::state_machine::derived::{class::Class, quota::Quotas};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
@@ -31,6 +32,16 @@ pub(crate) struct Return {
     /// See [`Reversal::MoveBack`].
     refills: bool,
     overwrites: bool,
+    /// The entry that the old name had, if the undo does not cover the new one.
+    former: Option<Old>,
+}
+
+/// The keys of a piece that could not move back, because another client has written one of their names after the plan.
+#[derive(Default)]
+pub(crate) struct Misses {
+    /// Those whose old name has got a copy instead.
+    pub copied: Vec<Return>,
+    pub skipped: Vec<Return>,
 }
 
 /// Returns the name that the change at a place has moved a key to.
@@ -120,16 +131,28 @@ pub(super) fn overwritten(
         }
         CONTINUE
     })?;
-    let Some(old) = old else {
-        return Ok(None);
-    };
+    old.map_or(Ok(None), |old| {
+        restorable(state, &log, &name.key, old, Some(revision))
+    })
+}
 
-    let stored = Values::new(&log, [(&name.key[..], old)])?.read(&name.key, old)?;
-    let (head, _) = record::decode_entry(Key::Entry(log.space.id, &name.key), &stored)?;
-    let kept = log.history.kept.find(reader, revision, &stored)?;
+/// Returns a replaced entry of a key, unless its contents are not kept, it has expired, or it has a lease. A collection is
+/// kept by the revision that has `removed` it.
+fn restorable(
+    state: &Context<'_>,
+    log: &Log<'_>,
+    key: &[u8],
+    old: Old,
+    removed: Option<u64>,
+) -> Result<Option<PastEntry>, EngineError> {
+    let stored = Values::new(log, [(key, old)])?.read(key, old)?;
+    let (head, _) = record::decode_entry(Key::Entry(log.space.id, key), &stored)?;
+    let kept = removed.map_or(Ok(None), |revision| {
+        log.history.kept.find(log.reader, revision, &stored)
+    })?;
 
     let has_contents = head.sketch.is_none() || kept.is_some();
-    let has_ended = entry::end_of(reader, head.life)?.is_some_and(|end| end <= state.clock);
+    let has_ended = entry::end_of(log.reader, head.life)?.is_some_and(|end| end <= state.clock);
     let is_restorable = has_contents && !has_ended && head.life.lease().is_none();
 
     Ok(is_restorable.then_some(PastEntry {
@@ -155,7 +178,7 @@ pub(super) fn apply(
     name: &str,
     piece: &Piece,
     index: u64,
-) -> Result<(u64, Vec<Return>), StoreError> {
+) -> Result<(u64, Misses), StoreError> {
     let log = Log::open(&store.batch, name, store.index)?;
     let mut returns = Vec::new();
     restore::visit(&log, piece, |change, reversal| {
@@ -163,7 +186,7 @@ pub(super) fn apply(
             last,
             refills,
             overwrites,
-            ..
+            is_arrival,
         } = reversal
             && let Some((to, moved_to)) = trails::names(name, change)
         {
@@ -173,24 +196,46 @@ pub(super) fn apply(
                 to,
                 refills,
                 overwrites,
+                former: change.old.filter(|_| refills && !is_arrival),
             });
         }
         Ok(())
     })?;
 
-    let (mut moved, mut missed) = (0, Vec::new());
+    let (mut moved, mut misses) = (0, Misses::default());
     for step in returns {
         // A piece cannot be refused, because it never rolls back.
         store.quotas.set_waived(true);
         let has_moved = move_back(store, &step, index);
         store.quotas.set_waived(false);
 
-        match has_moved? {
-            true => moved += 1,
-            false => missed.push(step),
+        if has_moved? {
+            moved += 1;
+        } else if restore_copy(store, &step)? {
+            misses.copied.push(step);
+        } else {
+            misses.skipped.push(step);
         }
     }
-    Ok((moved, missed))
+    Ok((moved, misses))
+}
+
+/// Gives the old name of a key its former value, as if the key had been deleted. Returns false if that is not possible.
+fn restore_copy(store: &mut Store<'_>, step: &Return) -> Result<bool, StoreError> {
+    let (Some(former), KeyName { namespace, key }) = (step.former, &step.to) else {
+        return Ok(false);
+    };
+    if !step.overwrites && find_live(store, &step.to)?.is_some() {
+        return Ok(false);
+    }
+
+    // The history has no copy of a moved collection.
+    let log = Log::open(&store.batch, namespace, store.index)?;
+    let Some(past) = restorable(store, &log, key, former, None)? else {
+        return Ok(false);
+    };
+    past.write(store, (namespace, key), Reversal::Restore)?;
+    Ok(true)
 }
 
 /// Moves one key back. Returns false if that is no longer possible.
@@ -208,8 +253,11 @@ fn move_back(store: &mut Store<'_>, step: &Return, index: u64) -> Result<bool, S
     let Some(found) = lookup::find_live(store, Key::Entry(source, &step.from.key))? else {
         return Ok(false);
     };
+
+    // The plan has found the key unchanged. A later revision than that of the undo is a write of another client.
+    let has_changed = found.head.revision > store.index;
     let is_taken = !step.overwrites && find_live(store, &step.to)?.is_some();
-    if is_taken || obstacle(store, &step.to, &found)?.is_some() {
+    if has_changed || is_taken || obstacle(store, &step.to, &found)?.is_some() {
         return Ok(false);
     }
     let overwritten = match step.refills {
@@ -227,7 +275,7 @@ fn move_back(store: &mut Store<'_>, step: &Return, index: u64) -> Result<bool, S
     })?;
     if let Some(past) = overwritten {
         at_revision(store, source_revision, |store| {
-            past.write(store, from, None)
+            past.write(store, from, Reversal::Restore)
         })?;
     }
     Ok(true)

@@ -106,15 +106,17 @@ pub(super) fn was_restored(current: &Found) -> bool {
     current.head.version == 1 && current.head.create_revision < current.head.revision
 }
 
-/// Returns the kept collection and the current one, if that is newer and the two can be merged.
+/// Returns the kept collection and the current one, if that is newer and the two can be merged. Within one revision,
+/// only the plan knows whether it `is_newer`.
 pub(super) fn mergeable(
     reader: &dyn Reader,
     kept: &Kept,
     current: &Found,
+    is_newer: bool,
 ) -> Result<Option<(Record, Record)>, EngineError> {
     let old = kept.read(reader)?.collection().copied();
     let both = old.zip(current.collection().copied());
-    let is_newer = current.head.revision > kept.revision;
+    let is_newer = is_newer || current.head.revision > kept.revision;
     Ok(both.filter(|(old, newer)| is_newer && merge::is_possible(old, newer)))
 }
 
@@ -125,12 +127,13 @@ pub(super) fn restore(
     (id, index): (NamespaceId, u64),
     kept: &Kept,
     mut life: Life,
+    is_newer: bool,
 ) -> Result<(), StoreError> {
     let old = kept.read(&store.batch)?;
     let (mut value, mut size) = (Bytes::copy_from_slice(old.stored_value()), old.size());
     let mut former = Fate::Kept;
     if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?
-        && let Some((old, newer)) = mergeable(&store.batch, kept, &current)?
+        && let Some((old, newer)) = mergeable(&store.batch, kept, &current, is_newer)?
     {
         let merged = merge::merge(store, (name, key), old, newer)?;
         (value, size) = (merged.encode(), merged.bytes);

@@ -222,9 +222,15 @@ impl Planner<'_> {
 
         let found = Found::get(reader, place)?.filter(|_| !is_vacated);
         let current = found.as_ref().filter(|it| it.is_live(self.state.clock));
-        let is_newer = role == Role::Outdated
-            || (self.is_to_moment() && self.newer.is_some() && current.is_some());
         let (mut other_life, kept) = (None, self.kept(change, replaced)?);
+        let was_refilled = kept
+            .as_ref()
+            .zip(current)
+            .is_some_and(|(kept, current)| self.was_refilled(kept, current));
+        let is_newer = role == Role::Outdated
+            || was_refilled
+            || (self.is_to_moment() && self.newer.is_some() && current.is_some());
+
         let before = match change.old {
             None => Before::Missing,
             Some(_) if change.head.is_expiry() && life.is_none() => Before::Expired,
@@ -293,12 +299,23 @@ impl Planner<'_> {
 
         let reversal = match other_life {
             _ if is_vacated => Reversal::Refill(other_life),
+            _ if was_refilled => Reversal::Merge,
             Some(life) => Reversal::Revive(life),
             None => Reversal::Restore,
         };
         let bytes = self.add_sizes(key, before, found.as_ref(), effect);
         self.pieces.add(change.place, reversal, bytes);
         Ok(())
+    }
+
+    /// Returns whether a producer has created a queue again in the revision that deleted it. The commands of several
+    /// clients may share a revision, so the undo of that one key takes the new jobs for newer.
+    fn was_refilled(&self, kept: &Kept, current: &Found) -> bool {
+        let keeps_newer_jobs =
+            self.names_key && self.newer.is_some() && self.state.has(Feature::TracedParts);
+        keeps_newer_jobs
+            && current.collection().is_some()
+            && current.head.create_revision == kept.revision
     }
 
     /// Returns the effect on a key, given the decisions on moves. It notes an old name that gets its contents back.
@@ -465,7 +482,13 @@ impl Planner<'_> {
             (Before::Parts(_, kept), Some(current))
                 if self.newer == Some(Newer::Merge)
                     && current.head.life.lease().is_none()
-                    && parts::mergeable(self.log.reader, kept, current)?.is_some() =>
+                    && parts::mergeable(
+                        self.log.reader,
+                        kept,
+                        current,
+                        self.was_refilled(kept, current),
+                    )?
+                    .is_some() =>
             {
                 UndoEffect::Merge
             }

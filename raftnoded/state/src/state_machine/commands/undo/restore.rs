@@ -131,7 +131,7 @@ fn counts(span: &Span, change: &Change<'_>) -> bool {
         Reversal::MoveBack { is_arrival, .. } => change
             .link
             .is_some_and(|link| link.is_arrival == is_arrival),
-        Reversal::Restore | Reversal::Revive(_) | Reversal::Refill(_) => true,
+        Reversal::Restore | Reversal::Revive(_) | Reversal::Refill(_) | Reversal::Merge => true,
     };
     span.first <= change.place && has_kind
 }
@@ -196,7 +196,7 @@ pub(super) fn apply(
             stored,
             kept,
         };
-        past.write(store, (name, &step.key), step.reversal.life())?;
+        past.write(store, (name, &step.key), step.reversal)?;
     }
     Ok(reverted)
 }
@@ -212,12 +212,12 @@ pub(super) struct PastEntry {
 }
 
 impl PastEntry {
-    /// Gives the entry back to its key, with its own life or another one.
+    /// Gives the entry back to its key.
     pub(super) fn write(
         &self,
         store: &mut Store<'_>,
         (name, key): (&str, &Bytes),
-        life: Option<Life>,
+        reversal: Reversal,
     ) -> Result<(), StoreError> {
         let stored = self.kept.as_ref().map_or(&self.stored, |kept| &kept.entry);
         let (head, value) = record::decode_entry(Key::Entry(self.id, key), stored)?;
@@ -228,7 +228,7 @@ impl PastEntry {
         }
 
         // It was live at the revision of the large change, and expires next. Its lease may be gone.
-        let mut life = life.unwrap_or(head.life);
+        let mut life = reversal.life().unwrap_or(head.life);
         let has_ended = entry::end_of(&store.batch, life)?.is_some_and(|end| end <= store.clock);
         // As a TTL, a date would be postponed.
         if has_ended && !(matches!(life, Life::Date(_)) && store.has(Feature::Owners)) {
@@ -236,7 +236,14 @@ impl PastEntry {
         }
 
         if let Some(kept) = &self.kept {
-            return parts::restore(store, (name, key), (self.id, self.index), kept, life);
+            return parts::restore(
+                store,
+                (name, key),
+                (self.id, self.index),
+                kept,
+                life,
+                reversal == Reversal::Merge,
+            );
         }
         let put = Put::new(name, key.clone(), Bytes::copy_from_slice(value));
         write::put(store, &put, Content::Restored(head.value_type), Some(life)).map(drop)
