@@ -51,7 +51,8 @@ async fn a_former_cache_keeps_its_keys_and_a_refusal_changes_nothing_at_any_leve
             );
         }
 
-        let before = object(&raftctl, "ns create etcd --etcd --history 2h");
+        object(&raftctl, "ns create etcd --etcd --history 2h");
+        let before = object(&raftctl, "ns describe etcd");
         fails(
             &raftctl,
             "ns set etcd --history 1h --default-ttl 1m -q",

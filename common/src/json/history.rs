@@ -230,6 +230,12 @@ pub enum Note<'a> {
         #[serde(flatten)]
         key: Key<'a>,
     },
+    /// The undo restores a merge that was reverted. The elements that were newer then come back a second time.
+    Repeats {
+        /// The key.
+        #[serde(flatten)]
+        key: Key<'a>,
+    },
     /// Some of the skipped keys were created after the moment, and have lost nothing. `skipped` then names all others.
     New {
         /// The number of those keys.
@@ -279,6 +285,7 @@ impl<'a> From<&'a UndoNote> for Note<'a> {
                 was: *was,
                 now: *now,
             },
+            UndoNote::Repeats { key } => Self::Repeats { key: Key::new(key) },
             UndoNote::RemovesRestored { key } => Self::RemovesRestored { key: Key::new(key) },
             UndoNote::New { count } => Self::New { count: *count },
             UndoNote::Skipped { key, effect } => Self::Skipped {

@@ -93,6 +93,11 @@ pub enum UndoNote {
         /// The reason.
         effect: UndoEffect,
     },
+    /// The undo restores a merge that was reverted. The elements that were newer then come back a second time.
+    Repeats {
+        /// The key.
+        key: Bytes,
+    },
 }
 
 /// Why an undo cannot move a key back.

@@ -101,6 +101,10 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
 
     // The undo of either side moves the keys back. Only that of the destination also restores all that they overwrote.
     if is_linked(first, job).await {
+        let extent = |changes| match extent(changes) {
+            Extent::Several(changes) => Extent::Moves(changes),
+            one => one,
+        };
         let has_source = route.is_nested() && route.from.name.starts_with(&route.to.name);
         let changes = if has_source {
             2 * progress.keys

@@ -67,6 +67,7 @@ impl Undo<'_> {
                 output.note(&line);
             }
             notes::warn_of_skips(namespace, effects, &preview.notes);
+            notes::warn_of_repeats(&preview.notes);
             notes::warn_of_counters(namespace, &preview.notes, invocation);
             if preview.is_at_risk {
                 output::warning(AT_RISK);
@@ -102,6 +103,7 @@ impl Undo<'_> {
         }
         if invocation.output.format() != Format::Json {
             notes::warn_of_skips(self.scope.namespace, effects, notes);
+            notes::warn_of_repeats(notes);
             notes::warn_of_counters(self.scope.namespace, notes, invocation);
         }
         self.offer_rest(effects, notes, client, invocation).await;
@@ -291,6 +293,7 @@ impl Undo<'_> {
             if reply.skipped != shown.map_or(0, |preview| preview.effects.skipped) {
                 notes::warn_of_skips(namespace, reply, &notes);
             }
+            notes::warn_of_repeats(&notes);
             notes::warn_of_counters(namespace, &notes, invocation);
         }
         Ok(notes)

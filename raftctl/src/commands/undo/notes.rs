@@ -95,6 +95,18 @@ fn reason_of(effect: UndoEffect) -> &'static str {
     }
 }
 
+/// Warns of each collection that gets some elements a second time.
+pub(super) fn warn_of_repeats(notes: &[UndoNote]) {
+    for note in notes {
+        if let UndoNote::Repeats { key } = note {
+            output::warning(&format!(
+                "{} gets back a merge that was reverted; the newer elements of that merge are added a second time, so those jobs run twice",
+                quote(key)
+            ));
+        }
+    }
+}
+
 /// Warns of each counter that is lower than it was, with the command that raises it.
 pub(super) fn warn_of_counters(namespace: &str, notes: &[UndoNote], invocation: &Invocation) {
     for note in notes {
@@ -150,7 +162,7 @@ pub(super) fn way_back(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) -
                 "a user who may write both names can undo the move".to_owned()
             }
             (_, Moved::To(Some(new))) => format!(
-                "the elements are still in {}; `raftctl mv` moves it as it is now, and `LMOVE` takes the jobs to a running queue",
+                "the elements went to {}; if they are still there, `LMOVE` takes jobs back to a running queue; otherwise undo that key",
                 name_in(namespace, new)
             ),
             (_, Moved::To(None)) => "a user who may read the new name sees where the elements are".to_owned(),

@@ -30,6 +30,13 @@ const TRIM_TIME: Duration = Duration::from_secs(3);
 /// A dry run of more changes takes seconds. On RocksDB, it takes as long as their import.
 const MAX_CHECKED: u64 = 100_000;
 
+/// What a rollback does with the writes of other clients.
+const ANY_CHANGES: &str = " and any changes of other clients since it began";
+
+/// The same for a rollback of moves.
+const AS_THEY_ARE: &str =
+    " and any changes of other clients since it began, except those to the moved keys";
+
 /// The command that reverts a change, or why there is none.
 pub(crate) enum Offer {
     Command(String),
@@ -69,6 +76,8 @@ pub(crate) enum Extent {
     One,
     /// Several, with this number of changes if it is known. Other clients may have written between them.
     Several(Option<u64>),
+    /// The same for moves. Their undo takes each key back as it is now.
+    Moves(Option<u64>),
 }
 
 impl Written<'_> {
@@ -105,7 +114,7 @@ impl Written<'_> {
                 Changes::Revision(Some(first)),
                 format!("--revision {first}"),
             ),
-            Extent::Several(_) => {
+            Extent::Several(_) | Extent::Moves(_) => {
                 let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
                 let guard = last.map(|last| format!(" --unless-changed-since {last}"));
                 let options = format!("--to {before}{}", guard.unwrap_or_default());
@@ -114,15 +123,19 @@ impl Written<'_> {
         };
         let command = scope.command(&invocation.program, "undo", &options);
 
-        if let Extent::Several(Some(changes)) = self.extent
+        if let Extent::Several(Some(changes)) | Extent::Moves(Some(changes)) = self.extent
             && changes > MAX_CHECKED
             // Otherwise the dry run fails at once, and tells why.
             && let Ok(Some(history)) = client.namespace(self.namespace).describe_history().await
             && history.oldest < first
             && client.read(WhoAmI, Consistency::Linearizable).await.is_ok_and(|sender| may_write(&sender, &scope))
         {
+            let others = match self.extent {
+                Extent::Moves(_) => AS_THEY_ARE,
+                Extent::One | Extent::Several(_) => ANY_CHANGES,
+            };
             return Some(Offer::Command(format!(
-                "to revert this and any changes of other clients since it began, try: {command}"
+                "to revert this{others}, try: {command}"
             )));
         }
         let undo = Undo {
@@ -294,7 +307,8 @@ fn judge(preview: &UndoPreview, extent: Extent, command: &str) -> Option<Offer> 
                 counted(preview.changes - own, "change")
             )
         }
-        Extent::Several(None) => " and any changes of other clients since it began".to_owned(),
+        Extent::Several(None) => ANY_CHANGES.to_owned(),
+        Extent::Moves(own) if own.is_none_or(|own| preview.changes > own) => AS_THEY_ARE.to_owned(),
         _ => String::new(),
     };
     Some(match preview.is_at_risk {

@@ -68,7 +68,7 @@ impl Reversal {
 mod as_life {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-    use super::{Life, Reversal};
+    use crate::state_machine::layout::{large_change::Reversal, record::Life};
 
     #[derive(Serialize, Deserialize)]
     #[serde(untagged)]

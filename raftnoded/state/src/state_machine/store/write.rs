@@ -61,6 +61,8 @@ pub enum Fate {
     Kept,
     /// The same, but the new entry has a copy of their elements.
     Merged,
+    /// The same, but they are the result of a merge, and the new entry is the newer collection of that merge.
+    Unmerged,
     /// They are of no use to an undo.
     Dropped,
     /// They are gone already, or another entry takes them.
@@ -235,13 +237,14 @@ fn dispose(
     let is_wanted = !found.is_restorable() && !found.has_ended(store.clock);
     let kept = match fate {
         Fate::Spared => return Ok(()),
-        Fate::Kept | Fate::Merged if is_wanted => {
+        Fate::Kept | Fate::Merged | Fate::Unmerged if is_wanted => {
             Kept::of(found, store.index, fate == Fate::Merged)
         }
-        Fate::Kept | Fate::Merged | Fate::Dropped => None,
+        Fate::Kept | Fate::Merged | Fate::Unmerged | Fate::Dropped => None,
     };
 
     if let Some(mut kept) = kept {
+        kept.is_unmerged = fate == Fate::Unmerged;
         kept.key_hash = store
             .has(Feature::TracedParts)
             .then(|| history::rebuilt::hash(key));

@@ -501,3 +501,55 @@ fn a_preview_names_all_skipped_keys_and_the_counters_that_have_fallen() {
     assert_eq!(preview.notes[..2], [fallen, UndoNote::New { count: 1 }]);
     assert_eq!(preview.notes.len(), 2 + 152);
 }
+
+#[test]
+fn the_revision_of_a_large_undo_that_moved_a_key_back_can_be_undone() {
+    for undone in ["a", "b"] {
+        let [_, mut store] = stores();
+        let revision = store.steps([set("a", "1"), mv("a", "b")]) + 1;
+        store.undo_all(&of_key(undone, Reverted::Latest));
+
+        let mut undo = of_key("", Reverted::Revision(revision));
+        undo.target = WatchTarget::Prefix(Bytes::new());
+        store.undo_all(&undo);
+        assert_eq!(store.shown(), "b=1");
+    }
+}
+
+#[test]
+fn a_rollback_into_a_large_undo_keeps_a_key_that_has_moved_again() {
+    let [_, mut store] = stores();
+    let revision = store.steps([set("a", "1"), mv("a", "b")]) + 1;
+    store.undo_all(&of_key("b", Reverted::Latest));
+    store.steps([mv("a", "b"), set("c", "2")]);
+
+    let mut undo = of_key("", Reverted::After(revision.into()));
+    undo.target = WatchTarget::Prefix(Bytes::new());
+    store.undo_all(&undo);
+    assert_eq!(store.shown(), "b=1");
+}
+
+#[test]
+fn the_notes_follow_a_merge_that_is_reverted_and_restored() {
+    let mut store = at_level(5);
+    store.lose("q", 2);
+    let deleted = store.index;
+    store.steps([push("q", End::Back, [2])]);
+    store.undo_all(&of_key(
+        "q",
+        Reverted::RevisionBeside(deleted, Newer::Merge),
+    ));
+
+    let removes = [UndoNote::RemovesRestored { key: "q".into() }];
+    let latest = of_key("q", Reverted::Latest);
+    assert_eq!(store.undo_all(&latest).notes, removes);
+    store.undo_all(&latest);
+    assert_eq!(store.jobs("q"), [0, 1, 2]);
+    assert_eq!(store.undo_all(&latest).notes, removes);
+
+    let reverted = store.index;
+    store.steps([push("q", End::Back, [3])]);
+    let again = of_key("q", Reverted::RevisionBeside(reverted, Newer::Merge));
+    let notes = store.preview(&again, Author::default()).unwrap().notes;
+    assert!(notes.contains(&UndoNote::Repeats { key: "q".into() }));
+}

@@ -126,6 +126,10 @@ impl MovePlanner<'_> {
             let last = (trail.last != trail.first).then_some(trail.last);
             let current =
                 last.map_or(Ok(moved_to), |last| move_back::destination(self.log, last))?;
+            if trail.is_back_early() {
+                moves.returned.insert(trail.name);
+                return CONTINUE;
+            }
             let promise = (scope::hash(old.namespace.as_bytes()), scope::hash(&old.key));
 
             // An old name that has another moved key must not be overwritten, whatever becomes of that one.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use common::types::Put;
+use common::{protocol::Feature, types::Put};
 
 use super::scope::Scope;
 use crate::engine::{EngineError, Reader};
@@ -131,7 +131,13 @@ pub(super) fn restore(
 ) -> Result<(), StoreError> {
     let old = kept.read(&store.batch)?;
     let (mut value, mut size) = (Bytes::copy_from_slice(old.stored_value()), old.size());
-    let mut former = Fate::Kept;
+
+    // These parts and the current ones share elements if the undo reverts a merge, or reverts that in turn.
+    let mut former = match store.has(Feature::TracedParts) {
+        true if kept.is_merged => Fate::Unmerged,
+        true if kept.is_unmerged => Fate::Merged,
+        _ => Fate::Kept,
+    };
     if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?
         && let Some((old, newer)) = mergeable(&store.batch, kept, &current, is_newer)?
     {

@@ -297,6 +297,12 @@ impl Planner<'_> {
             self.tally.note(UndoNote::RemovesRestored { key });
         }
 
+        // Workers may have taken the newer elements of a merge since it was reverted.
+        if is_newer && matches!(before, Before::Parts(_, kept) if kept.is_unmerged) {
+            let key = Bytes::copy_from_slice(key);
+            self.tally.note(UndoNote::Repeats { key });
+        }
+
         let reversal = match other_life {
             _ if is_vacated => Reversal::Refill(other_life),
             _ if was_refilled => Reversal::Merge,

@@ -39,6 +39,15 @@ pub(super) struct Trail {
     awaited: Option<(KeyHash, bool)>,
 }
 
+impl Trail {
+    /// Returns whether the key is back at the name that it had left just before the scope.
+    ///
+    /// A large undo changes the two names of a move in different revisions. A scope can start between those.
+    pub fn is_back_early(&self) -> bool {
+        self.name == self.old_name && !self.starts_inside
+    }
+}
+
 /// Returns the name that a change has moved a key from, and the name that it has moved it to.
 pub(super) fn names(namespace: &str, change: &Change<'_>) -> Option<(KeyName, KeyName)> {
     let link = change.link?;
@@ -74,10 +83,8 @@ pub(super) fn find(
 
     let mut trails = Vec::new();
     for trail in tracer.trails.into_values() {
-        if trail.name != trail.old_name
-            && !trail.is_new
-            && (trail.starts_inside || trail.ends_inside)
-        {
+        let has_moved = trail.name != trail.old_name || trail.is_back_early();
+        if has_moved && !trail.is_new && (trail.starts_inside || trail.ends_inside) {
             trails.push(trail);
         }
     }
@@ -106,9 +113,20 @@ struct Tracer<'a> {
 impl Tracer<'_> {
     /// Ends the trail of a key that has changed again. The undo never overwrites such a key.
     fn after_scope(&mut self, change: &Change<'_>) {
-        if !self.trails.is_empty() && !change.head.is_expiry() && self.range.contains(change.key) {
-            self.trails.remove(&scope::hash(change.key));
+        if self.trails.is_empty() || change.head.is_expiry() || !self.range.contains(change.key) {
+            return;
         }
+        let name = scope::hash(change.key);
+
+        // The arrival of a move may have a later revision than its departure, if a large undo has made it.
+        if let Some(link) = change.link
+            && let Some(trail) = self.trails.get_mut(&name)
+            && trail.awaited == Some((hash_of(link), link.is_arrival))
+        {
+            trail.awaited = None;
+            return;
+        }
+        self.trails.remove(&name);
     }
 
     fn on_other_change(&mut self, change: &Change<'_>) {

@@ -42,6 +42,7 @@ pub(crate) const SECTION: u8 = 9;
 /// The flags in a record of the index.
 const IS_MERGED: u8 = 1;
 const HAS_KEY: u8 = 2;
+const IS_UNMERGED: u8 = 4;
 
 /// The order of the index: the revision that removed some parts, and their id.
 pub(super) type Position = (u64, u64);
@@ -80,6 +81,8 @@ pub(crate) struct Kept {
     pub bytes: u64,
     /// Whether an undo has copied the elements into another collection. They must not be added to that again.
     pub is_merged: bool,
+    /// Whether they are the result of a merge that an undo has reverted. Their newer elements have then stayed in use.
+    pub is_unmerged: bool,
     /// The hash of their key, with [`Feature::TracedParts`].
     pub key_hash: Option<u64>,
     /// The last record of their entry. The history has earlier ones with the same id, but their elements are gone.
@@ -101,6 +104,7 @@ impl Kept {
             id: found.parts_id()?,
             bytes: found.size() + records * KEPT_RECORD_BYTES,
             is_merged,
+            is_unmerged: false,
             key_hash: None,
             entry: Slice::clone(&found.stored),
         })
@@ -125,13 +129,18 @@ impl Kept {
             id,
             bytes,
             is_merged: flags & IS_MERGED != 0,
+            is_unmerged: flags & IS_UNMERGED != 0,
             key_hash,
             entry: entry.into(),
         })
     }
 
     fn encode(&self) -> Slice {
-        let flags = if self.is_merged { IS_MERGED } else { 0 };
+        let mut flags = if self.is_merged { IS_MERGED } else { 0 };
+        if self.is_unmerged {
+            flags |= IS_UNMERGED;
+        }
+
         match self.key_hash {
             Some(hash) => {
                 let tail = [&hash.to_le_bytes()[..], &self.entry].concat();
