@@ -247,6 +247,15 @@ fn exists(namespace: String, key: &'static str) -> Comparison {
     }
 }
 
+fn move_key(namespace: String, from: impl Into<String>, to: impl Into<String>) -> Request {
+    let from = KeyName::new(&namespace, from.into());
+    let to = KeyName::new(&namespace, to.into());
+    step(protocol::Step::Move(Box::new(protocol::MoveKey {
+        from,
+        to,
+    })))
+}
+
 fn step(step: protocol::Step) -> Request {
     write(protocol::Command::Run(protocol::Run {
         steps: vec![step],
@@ -338,6 +347,8 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             None, Some("PFMERGE K z")),
         row("rename", Write, |n, k| write(Rename { namespace: n, from: k.into(), to: k.into(), condition: None }),
             None, Some("RENAME K K")),
+        row("move a key away", WriteAll, |n, k| move_key(n, k, "z"), None, None),
+        row("move a key here", WriteAll, |n, k| move_key(n, "z", k), None, None),
         row("transaction", Write, |n, k| write(Txn { otherwise: vec![Operation::Put(Put::new(n, k, "1"))], ..Txn::default() }),
             Some(("POST", "/v1/txn", txn)), Some("MSETNX K 1")),
         row("run", Write, |n, k| write(Run { steps: vec![Step::Put(Put::new(n, k, "1"))], ..Run::default() }),
