@@ -19,7 +19,10 @@ const MIB: u64 = 1 << 20;
 
 const VALUE: usize = 64 << 10;
 
-/// Starts members with these limits of memory, in MiB. The namespace `cache` is one, and `quiet` has a history of 1 MiB.
+/// The history of `quiet`. It is less than half of what histories keep beside a full cache, so `noisy` shrinks instead.
+const QUIET_BYTES: u64 = 6 * VALUE as u64;
+
+/// Starts members with these limits of memory, in MiB. The namespace `cache` is one, and `quiet` has a small history.
 async fn start(limits: [u64; 3]) -> (Cluster, Client) {
     let mut cluster = Cluster::prepare(3, &["--disk-reserve", "16MiB"]);
     for (member, limit) in cluster.members_mut().iter_mut().zip(limits) {
@@ -46,7 +49,7 @@ async fn start(limits: [u64; 3]) -> (Cluster, Client) {
         };
         client.configure(&create).await.expect("namespace");
     }
-    overwrite(&client, "quiet", MIB).await;
+    overwrite(&client, "quiet", QUIET_BYTES).await;
     (cluster, client)
 }
 
@@ -64,6 +67,11 @@ async fn overwrite(client: &Client, name: &str, bytes: u64) {
 async fn history(client: &Client, name: &str) -> HistoryInfo {
     let space = client.describe_settings(name, Default::default()).await;
     space.expect("namespace").history.expect("history")
+}
+
+async fn evicted(client: &Client) -> u64 {
+    let space = client.describe_settings("cache", Default::default()).await;
+    space.expect("namespace").cache.expect("cache").evicted
 }
 
 async fn assert_cut_is_reported(cluster: &Cluster) {
@@ -93,7 +101,7 @@ pub(super) async fn nothing_is_dropped_in_silence(seed: u64) {
         let (bytes, fills_cache) = (rng.random_range(1..30) * MIB, rng.random());
         tell(format_args!("{bytes} bytes; for the cache: {fills_cache}"));
         if fills_cache {
-            let before = history(&client, "noisy").await;
+            let before = evicted(&client).await;
             for _ in 0..bytes / VALUE as u64 {
                 cached += 1;
                 client
@@ -102,11 +110,15 @@ pub(super) async fn nothing_is_dropped_in_silence(seed: u64) {
                     .await
                     .expect("a cache has room");
             }
-            // A cache may claim a tenth of the budget.
-            assert!(
-                history(&client, "noisy").await.bytes + 4 * MIB >= before.bytes,
-                "the cache takes a history"
-            );
+
+            // Beside a full cache, histories keep 5 % of the smallest member.
+            if evicted(&client).await > before {
+                let kept = history(&client, "noisy").await.bytes;
+                assert!(
+                    kept < 2 * MIB,
+                    "a history of {kept} bytes costs cached keys"
+                );
+            }
         } else {
             overwrite(&client, "noisy", bytes).await;
         }

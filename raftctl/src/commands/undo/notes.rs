@@ -62,11 +62,22 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
             .filter(|(key, _)| last.is_some_and(|last| **key > last)),
     );
 
+    // The notes name only the largest deleted collections, so the history may keep others, too.
+    let deletes = notes
+        .iter()
+        .filter(|note| matches!(note, UndoNote::Deleted { .. }));
+    let may_be_kept = deletes.count() > 1;
+
     for (key, effect) in &skipped {
         // A key that has changed again is skipped for that reason, whatever the history keeps of it.
         let noted =
             noted_reason(namespace, key, notes).filter(|_| *effect != UndoEffect::SkipNewer);
-        let reason = noted.as_deref().unwrap_or_else(|| reason_of(*effect));
+        let reason = noted.as_deref().unwrap_or_else(|| match effect {
+            UndoEffect::SkipNotKept if may_be_kept => {
+                "this undo cannot restore it, but the undo of only that key with --merge may"
+            }
+            _ => reason_of(*effect),
+        });
         output::warning(&format!("key {} is skipped: {reason}", quote(key)));
     }
 
@@ -154,7 +165,8 @@ pub(super) fn way_back(namespace: &str, reply: &UndoReply, notes: &[UndoNote]) -
                 if reply.keys.contains(&(key.clone(), UndoEffect::SkipMoved)) =>
             {
                 format!(
-                    "--keep-newer restores a copy of {}, and leaves its new name alone",
+                    "--revision {} --keep-newer restores a copy of {}, and leaves its new name alone",
+                    reply.undone,
                     quote(key)
                 )
             }

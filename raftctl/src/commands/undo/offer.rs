@@ -9,8 +9,8 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     types::{
-        Consistency, DEFAULT_HISTORY_BYTES, Grant, HistoryInfo, Revision, Sender, UndoPreview,
-        WatchTarget, WhoAmI,
+        Consistency, DEFAULT_HISTORY_BYTES, Grant, HistoryInfo, KeyName, MoveObstacle, Moved,
+        Revision, Sender, UndoNote, UndoPreview, WatchTarget, WhoAmI,
     },
 };
 use tokio::time::{sleep, timeout};
@@ -157,7 +157,11 @@ impl Written<'_> {
                         "this can only be undone key by key; {way}"
                     )));
                 }
-                return judge(&preview, self.extent, &command);
+                let by_other_names =
+                    self.by_other_names(&undo, &preview, &options, client, invocation);
+                return by_other_names
+                    .await
+                    .or_else(|| judge(&preview, self.extent, &command));
             }
             Err(Error::RevisionUnavailable { .. }) => not_kept,
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
@@ -196,6 +200,47 @@ impl Written<'_> {
             }
         };
         Some(Offer::Warning(warning))
+    }
+
+    /// Returns a command for the names that keep keys from moving back, if that reverts everything.
+    ///
+    /// The undo of an overwriting move also refills the new name. Only an undo that covers that name empties it again.
+    async fn by_other_names(
+        &self,
+        narrow: &Undo<'_>,
+        preview: &UndoPreview,
+        options: &str,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Option<Offer> {
+        let taken = Vec::from_iter(preview.notes.iter().filter_map(taken_name));
+        let namespace = &taken
+            .first()
+            .filter(|_| self.extent == Extent::One)?
+            .namespace;
+        let mut keys = Vec::from_iter(taken.iter().map(|name| name.key.clone()));
+
+        // The command must also cover the keys that have not moved.
+        let reverted = changed(&preview.effects);
+        if reverted > 0 {
+            if namespace != self.namespace {
+                return None;
+            }
+            keys.push(narrow.scope.target.prefix().clone());
+        }
+
+        let other = Undo {
+            scope: Scope::new(namespace, None, Some(&common_prefix(&keys))),
+            ..*narrow
+        };
+        let whole = other.plan(client, invocation).await.ok()?.preview;
+        if whole.effects.skipped > 0 || changed(&whole.effects) < reverted + preview.effects.skipped
+        {
+            return None;
+        }
+
+        let command = other.scope.command(&invocation.program, "undo", options);
+        judge(&whole, self.extent, &command)
     }
 
     /// Splits an undo into one for each of the user's grants that has some of the changes. Returns the sum of their
@@ -262,6 +307,18 @@ impl Written<'_> {
         {
             sleep(PROGRESS).await;
         }
+    }
+}
+
+/// Returns the old name of a key, if a note says that it has another value now.
+fn taken_name(note: &UndoNote) -> Option<&KeyName> {
+    match note {
+        UndoNote::CannotMoveBack {
+            moved: Moved::From(old),
+            obstacle: MoveObstacle::Taken,
+            ..
+        } => old.as_ref(),
+        _ => None,
     }
 }
 
