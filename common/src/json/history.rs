@@ -173,7 +173,7 @@ pub struct Undone<'a> {
     /// The number of keys that the namespace evicted during the undo, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evicted: Option<u64>,
-    /// What the preview tells besides the effects.
+    /// Further details of the preview, such as moves and fallen counters.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note<'a>>,
 }

@@ -44,6 +44,7 @@ impl Undo<'_> {
                 .await
             }
         };
+
         let from = format!("--from {}", effects.undone);
         let diff = scope.command(&invocation.program, "diff", &from);
         let text = |style| match self.changes.moment() {
@@ -52,6 +53,7 @@ impl Undo<'_> {
             Some(_) => report::plan_of_missing(effects, style),
             None => report::plan_of_revision(effects, &sample, style),
         };
+
         if is_dry_run {
             let mut record = report::record(namespace, effects, true);
             if !plan.is_basic {
@@ -62,6 +64,7 @@ impl Undo<'_> {
         } else if !is_json {
             output.preview(text);
         }
+
         if !is_json {
             for line in notes::moves(namespace, &preview.notes, "moves") {
                 output.note(&line);

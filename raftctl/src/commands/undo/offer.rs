@@ -30,7 +30,7 @@ const TRIM_TIME: Duration = Duration::from_secs(3);
 /// A dry run of more changes takes seconds. On RocksDB, it takes as long as their import.
 const MAX_CHECKED: u64 = 100_000;
 
-/// What a rollback does with the writes of other clients.
+/// The clause which says that a rollback also reverts the writes of other clients.
 const ANY_CHANGES: &str = " and any changes of other clients since it began";
 
 /// The same for a rollback of moves.

@@ -397,7 +397,7 @@ impl FreeSpace {
         if let Some(problem) = self.read_only() {
             found.push(problem);
         } else if self.disk_level() == Level::Low {
-            // What the leader can free needs no operator.
+            // The leader frees this space by itself, so no operator has to act.
             found.extend((!self.is_short_for_deleted()).then(|| problems::disk_low(&self.disk)));
         } else if let Some(needed) = self.lacks_for_copy().filter(|_| !self.is_freeing_disk()) {
             found.push(problems::no_room_for_copy(&self.disk, needed));

@@ -130,6 +130,7 @@ impl MovePlanner<'_> {
                 moves.returned.insert(trail.name);
                 return CONTINUE;
             }
+
             let promise = (scope::hash(old.namespace.as_bytes()), scope::hash(&old.key));
 
             // An old name that has another moved key must not be overwritten, whatever becomes of that one.
@@ -153,6 +154,7 @@ impl MovePlanner<'_> {
                         refills: !trail.ends_inside,
                         overwrites: discarded.is_some(),
                     };
+
                     let bytes =
                         self.count(trail, (old, current), &found, discarded.as_ref(), tally)?;
                     pieces.add_to_span(
