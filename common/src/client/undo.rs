@@ -227,11 +227,10 @@ impl UndoRequest {
         let effects = &preview.effects;
         let has_effect = effects.restored + effects.deleted > 0 && !preview.removes_restored();
 
-        preview.notes.iter().find_map(|note| match note {
-            UndoNote::Deleted { revision, .. } if !has_effect || *revision == effects.undone => {
-                Some((self.clone().revision(*revision), note.clone()))
-            }
-            _ => None,
+        preview.notes.iter().find_map(|note| {
+            let deleted = note.delete()?;
+            let is_meant = !has_effect || deleted == effects.undone;
+            is_meant.then(|| (self.clone().revision(deleted), note.clone()))
         })
     }
 

@@ -190,6 +190,7 @@ pub enum Note<'a> {
         /// The name that it gets back.
         to: OtherName<'a>,
     },
+
     /// The undo skips a key, because it cannot revert both sides of its move.
     CannotMoveBack {
         /// The skipped key.
@@ -204,6 +205,7 @@ pub enum Note<'a> {
         /// `forbidden`, `taken`, `changed`, `leased` or `namespace`.
         obstacle: &'static str,
     },
+
     /// The history has a deleted collection of a key. The undo of `revision` restores it.
     Deleted {
         /// The key.
@@ -214,6 +216,7 @@ pub enum Note<'a> {
         /// The number of its elements.
         length: u64,
     },
+
     /// A skipped key has a lower number than it had.
     Fallen {
         /// The key.
@@ -224,23 +227,36 @@ pub enum Note<'a> {
         /// The current number.
         now: i64,
     },
+
     /// The undo removes a collection that an earlier undo has restored or merged.
     RemovesRestored {
         /// The key.
         #[serde(flatten)]
         key: Key<'a>,
     },
-    /// The undo restores a merge that was reverted. The elements that were newer then come back a second time.
+
+    /// A collection of a key was deleted, and the history has dropped its elements. No undo restores it.
+    Dropped {
+        /// The key.
+        #[serde(flatten)]
+        key: Key<'a>,
+        /// The revision that deleted or overwrote the collection.
+        revision: Id,
+    },
+
+    /// The undo restores a merge that was reverted, and is no list. Its newer elements then come back a second time.
     Repeats {
         /// The key.
         #[serde(flatten)]
         key: Key<'a>,
     },
+
     /// Some of the skipped keys were created after the moment, and have lost nothing. `skipped` then names all others.
     New {
         /// The number of those keys.
         count: u64,
     },
+
     /// The undo skips a key that `keys` has no room for, or that is not new.
     Skipped {
         /// The key.
@@ -279,6 +295,10 @@ impl<'a> From<&'a UndoNote> for Note<'a> {
                 key: Key::new(key),
                 revision: Id(*revision),
                 length: *length,
+            },
+            UndoNote::Dropped { key, revision } => Self::Dropped {
+                key: Key::new(key),
+                revision: Id(*revision),
             },
             UndoNote::Fallen { key, was, now } => Self::Fallen {
                 key: Key::new(key),

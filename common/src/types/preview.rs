@@ -35,11 +35,10 @@ impl UndoPreview {
             .any(|note| matches!(note, UndoNote::RemovesRestored { .. }))
     }
 
-    /// Returns whether a [note](UndoNote::Deleted) names the reverted revision as the delete of a collection.
+    /// Returns whether a note names the reverted revision as the [delete](UndoNote::delete) of a collection.
     pub fn is_of_delete(&self) -> bool {
-        self.notes.iter().any(
-            |note| matches!(note, UndoNote::Deleted { revision, .. } if *revision == self.effects.undone),
-        )
+        let undone = Some(self.effects.undone);
+        self.notes.iter().any(|note| note.delete() == undone)
     }
 }
 

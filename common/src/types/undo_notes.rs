@@ -47,6 +47,7 @@ pub enum UndoNote {
         /// The name that it gets back.
         to: KeyName,
     },
+
     /// The undo skips a key, because it cannot revert both sides of its move.
     CannotMoveBack {
         /// The skipped key.
@@ -56,6 +57,7 @@ pub enum UndoNote {
         /// The reason.
         obstacle: MoveObstacle,
     },
+
     /// The history has a deleted collection of a key. The undo of `revision` restores it.
     Deleted {
         /// The key.
@@ -65,6 +67,7 @@ pub enum UndoNote {
         /// The number of its elements.
         length: u64,
     },
+
     /// A skipped key has a lower number than it had. If it is a counter, it will repeat the numbers in between.
     Fallen {
         /// The key.
@@ -74,17 +77,20 @@ pub enum UndoNote {
         /// The current number.
         now: i64,
     },
+
     /// The undo removes a collection that an earlier undo has restored or merged.
     RemovesRestored {
         /// The key.
         key: Bytes,
     },
+
     /// Some of the skipped keys are newer than the moment of an undo that keeps newer keys, so they have lost nothing.
     /// [`Skipped`](Self::Skipped) then names all others.
     New {
         /// The number of those keys.
         count: u64,
     },
+
     /// The undo skips a key that [`UndoReply::keys`](super::UndoReply::keys) has no room for, or that is not
     /// [`New`](Self::New).
     Skipped {
@@ -93,11 +99,30 @@ pub enum UndoNote {
         /// The reason.
         effect: UndoEffect,
     },
-    /// The undo restores a merge that was reverted. The elements that were newer then come back a second time.
+
+    /// The undo restores a merge that was reverted, and is no list. Its newer elements then come back a second time.
     Repeats {
         /// The key.
         key: Bytes,
     },
+
+    /// A collection of a key was deleted, and the history has dropped its elements. No undo restores it.
+    Dropped {
+        /// The key.
+        key: Bytes,
+        /// The revision that deleted or overwrote the collection.
+        revision: Revision,
+    },
+}
+
+impl UndoNote {
+    /// Returns the revision that has deleted a collection, if the note names one.
+    pub fn delete(&self) -> Option<Revision> {
+        match self {
+            Self::Deleted { revision, .. } | Self::Dropped { revision, .. } => Some(*revision),
+            _ => None,
+        }
+    }
 }
 
 /// Why an undo cannot move a key back.

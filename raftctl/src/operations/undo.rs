@@ -176,6 +176,9 @@ pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Opt
             "it has other changes, but the history keeps the {} that revision {revision} deleted",
             counted(*length, "element")
         )),
+        UndoNote::Dropped { key, revision } if key == skipped => Some(format!(
+            "the history no longer keeps the elements that revision {revision} deleted; only a backup has them"
+        )),
         _ => None,
     })
 }

@@ -165,7 +165,6 @@ impl Undo<'_> {
         let (effects, notes) = (&plan.preview.effects, &plan.preview.notes[..]);
         self.require_effect((effects, notes), client, invocation)
             .await?;
-        self.warn_of_later_delete(&plan.preview, client).await;
         self.changes = plan.changes;
 
         if changed(effects) == 0 {
@@ -197,30 +196,6 @@ impl Undo<'_> {
         }
         self.offer_flush(&plan.preview, client, invocation).await;
         Ok(None)
-    }
-
-    /// Warns if the undo has searched for a delete, and a later one may be missing from the history.
-    ///
-    /// A delete whose elements were dropped looks like a queue that has drained, so the search passes over it.
-    async fn warn_of_later_delete(&self, preview: &UndoPreview, client: &Client) {
-        let has_searched = self.changes.revision().is_none() && self.changes.moment().is_none();
-        if !has_searched || !self.scope.is_key() || !preview.is_of_delete() {
-            return;
-        }
-
-        let found = preview.effects.undone;
-        let history = client
-            .namespace(self.scope.namespace)
-            .describe_history()
-            .await;
-        if let Some(reach) = history.ok().flatten().and_then(|history| history.reach)
-            && reach.collections_oldest > found
-        {
-            output::warning(&format!(
-                "revision {found} may not be the latest delete of this key: the history has dropped deleted collections up to revision {}",
-                reach.collections_oldest
-            ));
-        }
     }
 
     /// Notes the other keys of a delete that the undo of one key has found.

@@ -282,7 +282,7 @@ impl Undo<'_> {
         invocation: &Invocation,
     ) -> Option<String> {
         self.newer.filter(|it| *it == Newer::Merge)?;
-        let key = first_outdated(reply, notes)?;
+        let key = first_outdated(reply, notes).filter(|key| !notes::is_dropped(key, notes))?;
         let before = match self.changes.moment() {
             Some(_) => reply.undone,
             None => reply.undone.saturating_sub(1),

@@ -69,9 +69,9 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
     let may_be_kept = deletes.count() > 1;
 
     for (key, effect) in &skipped {
-        // A key that has changed again is skipped for that reason, whatever the history keeps of it.
-        let noted =
-            noted_reason(namespace, key, notes).filter(|_| *effect != UndoEffect::SkipNewer);
+        // A key that has changed again is skipped for that reason, unless there is nothing left to restore.
+        let is_newer = *effect == UndoEffect::SkipNewer && !is_dropped(key, notes);
+        let noted = noted_reason(namespace, key, notes).filter(|_| !is_newer);
         let reason = noted.as_deref().unwrap_or_else(|| match effect {
             UndoEffect::SkipNotKept if may_be_kept => {
                 "this undo cannot restore it, but the undo of only that key with --merge may"
@@ -92,6 +92,12 @@ pub(super) fn warn_of_skips(namespace: &str, reply: &UndoReply, notes: &[UndoNot
         )),
         _ => output::warning(&format!("{} skipped", counted(left, "more key"))),
     }
+}
+
+/// Returns whether a note says that the history has dropped the collection of a key.
+pub(super) fn is_dropped(skipped: &[u8], notes: &[UndoNote]) -> bool {
+    let mut notes = notes.iter();
+    notes.any(|note| matches!(note, UndoNote::Dropped { key, .. } if key == skipped))
 }
 
 fn reason_of(effect: UndoEffect) -> &'static str {

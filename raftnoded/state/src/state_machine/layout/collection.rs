@@ -18,7 +18,7 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use common::{
-    protocol::StreamCounters,
+    protocol::{End, StreamCounters},
     types::{CollectionKind, Element, Score, StreamId},
 };
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,13 @@ pub struct Record {
         deserialize_with = "record::appended"
     )]
     pub groups: Option<NonZeroU64>,
+}
+
+/// The place of the newer elements in a list that an undo has merged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Added {
+    pub end: End,
+    pub count: u64,
 }
 
 impl Record {

@@ -38,7 +38,8 @@ pub(crate) enum Reversal {
     Revive(Life),
     /// One of the above, but only if the key is missing. An earlier piece has tried to move it back.
     Refill(Option<Life>),
-    /// The key gets the elements of its deleted collection, although the same revision has created it again.
+    /// The key gets the elements of its deleted collection, and counts as newer. The same revision has created it again,
+    /// or has reverted a merge whose newer elements were in use since.
     Merge,
     /// The change is a move, and the key moves back. A piece with such spans has no others.
     MoveBack {

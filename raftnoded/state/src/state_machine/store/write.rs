@@ -11,6 +11,7 @@ use crate::engine::{EngineError, RawKey, Slice};
 use crate::state_machine::context::{Context, bits, lookup};
 use crate::state_machine::derived::history::{self, kept::Kept};
 use crate::state_machine::derived::{class::Class, expiry, parts, quota};
+use crate::state_machine::layout::collection::Added;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::record::{self, EntryHead, Life, NamespaceRecord};
@@ -60,9 +61,9 @@ pub enum Fate {
     /// The history keeps them, if it can.
     Kept,
     /// The same, but the new entry has a copy of their elements.
-    Merged,
+    Merged(Option<Added>),
     /// The same, but they are the result of a merge, and the new entry is the newer collection of that merge.
-    Unmerged,
+    Unmerged(Option<Added>),
     /// They are of no use to an undo.
     Dropped,
     /// They are gone already, or another entry takes them.
@@ -237,17 +238,20 @@ fn dispose(
     let is_wanted = !found.is_restorable() && !found.has_ended(store.clock);
     let kept = match fate {
         Fate::Spared => return Ok(()),
-        Fate::Kept | Fate::Merged | Fate::Unmerged if is_wanted => {
-            Kept::of(found, store.index, fate == Fate::Merged)
+        Fate::Kept | Fate::Merged(_) | Fate::Unmerged(_) if is_wanted => {
+            Kept::of(found, store.index, matches!(fate, Fate::Merged(_)))
         }
-        Fate::Kept | Fate::Merged | Fate::Unmerged | Fate::Dropped => None,
+        Fate::Kept | Fate::Merged(_) | Fate::Unmerged(_) | Fate::Dropped => None,
     };
 
     if let Some(mut kept) = kept {
-        kept.is_unmerged = fate == Fate::Unmerged;
-        kept.key_hash = store
-            .has(Feature::TracedParts)
-            .then(|| history::rebuilt::hash(key));
+        if store.has(Feature::TracedParts) {
+            kept.key_hash = Some(history::rebuilt::hash(key));
+            kept.is_unmerged = matches!(fate, Fate::Unmerged(_));
+            if let Fate::Merged(added) | Fate::Unmerged(added) = fate {
+                kept.added = added;
+            }
+        }
         if store.recorder.keep(&store.cx, id, kept)? {
             return Ok(());
         }

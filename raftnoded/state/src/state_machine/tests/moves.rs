@@ -546,10 +546,59 @@ fn the_notes_follow_a_merge_that_is_reverted_and_restored() {
     store.undo_all(&latest);
     assert_eq!(store.jobs("q"), [0, 1, 2]);
     assert_eq!(store.undo_all(&latest).notes, removes);
+}
 
-    let reverted = store.index;
-    store.steps([push("q", End::Back, [3])]);
-    let again = of_key("q", Reverted::RevisionBeside(reverted, Newer::Merge));
-    let notes = store.preview(&again, Author::default()).unwrap().notes;
-    assert!(notes.contains(&UndoNote::Repeats { key: "q".into() }));
+#[test]
+fn a_second_merge_does_not_repeat_the_newer_jobs_of_a_reverted_one() {
+    for (end, other_end, expected) in [
+        (End::Back, End::Front, [0, 1, 3, 4]),
+        (End::Front, End::Back, [4, 3, 1, 0]),
+    ] {
+        let mut store = at_level(5);
+        let merge = |revision| of_key("q", Reverted::RevisionBeside(revision, Newer::Merge));
+        let deleted = store.steps([push("q", end, 0..2), delete("q")]);
+        store.steps([push("q", end, 2..4)]);
+        store.undo_all(&merge(deleted));
+        store.undo_all(&of_key("q", Reverted::Latest));
+
+        let reverted = store.index;
+        store.steps([pop("q", other_end), push("q", end, [4])]);
+        assert_eq!(store.undo_all(&merge(reverted)).notes, []);
+        assert_eq!(store.jobs("q"), expected);
+    }
+}
+
+#[test]
+fn a_merge_restores_the_queues_that_the_revision_of_their_delete_has_changed() {
+    for mut store in stores() {
+        let before = store.steps([
+            push("popped", End::Back, 0..3),
+            push("drained", End::Back, [0]),
+            push("twice", End::Back, [0]),
+        ]);
+        store.apply(&[together(vec![
+            pop("popped", End::Front),
+            push("born", End::Back, [1]),
+            pop("drained", End::Front),
+            push("drained", End::Back, [1]),
+            delete("twice"),
+            push("twice", End::Back, [1]),
+            delete("popped"),
+            delete("born"),
+            delete("drained"),
+            delete("twice"),
+            push("born", End::Back, [2]),
+        ])]);
+        store.apply(&[together(vec![
+            push("scratch", End::Back, [0]),
+            delete("scratch"),
+        ])]);
+
+        let undo = revert("", Reverted::AfterBeside(before.into(), Newer::Merge));
+        assert_eq!(store.undo_all(&undo).effects.restored, 4);
+        assert_eq!(store.jobs("popped"), [1, 2]);
+        assert_eq!(store.jobs("born"), [1, 2]);
+        assert_eq!(store.jobs("drained"), [1]);
+        assert_eq!(store.jobs("twice"), [0]);
+    }
 }

@@ -4,7 +4,10 @@
 //! history can keep it for the undo of the merge.
 
 use bytes::Bytes;
-use common::types::{CollectionKind, Element};
+use common::{
+    protocol::End,
+    types::{CollectionKind, Element},
+};
 
 use super::{
     group, stream,
@@ -13,7 +16,7 @@ use super::{
 use crate::limits::{MAX_MERGED, MERGE_STEP};
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
-use crate::state_machine::layout::collection::Record;
+use crate::state_machine::layout::collection::{Added, Record};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 
@@ -30,10 +33,26 @@ pub(crate) fn is_possible(old: &Record, newer: &Record) -> bool {
         && newer.bytes <= MAX_MERGED.1
 }
 
+/// Returns where [`merge`] puts the newer elements, if the collections are lists.
+///
+/// The old jobs of a queue stay ahead of the newer ones, at whichever end its producers push.
+pub(crate) fn place_of(old: &Record, newer: &Record) -> Option<Added> {
+    if old.kind != CollectionKind::List {
+        return None;
+    }
+
+    let end = match old.drift() + newer.drift() < 0 {
+        true => End::Front,
+        false => End::Back,
+    };
+    let count = newer.length;
+    Some(Added { end, count })
+}
+
 /// Returns the record of the merged collection. The caller stores it in the entry of the key.
 pub(crate) fn merge(
     store: &mut Store<'_>,
-    (namespace, key): (&str, &Bytes),
+    name: (&str, &Bytes),
     old: Record,
     newer: Record,
 ) -> Result<Record, StoreError> {
@@ -44,35 +63,63 @@ pub(crate) fn merge(
     };
     let elements = source.ranked(0..newer.length)?;
     let groups = group::change::starts(&source)?;
+
     let mut merged = old;
-    // Each step has its own meter, because the plan has checked the size of the whole.
-    let mut step = |change: &dyn Fn(&mut Writer<'_, '_>) -> Result<(), StoreError>| {
-        let target = Target {
-            meter: &Meter::default(),
-            namespace,
-            key,
-            kind: old.kind,
-        };
-        let mut writer = Writer::new(store, target, merged);
-        change(&mut writer)?;
-        merged = writer.into_record()?;
-        Ok::<_, StoreError>(())
-    };
-    // The old jobs of a queue stay ahead of the newer ones, at whichever end its producers push.
-    if old.kind == CollectionKind::List && old.drift() + newer.drift() < 0 {
+    if place_of(&old, &newer).is_some_and(|added| added.end == End::Front) {
         for values in elements.rchunks(MERGE_STEP) {
-            step(&|list| list.splice(0..0, values).map(drop))?;
+            merged = step(store, name, merged, |list| list.splice(0..0, values))?;
         }
     } else {
         for elements in elements.chunks(MERGE_STEP) {
-            step(&|writer| add(writer, elements))?;
+            merged = step(store, name, merged, |writer| add(writer, elements))?;
         }
     }
-    for (name, start) in groups {
-        step(&|stream| group::change::create(stream, &name, start).map(drop))?;
+
+    for (group, start) in groups {
+        merged = step(store, name, merged, |stream| {
+            group::change::create(stream, &group, start)
+        })?;
     }
     merged.counters.last = merged.counters.last.max(newer.counters.last);
     Ok(merged)
+}
+
+/// Removes the newer elements from a merged list. Returns the record of the old ones.
+pub(crate) fn unmerge(
+    store: &mut Store<'_>,
+    name: (&str, &Bytes),
+    mut list: Record,
+    added: Added,
+) -> Result<Record, StoreError> {
+    let old_length = list.length.saturating_sub(added.count);
+    while list.length > old_length {
+        let count = (list.length - old_length).min(MERGE_STEP as u64);
+        let ranks = match added.end {
+            End::Front => 0..count,
+            End::Back => list.length - count..list.length,
+        };
+        list = step(store, name, list, |list| list.splice(ranks, &[]))?;
+    }
+    Ok(list)
+}
+
+/// Changes a collection, and returns its record. Each step has its own meter, because the plan has checked the size of
+/// the whole.
+fn step<T>(
+    store: &mut Store<'_>,
+    (namespace, key): (&str, &Bytes),
+    record: Record,
+    change: impl FnOnce(&mut Writer<'_, '_>) -> Result<T, StoreError>,
+) -> Result<Record, StoreError> {
+    let target = Target {
+        meter: &Meter::default(),
+        namespace,
+        key,
+        kind: record.kind,
+    };
+    let mut writer = Writer::new(store, target, record);
+    change(&mut writer)?;
+    writer.into_record()
 }
 
 fn add(writer: &mut Writer<'_, '_>, elements: &[Element]) -> Result<(), StoreError> {

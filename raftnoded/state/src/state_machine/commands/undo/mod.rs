@@ -9,6 +9,7 @@
 //! | [`moves`] | Decides whether each of those moves back. |
 //! | [`plan`](mod@plan) | Decides the effect on each other key. |
 //! | [`parts`] | The rules for collections and Bloom filters. |
+//! | [`last_states`] | Finds the collections that one revision has both changed and deleted. |
 //! | [`tally`] | Adds up the effects, and checks the quotas. |
 //! | [`deletes`] | Finds the deleted collections that the plan leaves out. |
 //! | [`restore`], [`move_back`] | Apply a piece of a plan. |
@@ -24,6 +25,7 @@
 
 pub(crate) mod compat;
 mod deletes;
+mod last_states;
 mod move_back;
 mod moves;
 mod parts;

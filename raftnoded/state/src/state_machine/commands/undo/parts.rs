@@ -130,21 +130,38 @@ pub(super) fn restore(
     is_newer: bool,
 ) -> Result<(), StoreError> {
     let old = kept.read(&store.batch)?;
-    let (mut value, mut size) = (Bytes::copy_from_slice(old.stored_value()), old.size());
 
     // These parts and the current ones share elements if the undo reverts a merge, or reverts that in turn.
     let mut former = match store.has(Feature::TracedParts) {
-        true if kept.is_merged => Fate::Unmerged,
-        true if kept.is_unmerged => Fate::Merged,
+        true if kept.is_merged => Fate::Unmerged(kept.added),
+        true if kept.is_unmerged => Fate::Merged(kept.added),
         _ => Fate::Kept,
     };
-    if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?
-        && let Some((old, newer)) = mergeable(&store.batch, kept, &current, is_newer)?
+
+    // The newer jobs of a reverted merge have stayed in the queue, so they must not come back a second time.
+    let mut changed = None;
+    if let (Some(list), Some(added)) = (old.collection(), kept.added)
+        && is_newer
+        && kept.is_unmerged
     {
-        let merged = merge::merge(store, (name, key), old, newer)?;
-        (value, size) = (merged.encode(), merged.bytes);
-        (life, former) = (current.head.life, Fate::Merged);
+        changed = Some(merge::unmerge(store, (name, key), *list, added)?);
     }
+
+    if let Some(current) = lookup::find_live(store, Key::Entry(id, key))?
+        && let Some((whole, newer)) = mergeable(&store.batch, kept, &current, is_newer)?
+    {
+        let old = changed.unwrap_or(whole);
+        (life, former) = (
+            current.head.life,
+            Fate::Merged(merge::place_of(&old, &newer)),
+        );
+        changed = Some(merge::merge(store, (name, key), old, newer)?);
+    }
+
+    let (value, size) = match changed {
+        Some(record) => (record.encode(), record.bytes),
+        None => (Bytes::copy_from_slice(old.stored_value()), old.size()),
+    };
     kept::take(&mut store.recorder, &mut store.cx, (id, index), kept)?;
     let content = Content::RestoredParts {
         id: kept.id,

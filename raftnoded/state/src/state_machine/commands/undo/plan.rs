@@ -9,6 +9,7 @@ use common::{
 };
 
 use super::{
+    last_states::LastStates,
     moves::{MovePlanner, Moves},
     parts::{self, Removers},
     restore::Pieces,
@@ -54,6 +55,13 @@ pub(super) fn plan(
         false => Vec::new(),
     };
 
+    // The commands of several clients may share a revision. A merge takes each queue as it was just before its delete.
+    let names_key = matches!(revert.target, WatchTarget::Key(_));
+    let last_states = match newer == Some(Newer::Merge) && (names_key || only_adds) {
+        true => LastStates::find(log, scope, range)?,
+        false => LastStates::default(),
+    };
+
     // Plan again if a moved key would be left under neither name. The second plan holds those keys.
     let mut stranded = BTreeSet::new();
     loop {
@@ -76,9 +84,10 @@ pub(super) fn plan(
             scope,
             range,
             newer,
-            names_key: matches!(revert.target, WatchTarget::Key(_)),
+            names_key,
             may_have_moved_elements: None,
             removers: Removers::default(),
+            last_states: last_states.clone(),
             pieces: Pieces::new(piece_keys),
             referred: BTreeMap::new(),
             moves: (!trails.is_empty()).then_some(&moves),
@@ -125,6 +134,7 @@ struct Planner<'a> {
     /// See [`parts::may_have_moved_elements`]. It is found when it is first needed.
     may_have_moved_elements: Option<bool>,
     removers: Removers,
+    last_states: LastStates,
     pieces: Pieces,
     /// The keys whose value is in a later change: the revision that it replaced, and the life to restore. See
     /// [`values`](crate::state_machine::reads::past::values).
@@ -171,6 +181,11 @@ impl Planner<'_> {
         matches!(self.scope, Scope::After(_))
     }
 
+    /// Returns whether the undo only brings back what is missing since a moment.
+    fn only_adds(&self) -> bool {
+        self.is_to_moment() && self.newer.is_some()
+    }
+
     fn visit(
         &mut self,
         change: &Change<'_>,
@@ -188,6 +203,8 @@ impl Planner<'_> {
         if !head.is_expiry() {
             *self.tally.authors.entry(head.user).or_default() += 1;
         }
+
+        let role = self.last_states.role_of(change, role);
         if role != Role::Later {
             return self.revert(change, role, None, replaced);
         }
@@ -227,9 +244,8 @@ impl Planner<'_> {
             .as_ref()
             .zip(current)
             .is_some_and(|(kept, current)| self.was_refilled(kept, current));
-        let is_newer = role == Role::Outdated
-            || was_refilled
-            || (self.is_to_moment() && self.newer.is_some() && current.is_some());
+        let is_newer =
+            role == Role::Outdated || was_refilled || (self.only_adds() && current.is_some());
 
         let before = match change.old {
             None => Before::Missing,
@@ -297,15 +313,17 @@ impl Planner<'_> {
             self.tally.note(UndoNote::RemovesRestored { key });
         }
 
-        // Workers may have taken the newer elements of a merge since it was reverted.
-        if is_newer && matches!(before, Before::Parts(_, kept) if kept.is_unmerged) {
+        // Workers may have taken the newer elements of a merge since it was reverted. Only a list can tell them apart.
+        let has_run_on = is_newer || self.only_adds();
+        let unmerged = kept.as_ref().filter(|kept| kept.is_unmerged && has_run_on);
+        if unmerged.is_some_and(|kept| kept.added.is_none()) {
             let key = Bytes::copy_from_slice(key);
             self.tally.note(UndoNote::Repeats { key });
         }
 
         let reversal = match other_life {
             _ if is_vacated => Reversal::Refill(other_life),
-            _ if was_refilled => Reversal::Merge,
+            _ if was_refilled || unmerged.is_some() => Reversal::Merge,
             Some(life) => Reversal::Revive(life),
             None => Reversal::Restore,
         };
@@ -315,10 +333,11 @@ impl Planner<'_> {
     }
 
     /// Returns whether a producer has created a queue again in the revision that deleted it. The commands of several
-    /// clients may share a revision, so the undo of that one key takes the new jobs for newer.
+    /// clients may share a revision, so the undo of that one key takes the new jobs for newer. So does one that only adds.
     fn was_refilled(&self, kept: &Kept, current: &Found) -> bool {
-        let keeps_newer_jobs =
-            self.names_key && self.newer.is_some() && self.state.has(Feature::TracedParts);
+        let keeps_newer_jobs = (self.names_key || self.only_adds())
+            && self.newer.is_some()
+            && self.state.has(Feature::TracedParts);
         keeps_newer_jobs
             && current.collection().is_some()
             && current.head.create_revision == kept.revision

@@ -4,7 +4,7 @@
 //! consists of parts, too, so clearing a history takes constant time.
 //!
 //! ```text
-//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, flags, the hash of their key, their last entry
+//! 24 <id of the index> 09 <revision: u64> <id of the parts: u64>   their size, flags, the hash of their key, `Added`, their last entry
 //! ```
 //!
 //! Kept parts have the size limit of their history once more. So they never push other changes out, however large they
@@ -32,6 +32,7 @@ use crate::engine::{EngineError, RawKey, Reader, Slice};
 use crate::limits::{KEPT_RECORD_BYTES, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::parts;
+use crate::state_machine::layout::collection::Added;
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::large_changes;
@@ -43,6 +44,7 @@ pub(crate) const SECTION: u8 = 9;
 const IS_MERGED: u8 = 1;
 const HAS_KEY: u8 = 2;
 const IS_UNMERGED: u8 = 4;
+const HAS_ADDED: u8 = 8;
 
 /// The order of the index: the revision that removed some parts, and their id.
 pub(super) type Position = (u64, u64);
@@ -83,6 +85,8 @@ pub(crate) struct Kept {
     pub is_merged: bool,
     /// Whether they are the result of a merge that an undo has reverted. Their newer elements have then stayed in use.
     pub is_unmerged: bool,
+    /// The place of the newer elements in the result of that merge, if it is a list. It needs [`Feature::TracedParts`].
+    pub added: Option<Added>,
     /// The hash of their key, with [`Feature::TracedParts`].
     pub key_hash: Option<u64>,
     /// The last record of their entry. The history has earlier ones with the same id, but their elements are gone.
@@ -105,6 +109,7 @@ impl Kept {
             bytes: found.size() + records * KEPT_RECORD_BYTES,
             is_merged,
             is_unmerged: false,
+            added: None,
             key_hash: None,
             entry: Slice::clone(&found.stored),
         })
@@ -124,10 +129,17 @@ impl Kept {
             (key_hash, entry) = (Some(u64::from_le_bytes(*hash)), rest);
         }
 
+        let mut added = None;
+        if flags & HAS_ADDED != 0 {
+            let (place, rest) = record::split(key, entry)?;
+            (added, entry) = (Some(place), rest);
+        }
+
         Ok(Self {
             revision,
             id,
             bytes,
+            added,
             is_merged: flags & IS_MERGED != 0,
             is_unmerged: flags & IS_UNMERGED != 0,
             key_hash,
@@ -141,13 +153,18 @@ impl Kept {
             flags |= IS_UNMERGED;
         }
 
-        match self.key_hash {
-            Some(hash) => {
-                let tail = [&hash.to_le_bytes()[..], &self.entry].concat();
-                record::encode_with_tail(&(self.bytes, flags | HAS_KEY), &tail)
-            }
-            None => record::encode_with_tail(&(self.bytes, flags), &self.entry),
+        let mut tail = Vec::new();
+        if let Some(hash) = self.key_hash {
+            flags |= HAS_KEY;
+            tail.extend(hash.to_le_bytes());
         }
+        if let Some(added) = &self.added {
+            flags |= HAS_ADDED;
+            tail.extend_from_slice(&record::encode(added));
+        }
+
+        tail.extend_from_slice(&self.entry);
+        record::encode_with_tail(&(self.bytes, flags), &tail)
     }
 
     /// Reads their entry.

@@ -45,6 +45,9 @@ const KINDS: [EventKind; 5] = [
 const DEPARTURE: u8 = 8;
 const ARRIVAL: u8 = 16;
 
+/// A change that [gives parts](Head::gives_parts) to the history adds this.
+const GIVES_PARTS: u8 = 32;
+
 /// The stored fields of a [`Head`], in their order.
 type StoredHead = (u64, u64, u64, u8, u64, usize, usize);
 
@@ -94,6 +97,9 @@ pub(crate) struct Head {
     /// The size of the replaced entry, or 0 if there was none.
     pub old_length: usize,
     pub key_length: usize,
+    /// Whether it has deleted or overwritten a collection that an undo may want back. The mark stays when the history
+    /// drops the elements, and tells such a delete from a queue that has drained.
+    pub gives_parts: bool,
 }
 
 impl Head {
@@ -111,11 +117,12 @@ impl Head {
         const FITS: &str = "numbers, strings and bytes always fit in a vector";
 
         let side = link.map_or(0, |link| if link.is_arrival { ARRIVAL } else { DEPARTURE });
+        let mark = if self.gives_parts { GIVES_PARTS } else { 0 };
         let stored: StoredHead = (
             self.revision,
             self.date,
             self.user,
-            self.kind as u8 | side,
+            self.kind as u8 | side | mark,
             self.old_revision,
             self.old_length,
             self.key_length,
@@ -137,15 +144,16 @@ type StoredChange<'a> = (Head, &'a [u8], Option<Link<'a>>);
 fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
     let (fields, rest): (StoredHead, _) = postcard::take_from_bytes(stored).ok()?;
     let (revision, date, user, number, old_revision, old_length, key_length) = fields;
-    let side = number & (DEPARTURE | ARRIVAL);
+    let (side, mark) = (number & (DEPARTURE | ARRIVAL), number & GIVES_PARTS);
     let head = Head {
         revision,
         date,
         user,
-        kind: *KINDS.get(usize::from(number ^ side))?,
+        kind: *KINDS.get(usize::from(number ^ side ^ mark))?,
         old_revision,
         old_length,
         key_length,
+        gives_parts: mark != 0,
     };
 
     let (key, rest) = rest.split_at_checked(key_length)?;

@@ -34,6 +34,7 @@ pub(super) struct Waiting {
     kind: EventKind,
     place: RawKey,
     pub old: Option<Slice>,
+    gives_parts: bool,
     /// The fields of its [`Link`].
     link: Option<Box<(bool, KeyName, Stamp)>>,
 }
@@ -63,6 +64,7 @@ impl Waiting {
             old_revision: old_head.transpose()?.map_or(0, |(head, _)| head.revision),
             old_length: old.map_or(0, <[u8]>::len),
             key_length: self.key().len(),
+            gives_parts: self.gives_parts,
         })
     }
 }
@@ -233,6 +235,15 @@ impl Recorder {
         Ok(takes)
     }
 
+    /// Returns whether the history has just [taken](Self::keep) the parts of an entry. Merged parts do not count, because
+    /// their elements live on.
+    fn has_taken(&self, entry: &Slice) -> bool {
+        match self.handovers.last() {
+            Some((_, Handover::ToHistory(kept))) => kept.entry == *entry && !kept.is_merged,
+            Some((_, Handover::FromHistory(_))) | None => false,
+        }
+    }
+
     /// Notes a change of an entry, with the record that it replaced.
     pub fn record(
         &mut self,
@@ -259,6 +270,7 @@ impl Recorder {
             kind,
             place: place.clone(),
             old: old.cloned(),
+            gives_parts: old.is_some_and(|old| self.has_taken(old)) && cx.has(Feature::TracedParts),
             link: None,
         };
         if cx.locks.holder_of(place).is_some() {

@@ -1,0 +1,90 @@
+//! Finds the collections that one revision has first changed or created, and then deleted.
+//!
+//! The commands of several Redis clients may share a revision. So a worker may pop a job, or a producer may create the
+//! queue, in the revision that deletes it. The first change of that key then has nothing to restore. An undo that merges
+//! reverts the delete instead, which has the last state of the queue.
+
+use std::collections::BTreeMap;
+
+use super::scope::{self, KeyHash, Role, Scope};
+use crate::engine::EngineError;
+use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, Replaced, STOP};
+use crate::state_machine::layout::{entry, keys::Key};
+use crate::state_machine::range::KeyRange;
+
+/// The deletes that stand in for the first change of their key.
+#[derive(Clone, Default)]
+pub(super) struct LastStates {
+    /// The place of each delete, and the role of that first change once it has passed.
+    deletes: BTreeMap<KeyHash, (Place, Role)>,
+}
+
+impl LastStates {
+    /// Searches the first revision of a scope. A collection that a later one has both created and deleted is scratch.
+    pub(super) fn find(
+        log: &Log<'_>,
+        scope: Scope,
+        range: KeyRange<'_>,
+    ) -> Result<Self, EngineError> {
+        let Some(before) = scope.before() else {
+            return Ok(Self::default());
+        };
+
+        // Find the first delete of each collection that the same revision has written.
+        let mut deletes = BTreeMap::new();
+        log.after(before, |change| {
+            let head = change.head;
+            if head.revision > before + 1 {
+                return STOP;
+            }
+            if head.gives_parts && head.old_revision > before && range.contains(change.key) {
+                let delete = (change.place, Role::First);
+                deletes.entry(scope::hash(change.key)).or_insert(delete);
+            }
+            CONTINUE
+        })?;
+        if deletes.is_empty() {
+            return Ok(Self::default());
+        }
+
+        // A key that had a value before, or an earlier collection that was deleted as a whole, gets that back instead.
+        let mut replaced = Replaced::new(log.space.id);
+        log.after(before, |change| {
+            let head = change.head;
+            if head.revision > before + 1 {
+                return STOP;
+            }
+            if let Some(old) = change.old
+                && head.old_revision <= before
+                && !head.is_expiry()
+                && deletes.contains_key(&scope::hash(change.key))
+            {
+                let place = Key::Entry(log.space.id, change.key);
+                let is_value = entry::parts_id(place, replaced.read(log.reader, old)?)?.is_none();
+                if is_value || head.gives_parts {
+                    deletes.remove(&scope::hash(change.key));
+                }
+            }
+            CONTINUE
+        })?;
+        Ok(Self { deletes })
+    }
+
+    /// Returns the role of the next change of the undo. A delete swaps roles with the first change of its key.
+    pub(super) fn role_of(&mut self, change: &Change<'_>, role: Role) -> Role {
+        if self.deletes.is_empty() {
+            return role;
+        }
+        let Some((delete, first_role)) = self.deletes.get_mut(&scope::hash(change.key)) else {
+            return role;
+        };
+
+        if change.place == *delete {
+            return *first_role;
+        }
+        if role != Role::Later {
+            *first_role = role;
+        }
+        Role::Later
+    }
+}
