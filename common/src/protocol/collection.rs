@@ -75,6 +75,33 @@ pub enum Lookup {
     Bits(BitLookup),
 }
 
+/// Repeats a read whose `Elements` the sender has already, and may be too many for a reply. It returns a `Patch` instead.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reread {
+    pub lookup: Box<OnCollection<Lookup>>,
+    /// The key of the fingerprints. It is random, so nobody can prepare elements that collide.
+    pub seed: u64,
+    /// The fingerprints of the runs of elements that the sender has.
+    pub known: Vec<u64>,
+}
+
+/// A part of the answer to a [`Reread`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Patched {
+    /// The run of elements with this fingerprint.
+    Known(u64),
+    New(Element),
+}
+
+impl Patched {
+    fn size(&self) -> u64 {
+        match self {
+            Self::Known(_) => 16,
+            Self::New(element) => 16 + element.size(),
+        }
+    }
+}
+
 /// A write, with its [`Answer`]. It happens completely or not at all.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mutation {
@@ -390,6 +417,8 @@ pub enum Answer {
     Fields(Vec<Option<i64>>),
     /// The number of elements that a part of a removal has removed, and whether another part should follow.
     Shrunk(u64, bool),
+    /// The elements of a [`Reread`].
+    Patch(Vec<Patched>),
 }
 
 impl Answer {
@@ -403,6 +432,7 @@ impl Answer {
             Self::Fields(numbers) => 16 * numbers.len() as u64,
             Self::Numbers(numbers) => 8 * numbers.len() as u64,
             Self::Elements(elements) | Self::Numbered(_, elements) => sum(elements),
+            Self::Patch(parts) => parts.iter().map(Patched::size).sum(),
             Self::Delivered(streams) => streams.iter().map(sum).sum(),
             Self::Claimed(claimed) => sum(&claimed.items) + 16 * claimed.lost.len() as u64,
         }

@@ -158,6 +158,12 @@ features! {
         TracedParts,
         /// A reply about a history has its moves, the notes of an undo, and its reach.
         HistoryDetails,
+        /// The roles for the clients of a Sentinel follow from the leader.
+        RedisRoles,
+        /// A step repeats a large read, and returns only what has changed.
+        Rereads,
+        /// A step that stores the elements of other keys is limited by their number and by their size, not by the sum.
+        LargeStores,
     }
 }
 

@@ -23,7 +23,7 @@ use super::{
     Dated, DescribeCaches, DescribeSettings, Description, Effects, Fault,
     Feature::*,
     HasLargeHashes, ListCaches, ListKeptLogs, Lookup, Message, MoveKey, Mutation, NoteReads,
-    OnCollection, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue,
+    OnCollection, PreviewSettings, PurgeHistory, ReadGroups, ReadSteps, Requeue, Reread,
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
@@ -164,6 +164,8 @@ requests! {
         /// `Mutated` with `Shrunk`.
         Shrink(Box<OnCollection<Mutation>>),                                Shrinking, NeedsTag;
         Move(Box<MoveKey>)                  -> Put(PutReply),               Moves, NeedsTag;
+        /// It has the results of a `Lookup`. Only a log entry takes it.
+        Reread(Box<Reread>),                                                Rereads, NeedsTag;
     }
 }
 

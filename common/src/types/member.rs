@@ -186,6 +186,8 @@ pub struct MemberDetails {
     /// Its alarms and notices, each with a code and a remedy.
     #[cfg_attr(feature = "json", schema(inline))]
     pub problems: Vec<Problem>,
+    /// Whether it has named a replica to a Redis client since its start. The leader then reports the role `slave`.
+    pub has_redis_readers: bool,
 }
 
 /// A file system.

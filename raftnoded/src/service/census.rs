@@ -5,7 +5,10 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::{Duration, Instant},
 };
 
@@ -74,6 +77,7 @@ pub(crate) struct Census {
     /// The idle connections to other members, by address. Socket.IO counts its servers for many requests.
     observers: Mutex<HashMap<String, Observer>>,
     others: watch::Sender<BTreeMap<NodeId, Other>>,
+    has_redis_readers: AtomicBool,
 }
 
 impl Census {
@@ -83,7 +87,17 @@ impl Census {
             credentials: keys.map(|keys| keys.credentials().clone()),
             observers: Mutex::default(),
             others: watch::Sender::default(),
+            has_redis_readers: AtomicBool::new(false),
         }
+    }
+
+    /// Notes that this member has named a replica to a Redis client. The other members learn it from its status.
+    pub(crate) fn note_redis_reader(&self) {
+        self.has_redis_readers.store(true, Relaxed);
+    }
+
+    pub(crate) fn has_redis_readers(&self) -> bool {
+        self.has_redis_readers.load(Relaxed)
     }
 
     /// Returns a client for another member, with the rights of this one.

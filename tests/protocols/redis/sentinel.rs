@@ -123,20 +123,22 @@ fn master(sentinel: &mut Client) -> String {
     reply.trim_matches(['[', ']']).to_owned()
 }
 
-async fn a_sentinel_outlives_its_master_and_keeps_its_answer() {
+async fn a_sentinel_outlives_its_master() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let addresses = [0, 1, 2].map(|it| cluster.address(it).replace(':', " "));
     let mut sentinels = [0, 1, 2].map(|it| Client::connect(cluster.address(it)));
-    let named = wait_for("each Sentinel names another member", async || {
+    let leader = cluster.leader().await;
+    let [asked, hung] = [1, 2].map(|step| (leader + step) % 3);
+    wait_for("each follower names the other one", async || {
         let named = sentinels.each_mut().map(master);
-        let is_other = |it: usize| named[it] != addresses[it] && addresses.contains(&named[it]);
-        (0..3).all(is_other).then_some(named)
+        (named[asked] == addresses[hung] && named[hung] == addresses[asked]).then_some(())
     })
     .await;
-    let hung = addresses.iter().position(|it| *it == named[0]).unwrap();
-    let (old, new) = (&addresses[hung], &addresses[3 - hung]);
+
+    // The leader is the replica, so the last follower names itself.
+    let (old, new) = (&addresses[hung], &addresses[asked]);
     let mut subscribers = ["SUBSCRIBE +switch-master", "PSUBSCRIBE [-+]sdown"].map(|subscribe| {
-        let mut client = Client::connect(cluster.address(0));
+        let mut client = Client::connect(cluster.address(asked));
         client.run(subscribe);
         client
     });
@@ -147,11 +149,13 @@ async fn a_sentinel_outlives_its_master_and_keeps_its_answer() {
         while client.receive() != expected {}
     }
     cluster.member(hung).resume();
-    cluster.settled().await;
-    assert_eq!(master(&mut sentinels[0]), *new);
+    wait_for("it names another member again", async || {
+        (master(&mut sentinels[asked]) != *new).then_some(())
+    })
+    .await;
 }
 
-simulated!(a_sentinel_outlives_its_master_and_keeps_its_answer);
+simulated!(a_sentinel_outlives_its_master);
 
 async fn a_sentinel_announces_a_master_that_lags() {
     let mut cluster = Cluster::prepare(3, &[]);
@@ -164,8 +168,11 @@ async fn a_sentinel_announces_a_master_that_lags() {
         let put = async || space.put(number.to_string(), vec![0; 1_000_000]).await.ok();
         wait_for("a member with room leads", put).await;
     }
-    let [sound, small] = [1, 2].map(|it| cluster.address(it).replace(':', " "));
-    while subscriber.receive() != format!("[message +switch-master raftnode {small} {sound}]") {}
+    let small = cluster.address(2).replace(':', " ");
+    while !subscriber
+        .receive()
+        .starts_with(&format!("[message +switch-master raftnode {small} "))
+    {}
     assert_ne!(master(&mut Client::connect(cluster.address(2))), small);
 }
 
@@ -179,9 +186,11 @@ async fn a_client_stays_on_the_ports_for_redis() {
         cluster.member(index).set(&["--redis-listen", port]);
     }
     let cluster = cluster.started().await;
+    let leader = cluster.leader().await;
+    let members = [leader, 1 - leader];
     for [asked, named] in [
-        [&*ports[0], &ports[1]],
-        [0, 1].map(|it| cluster.address(it)),
+        members.map(|index| &*ports[index]),
+        members.map(|index| cluster.address(index)),
     ] {
         let mut sentinel = Client::connect(asked);
         wait_for("the other member is named", async || {
@@ -201,54 +210,82 @@ fn raw_replies(address: &str, commands: &str) -> String {
     read_to_string(socket).expect("replies")
 }
 
-#[tokio::test]
-async fn a_sentinel_is_the_replica_for_the_connection_that_it_has_sent_there() {
-    let cluster = Cluster::start(&[]).await;
-    let address = cluster.address(0);
-    let mut earlier = Client::connect(address);
-    earlier.run("SET color blue");
-    let mut sentinel = Client::connect(address);
-    // A slow machine may miss the appointment.
-    wait_for("a new connection finds a replica", async || {
-        let named = sentinel.run("SENTINEL replicas shop");
-        let mut reader = Client::connect(address);
-        let is_named = named.starts_with(&format!("[[name {address} "));
-        let mut is_replica = || {
-            let info = redis::cmd("INFO").arg("replication").to_owned();
-            reader.pipeline(&[info])[0].contains("role:slave")
-        };
-        (is_named && is_replica()).then(|| {
-            assert!(reader.run("ROLE").starts_with("[slave "));
-            assert_eq!(reader.run("GET color"), "blue");
-        })
-    })
-    .await;
-    assert!(raw_replies(address, "INFO").contains("role:master"));
-    let checked = raw_replies(
-        address,
-        "SENTINEL MASTERS; INFO server; SENTINEL replicas shop",
-    );
-    assert!(checked.ends_with("*0\r\n+OK\r\n"), "{checked}");
+/// Returns the role that a member reports to a new connection, by ROLE and by INFO.
+fn role_at(address: &str) -> &'static str {
+    let replies = raw_replies(&address.replace(' ', ":"), "ROLE; INFO replication");
+    let mut roles = ["master", "slave"].into_iter();
+    let is_reported = |role: &&str| {
+        replies.contains(&format!("\n{role}\r")) && replies.contains(&format!("role:{role}"))
+    };
+    roles.find(is_reported).unwrap_or("both")
+}
 
-    // An appointment could now mislead the next connection of a program that writes.
-    assert!(earlier.run("ROLE").starts_with("[master "));
-    assert_eq!(sentinel.run("SENTINEL replicas shop"), "[]");
+/// Returns the replica that a Sentinel names, with a colon before the port.
+fn replica(sentinel: &mut Client) -> Option<String> {
+    let reply = sentinel.run("SENTINEL replicas shop");
+    Some(reply.strip_prefix("[[name ")?.split(' ').next()?.to_owned())
 }
 
 #[tokio::test]
-async fn the_survivors_name_the_leader_for_a_client_that_asks_them_all() {
+async fn each_member_reports_the_role_that_the_sentinels_give_it() {
+    let mut cluster = Cluster::start(&[]).await;
+    let mut working = vec![0, 1, 2];
+
+    // Without readers, a program that connects to any member finds a master.
+    assert!(
+        working
+            .iter()
+            .all(|index| role_at(cluster.address(*index)) == "master")
+    );
+
+    for _ in 0..2 {
+        wait_for("the Sentinels name both roles", async || {
+            let has_both = |index: &usize| {
+                let mut sentinel = Client::connect(cluster.address(*index));
+                let (master, replica) = (master(&mut sentinel), replica(&mut sentinel));
+                replica.is_some_and(|replica| role_at(&replica) == "slave")
+                    && working
+                        .iter()
+                        .any(|index| cluster.address(*index) == master.replace(' ', ":"))
+                    && role_at(&master) == "master"
+            };
+            working.iter().all(has_both).then_some(())
+        })
+        .await;
+
+        // StackExchange.Redis is told of no replica, and finds a master at the leader, too.
+        let leader = cluster.leader().await;
+        let checked = raw_replies(
+            cluster.address(leader),
+            "SENTINEL MASTERS; INFO server; SENTINEL replicas shop",
+        );
+        assert!(checked.ends_with("*0\r\n+OK\r\n"), "{checked}");
+        let direct = raw_replies(
+            cluster.address(leader),
+            "CONFIG GET databases; INFO replication",
+        );
+        assert!(direct.contains("role:master"), "{direct}");
+
+        cluster.member(leader).kill();
+        working.retain(|index| *index != leader);
+    }
+}
+
+#[tokio::test]
+async fn the_survivors_name_one_master_for_a_client_that_asks_them_all() {
     let mut cluster = Cluster::start(&[]).await;
     let dead = cluster.follower().await;
     cluster.member(dead).kill();
     let commands = "SENTINEL MASTERS; INFO server; SENTINEL get-master-addr-by-name shop";
-    wait_for("both name the leader", async || {
+    wait_for("both name the follower", async || {
         let leader = cluster.leader().await;
-        let (_, port) = cluster.address(leader).split_once(':')?;
+        let follower = 3 - leader - dead;
+        let (_, port) = cluster.address(follower).split_once(':')?;
         let names_it = |index| {
             let replies = raw_replies(cluster.address(index), commands);
             replies.ends_with(&format!("\n{port}\r\n+OK\r\n"))
         };
-        (names_it(leader) && names_it(3 - leader - dead)).then_some(())
+        (names_it(leader) && names_it(follower)).then_some(())
     })
     .await;
 }

@@ -1,5 +1,10 @@
 //! Ordinary work fits within the limits of a small member, and larger work within those of a large one.
 
+use std::sync::{
+    Barrier,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
 use hyper::Method;
 
 use crate::harness::{
@@ -138,22 +143,63 @@ async fn a_transaction_reads_and_copies_more_than_a_reply_between_members_holds(
 }
 
 #[tokio::test]
-async fn a_transaction_that_takes_a_long_list_loses_no_value_of_another_client() {
+async fn a_transaction_empties_a_large_buffer_while_its_producer_runs() {
     let cluster = Cluster::single(&[]).await;
-    let mut client = Client::connect(cluster.address(0));
-    let push = command("RPUSH jobs").arg(vec![0_u8; 1 << 20]).to_owned();
-    client.pipeline(&vec![push; 12]);
-    let mut producer = Client::connect(cluster.address(0));
-    let producer =
-        std::thread::spawn(move || (0..200).for_each(|_| drop(producer.run("RPUSH jobs @"))));
-    let mut taken = String::new();
-    let mut is_done = false;
-    while !is_done {
-        is_done = producer.is_finished();
-        taken += &client.run("MULTI; LRANGE jobs 0 -1; DEL jobs; EXEC");
+    for (add, read) in [("LPUSH", "LRANGE jobs 0 -1"), ("SADD", "SMEMBERS jobs")] {
+        let mut client = Client::connect(cluster.address(0));
+        let large = |number| command(add).arg(("jobs", vec![number; 1 << 20])).to_owned();
+        client.pipeline(&Vec::from_iter((0..12_u8).map(large)));
+
+        // The producer stops only after the first transaction, which must not fail.
+        let (has_started, is_taken) = (Barrier::new(2), AtomicBool::new(false));
+        let mut take = || client.run(&format!("MULTI; {read}; DEL jobs; EXEC"));
+        let (first, produced) = std::thread::scope(|scope| {
+            let producer = scope.spawn(|| {
+                let mut producer = Client::connect(cluster.address(0));
+                has_started.wait();
+                let numbers = (0..).take_while(|_| !is_taken.load(Relaxed));
+                numbers
+                    .map(|number| producer.run(&format!("{add} jobs @{number}")))
+                    .fold(0, |count, _| count + 1)
+            });
+            has_started.wait();
+            let first = take();
+            is_taken.store(true, Relaxed);
+            (first, producer.join().expect("the producer ends"))
+        });
+
+        assert_eq!(first.matches("1048576 bytes").count(), 12, "{first}");
+        assert_eq!((first + &take()).matches('@').count(), produced);
     }
-    assert_eq!(taken.matches("1048576 bytes").count(), 12, "{taken}");
-    assert_eq!(taken.matches('@').count(), 200, "{taken}");
+}
+
+#[tokio::test]
+#[ignore = "test-all: heavy load"]
+async fn a_copy_is_limited_by_the_number_and_by_the_size_of_its_elements() {
+    let cluster = Cluster::single(&["--max-memory", "1000MiB"]).await;
+    let mut client = Client::connect(cluster.address(0));
+
+    // The manual promises 70,000 elements and 32 MiB at scale 1, with 96 bytes more for each.
+    for (count, bytes, fits) in [
+        (70_000, 380, true),
+        (70_000, 420, false),
+        (100_000, 10, false),
+    ] {
+        let members =
+            Vec::from_iter((0..count).map(|number| (number, format!("{number:0bytes$}"))));
+        let adds = members
+            .chunks(1000)
+            .map(|members| command("ZADD board").arg(members).to_owned());
+        client.pipeline(&Vec::from_iter(adds));
+
+        let reply = client.run("COPY board copy");
+        assert_eq!(reply == "1", fits, "{count} of {bytes} bytes: {reply}");
+        assert_eq!(
+            client.run("ZCARD copy"),
+            if fits { count } else { 0 }.to_string()
+        );
+        client.run("DEL board copy");
+    }
 }
 
 #[tokio::test]

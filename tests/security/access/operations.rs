@@ -256,6 +256,14 @@ fn move_key(namespace: String, from: impl Into<String>, to: impl Into<String>) -
     })))
 }
 
+fn reread(namespace: String, key: &'static str) -> Request {
+    step(protocol::Step::Reread(Box::new(protocol::Reread {
+        lookup: on(namespace, key, CollectionKind::List, Lookup::Length),
+        seed: 0,
+        known: Vec::new(),
+    })))
+}
+
 fn step(step: protocol::Step) -> Request {
     write(protocol::Command::Run(protocol::Run {
         steps: vec![step],
@@ -356,6 +364,7 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
         row("read elements", Read, |n, k| read(Query::Elements(ReadElements::new(n, k))),
             Some(("GET", "/v1/elements/N/K", "")), Some("LRANGE K 0 -1")),
         row("look up", Read, |n, k| look_up(n, k, Stream, Lookup::Length), None, Some("XREAD STREAMS K 0")),
+        row("read again", Read, reread, None, None),
         row("combine", ReadAll, |n, k| look_up(n, k, Set, Lookup::Combine(union(&["z"]))), None, Some("SUNION K z")),
         row("count common members", ReadAll, |n, k| look_up(n, k, Set, Lookup::CountCommon { others: vec!["z".into()], limit: 1 }),
             None, Some("SINTERCARD 2 K z")),

@@ -353,6 +353,10 @@ impl<'a> Connection<'a> {
             Unbatched::Notify(set) => self.set_notifications(set).await,
             Unbatched::Wait(count, timeout) => self.await_replicas(count, timeout).await,
             Unbatched::Sentinel(request) => self.ask_sentinel(request).await,
+            Unbatched::Role => {
+                self.update_role().await;
+                commands::role(&self.session).map_err(Into::into)
+            }
             Unbatched::Clients(selection) => {
                 let _reserved = self.expect(CLIENT_LIST_BYTES).await?;
                 let clients = self.server.gateway.service.clients(self.sender);

@@ -15,7 +15,6 @@ use super::{
     commands::{self, Sections},
     connection::Connection,
     existing,
-    session::Role,
 };
 use crate::{
     limits::MAX_COMMAND_BYTES,
@@ -124,12 +123,12 @@ impl Connection<'_> {
         if sections.has("Keyspace") && !self.session.role.is_sentinel() {
             let _reserved = self.expect(PAGE_BYTES).await?;
             namespaces = self.read_long(ListNamespaces).await?.unwrap_or_default();
-        } else if sections.has("Replication") && self.session.role == Role::Master {
+        } else if sections.has("Replication") && self.session.role.uses_data() {
             // StackExchange.Redis goes on writing to a former master for as long as that confirms its role.
             self.await_leader().await?;
         }
         if sections.has("Replication") {
-            self.session.settle_role();
+            self.update_role().await;
         }
         let blocked = self.server.lines.blocked();
         let text = commands::info(&self.session, &sections, &namespaces, blocked)?;

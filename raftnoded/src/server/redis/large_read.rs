@@ -5,13 +5,14 @@
 //! members, so such reads take turns.
 //!
 //! A transaction may read a large collection and then change it, as in `LRANGE` and `DEL`. This member then takes those
-//! reads, and the log entry with the other steps requires that their keys are unchanged.
+//! reads, and the log entry with the other steps requires that their keys are unchanged. If a producer has changed one, a
+//! second log entry [rereads](KnownElements) them, and returns only the difference.
 
 use std::collections::BTreeSet;
 
 use common::{
     Rejection,
-    protocol::{Lookup, Run, Step, StepResult},
+    protocol::{Answer, Feature, Lookup, Run, Step, StepResult},
     types::{Comparison, Get, Operator, Target},
 };
 
@@ -20,12 +21,15 @@ use crate::{
     limits::{MAX_REPLY, max_local_reply},
     redis::{commands::results_size, reply::Reply},
     service::{Call, budget::Use},
+    state_machine::KnownElements,
 };
 
-/// How often a transaction reads again, because another client has changed what it has read.
+/// How often a transaction reads again before feature level 5, because another client has changed what it has read.
 const ATTEMPTS: usize = 5;
 
 const KEEPS_CHANGING: &str = "the transaction reads more than 8 MiB of a key that keeps changing, and changed nothing; RENAME the key first, or read less";
+
+const WRONG_PATCH: &str = "the transaction has run, but its reply belongs to another request";
 
 /// Returns whether this member can take a step for a transaction. It can if the result depends only on the revisions of
 /// its keys. That excludes consumer groups, which have idle times.
@@ -123,7 +127,7 @@ impl Connection<'_> {
             return self.read_all(run.steps).await.map(Some);
         }
         let (mut lookups, mut others, mut is_lookup) = (Vec::new(), Vec::new(), Vec::new());
-        for (at, step) in run.steps.into_iter().enumerate() {
+        for (at, step) in run.steps.iter().cloned().enumerate() {
             is_lookup.push(at < reads && is_separable(&step));
             match is_lookup[at] {
                 true => lookups.push(step),
@@ -161,9 +165,50 @@ impl Connection<'_> {
                     self.link.usage.hold(Use::Results, results_size(&results));
                     return Ok(Some(results));
                 }
+                None if self.server.gateway.service.has(Feature::Rereads) => {
+                    let places = (0..reads).filter(|at| is_lookup[*at]);
+                    return self
+                        .run_with_rereads(run, places.zip(found).collect())
+                        .await;
+                }
                 None => self.link.usage.hold(Use::Results, 0),
             }
         }
         Err(Reply::error(KEEPS_CHANGING).into())
+    }
+
+    /// Runs a whole transaction, given earlier results of its lookups with their places among the steps.
+    async fn run_with_rereads(
+        &mut self,
+        mut run: Run,
+        earlier: Vec<(usize, StepResult)>,
+    ) -> Outcome<Option<Vec<StepResult>>> {
+        let mut known = Vec::new();
+        for (at, result) in &earlier {
+            if let (Step::Lookup(lookup), StepResult::Found(Answer::Elements(elements))) =
+                (&run.steps[*at], result)
+            {
+                let elements = KnownElements::new(elements, rand::random());
+                run.steps[*at] = Step::Reread(Box::new(elements.step(lookup.clone())));
+                known.push((*at, elements));
+            }
+        }
+
+        let earlier_bytes = results_size(earlier.iter().map(|(_, result)| result));
+        self.link.usage.hold(Use::Results, earlier_bytes);
+        let Some(mut results) = self.submit(run).await? else {
+            return Ok(None);
+        };
+
+        for (at, known) in known {
+            if let StepResult::Found(answer) = &mut results[at]
+                && let Answer::Patch(patch) = answer
+            {
+                let elements = known.complete(std::mem::take(patch));
+                *answer = Answer::Elements(elements.ok_or_else(|| Reply::error(WRONG_PATCH))?);
+            }
+        }
+        self.link.usage.hold(Use::Results, results_size(&results));
+        Ok(Some(results))
     }
 }

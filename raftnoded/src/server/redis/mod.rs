@@ -7,7 +7,7 @@
 //! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
 //! - [`attend`]: withdraws the commands of a client that has left. [`shedding`] sends an idle one away.
 //! - [`waiting`] and [`messages`]: blocking commands, and subscriptions. [`sources`] adds the messages of the cluster
-//!   itself, such as those of [`sentinel`]. That names [`replicas`], too.
+//!   itself, such as those of [`sentinel`]. [`roles`] says which members that names.
 //! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
 //!
 //! A connection reads all complete commands, runs them, and sends the replies. Commands that arrive in
@@ -28,7 +28,7 @@ mod link;
 mod messages;
 mod outcome;
 mod pipeline;
-mod replicas;
+mod roles;
 mod sentinel;
 mod session;
 mod shedding;

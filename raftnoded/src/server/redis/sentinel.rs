@@ -1,8 +1,8 @@
 //! The members as Redis Sentinels.
 //!
-//! Some clients listen only to the Sentinel that has named their master. So a Sentinel must outlive that master, and names
-//! another member. It keeps that answer while the member is fit, because a client reconnects after each change. Otherwise
-//! it announces the member, and names the next one.
+//! The [`roles`](super::roles) say which members are masters. Some clients listen only to the Sentinel that has named
+//! their master. So a Sentinel must outlive that master, and names another member if it can. It keeps that answer while
+//! the member is a master, because a client reconnects after each change. It announces a member that is no longer fit.
 //!
 //! The name of the master does not matter.
 
@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use super::{
     Outcome,
     connection::Connection,
-    replicas::Appointments,
+    roles::Roles,
     session::{Role, Session},
 };
 use crate::{
@@ -67,7 +67,6 @@ pub(super) struct Sentinel {
     was_asked: AtomicBool,
     /// Whether clients may use this member, because it had no other one to name.
     has_named_itself: AtomicBool,
-    pub(super) appointments: Appointments,
 }
 
 impl Default for Sentinel {
@@ -79,7 +78,6 @@ impl Default for Sentinel {
             masters: Mutex::new([None; GROUPS]),
             was_asked: AtomicBool::new(false),
             has_named_itself: AtomicBool::new(false),
-            appointments: Appointments::default(),
         }
     }
 }
@@ -121,82 +119,94 @@ impl Addresses {
     }
 }
 
-/// Returns whether a member may be named as the master.
-fn is_candidate(other: &Other) -> bool {
-    other.member.voter && other.is_fit() == Some(true)
+/// The roles of the members, with their addresses.
+struct Layout<'a> {
+    service: &'a Service,
+    own: NodeId,
+    others: Vec<Other>,
+    roles: Roles,
 }
 
-/// Returns whether this member may name itself. If it is cut off, it misses the others before it counts as unfit.
-fn is_last_resort(service: &Service) -> bool {
-    service.fitness().unfit().is_none() && !service.is_stalled()
-}
-
-/// Returns the master on which all Sentinels agree while a member is unfit: the leader.
-fn common_master(service: &Service) -> Option<Addresses> {
-    let (others, welcome) = (service.census().others(), service.welcome());
-    let is_degraded = others.iter().any(|it| it.is_fit() == Some(false));
-    let leader = welcome.leader.filter(|_| is_degraded)?.id;
-    match others.iter().find(|it| it.member.id == leader) {
-        Some(other) => is_candidate(other).then(|| Addresses::of(other)),
-        None => {
-            (leader == welcome.node_id && is_last_resort(service)).then(|| Addresses::own(service))
+impl<'a> Layout<'a> {
+    fn of(service: &'a Service) -> Self {
+        let others = service.census().others();
+        Self {
+            service,
+            own: service.welcome().node_id,
+            roles: Roles::of(service, &others),
+            others,
         }
+    }
+
+    /// Returns the host and the port of a member for a client.
+    fn address(&self, id: NodeId, session: &Session) -> Option<[String; 2]> {
+        let other = self.others.iter().find(|other| other.member.id == id);
+        let addresses = other.map_or_else(|| Addresses::own(self.service), Addresses::of);
+        addresses.for_client(session)
+    }
+
+    fn is_degraded(&self) -> bool {
+        let mut others = self.others.iter();
+        others.any(|other| other.is_fit() == Some(false))
+    }
+}
+
+/// Returns the group of a client, by its address.
+fn group_of(session: &Session) -> usize {
+    let octets = match session.origin.client.map(|it| it.ip().to_canonical()) {
+        Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
+        Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
+        None => Vec::new(),
+    };
+    octets.into_iter().map(usize::from).sum::<usize>() % GROUPS
+}
+
+impl Session {
+    /// Returns the host and the port of the master, if this member is a replica for the client.
+    pub(super) fn replica_of(&self) -> Option<[String; 2]> {
+        if !self.role.may_expect_replica() {
+            return None;
+        }
+        let layout = Layout::of(&self.gateway.service);
+        layout.address(layout.roles.master_of(layout.own)?, self)
     }
 }
 
 impl Sentinel {
     /// Returns the host and the port of the master for a client, unless no member is fit.
     fn master(&self, session: &Session) -> Option<[String; 2]> {
-        let service = &session.gateway.service;
+        let layout = Layout::of(&session.gateway.service);
+        let (own, candidates) = (layout.own, &layout.roles.masters);
+
         // StackExchange.Redis asks all Sentinels each second while its former master is down. It opens two more
-        // connections whenever the answer differs, and never closes them.
-        if session.role == Role::CheckedSentinel
-            && let Some(leader) = common_master(service)
-        {
-            return leader.for_client(session);
+        // connections whenever the answer differs, and never closes them. So all Sentinels give it the same one.
+        if session.role == Role::CheckedSentinel && layout.is_degraded() {
+            return layout.address(*candidates.first()?, session);
         }
-        let (mut candidates, own) = (service.census().others(), service.welcome().node_id);
-        candidates.retain(is_candidate);
-        let octets = match session.origin.client.map(|it| it.ip().to_canonical()) {
-            Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
-            Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
-            None => Vec::new(),
-        };
-        let group = octets.into_iter().map(usize::from).sum::<usize>() % GROUPS;
-        let mut masters = self.masters.lock();
-        // Among equals, each Sentinel prefers the member after itself.
-        let best = candidates.iter().min_by_key(|other| {
-            let id = other.member.id;
-            let groups = masters.iter().filter(|it| **it == Some(id)).count();
-            (masters[group] != Some(id), groups, id.wrapping_sub(own))
-        });
-        match best {
-            Some(other) => {
-                masters[group] = Some(other.member.id);
-                Addresses::of(other).for_client(session)
-            }
-            None if is_last_resort(service) => {
-                self.has_named_itself.store(true, Relaxed);
-                Addresses::own(service).for_client(session)
-            }
-            None => None,
-        }
+
+        // Prefer another member, then the last answer, then the member with the fewest groups, and then the next id.
+        let (group, mut masters) = (group_of(session), self.masters.lock());
+        let best = candidates.iter().copied().min_by_key(|&id| {
+            let groups = masters.iter().filter(|named| **named == Some(id)).count();
+            let is_new = masters[group] != Some(id);
+            (id == own, is_new, groups, id.wrapping_sub(own))
+        })?;
+
+        masters[group] = Some(best);
+        self.has_named_itself.fetch_or(best == own, Relaxed);
+        layout.address(best, session)
     }
 
-    /// Returns the host and the port of this member if it is a [replica](super::replicas) for a client, and those of
-    /// its master.
+    /// Returns the host and the port of the replica for a client, and those of its master.
     fn replica(&self, session: &Session) -> Option<([String; 2], [String; 2])> {
-        let service = &session.gateway.service;
         // StackExchange.Redis would find two masters when it reconnects, and spread its commands over both.
-        if session.role == Role::CheckedSentinel
-            || !is_last_resort(service)
-            || self.appointments.has_writer(session)
-        {
+        if session.role == Role::CheckedSentinel {
             return None;
         }
-        let own = Addresses::own(service).for_client(session)?;
-        let master = self.master(session).filter(|master| *master != own)?;
-        Some((own, master))
+
+        let layout = Layout::of(&session.gateway.service);
+        let replica = layout.address(layout.roles.replica?, session)?;
+        Some((replica, self.master(session)?))
     }
 
     fn add_name(&self, user: &Option<String>, name: &[u8]) {
@@ -251,13 +261,14 @@ impl Sentinel {
                     .entry(other.member.id)
                     .or_insert_with(|| (Addresses::of(other), false));
                 *addresses = Addresses::of(other);
-                *is_announced &= !is_candidate(other);
+                *is_announced &= other.is_fit() != Some(true);
             }
-            let has_candidate = others.iter().any(is_candidate);
-            let Some(channels) = channels.filter(|_| has_candidate || is_last_resort(&service))
-            else {
+
+            let Layout { own, roles, .. } = Layout::of(&service);
+            let Some(channels) = channels.filter(|_| !roles.masters.is_empty()) else {
                 continue;
             };
+
             let mut left = Vec::new();
             masters.retain(|id, (addresses, is_announced)| {
                 let other = others.iter().find(|it| it.member.id == *id);
@@ -267,7 +278,9 @@ impl Sentinel {
                 }
                 other.is_some()
             });
-            if has_candidate && self.has_named_itself.swap(false, Relaxed) {
+
+            let has_other_master = roles.masters.iter().any(|id| *id != own);
+            if has_other_master && self.has_named_itself.swap(false, Relaxed) {
                 left.push(Addresses::own(&service));
             }
             for Addresses(addresses) in left {
@@ -295,6 +308,19 @@ impl Connection<'_> {
         // A member without a cluster knows no master.
         let _ = service.census().survey(|_| true).await;
         Ok(answer(&mut self.session, request)?)
+    }
+
+    /// Takes a look at the other members, if they decide the role of this one. A client may have been sent here just now.
+    pub(super) async fn update_role(&self) {
+        let service = &self.server.gateway.service;
+        let welcome = service.welcome();
+        let is_leader = welcome
+            .leader
+            .is_some_and(|leader| leader.id == welcome.node_id);
+
+        if is_leader && self.session.role.may_expect_replica() {
+            let _ = service.census().survey(|_| true).await;
+        }
     }
 }
 
@@ -376,12 +402,12 @@ pub(super) fn answer(session: &mut Session, request: Request) -> Plan<Reply> {
             Reply::Array(sentinels.collect())
         }
         ("replicas" | "slaves", [_]) => {
-            let replicas = sentinel.replica(session).map(|(own, master)| {
-                let described = describe_replica(&own, &master);
-                sentinel.appointments.make(session, master);
-                described
-            });
-            Reply::Array(replicas.into_iter().collect())
+            let replica = sentinel.replica(session);
+            if replica.is_some() {
+                session.gateway.service.census().note_redis_reader();
+            }
+            let described = replica.map(|(replica, master)| describe_replica(&replica, &master));
+            Reply::Array(described.into_iter().collect())
         }
         (other, _) => return Err(unsupported("SENTINEL", other)),
     })

@@ -38,8 +38,6 @@ pub(super) struct Session {
     pub(super) databases: Databases,
     pub(super) sentinel: Arc<Sentinel>,
     pub(super) role: Role,
-    /// The host and the port of the master, if the client takes this member for a [replica](super::replicas).
-    pub(super) replica_of: Option<[String; 2]>,
     transaction: Option<Transaction>,
 }
 
@@ -51,6 +49,9 @@ pub(super) enum Role {
     Sentinel,
     /// It has then checked that role with INFO, as StackExchange.Redis does.
     CheckedSentinel,
+    /// It uses the data, at a master or at a replica.
+    Data,
+    /// It has also sent CONFIG, as StackExchange.Redis does. No Sentinel names a replica to that client.
     Master,
 }
 
@@ -59,17 +60,26 @@ impl Role {
         matches!(self, Self::Sentinel | Self::CheckedSentinel)
     }
 
+    pub(super) fn uses_data(self) -> bool {
+        matches!(self, Self::Data | Self::Master)
+    }
+
+    pub(super) fn may_expect_replica(self) -> bool {
+        matches!(self, Self::Unknown | Self::Data)
+    }
+
     /// Returns the role after a command.
     ///
     /// StackExchange.Redis sends SENTINEL to each server, and then asks INFO for the role. But it has sent CLIENT and
     /// CONFIG before that to a server that it takes for a master.
     pub(super) fn after(self, command: &str) -> Self {
         match (self, command) {
-            (Self::Master, _) | (Self::CheckedSentinel, "sentinel") => self,
+            (_, "config") => Self::Master,
+            (Self::Data | Self::Master, _) | (Self::CheckedSentinel, "sentinel") => self,
             (Self::Sentinel, "info") => Self::CheckedSentinel,
             (_, "sentinel") => Self::Sentinel,
             (_, "auth" | "hello" | "ping" | "info" | "role" | "command") => self,
-            _ => Self::Master,
+            _ => Self::Data,
         }
     }
 }
@@ -145,7 +155,6 @@ impl Session {
             watched: Watched::default(),
             subscriptions: Subscriptions::default(),
             role: Role::Unknown,
-            replica_of: None,
             transaction: None,
         }
     }

@@ -489,6 +489,7 @@ fn writes(namespace: &str, steps: &Steps) -> BTreeMap<Bytes, Write> {
             | Step::Rename(_)
             | Step::Move(_)
             | Step::Lookup(_)
+            | Step::Reread(_)
             | Step::Publish(_)
             | Step::Bookmark(_)
             | Step::Shrink(_)

@@ -41,6 +41,7 @@ impl Service {
         details.unfit = self.fitness.unfit().map(|it| it.to_string());
         details.allowance_ms = self.allowance().as_millis() as u64;
         details.redis_address = self.node.redis_address.clone();
+        details.has_redis_readers = self.census().has_redis_readers();
         if let Some(replica) = self.lifecycle.joined() {
             let erasure = replica.raft.eraser().erase_status();
             details.level = replica.consensus.level();

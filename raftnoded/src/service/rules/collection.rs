@@ -7,15 +7,15 @@ use common::{
     Error,
     protocol::{
         BITMAP_BLOCK_BYTES, BitLookup, Candidates, GroupChange, GroupLookup, HasLargeHashes,
-        Lookup, Mutation, OnCollection, ReadGroups, ReadSteps, Rows, Selection, SetLargeHashes,
-        Span, Step,
+        Lookup, Mutation, OnCollection, ReadGroups, ReadSteps, Reread, Rows, Selection,
+        SetLargeHashes, Span, Step,
     },
     types::{Element, MAX_KEY_BYTES, OperationKind, ReadElements},
 };
 
 use super::{
-    AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
-    QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
+    AnyCommand, AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place,
+    Plan, QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
 };
 use crate::{
     limits::MAX_REPLY,
@@ -321,6 +321,21 @@ impl CommandPayload for Box<OnCollection<Lookup>> {
                 Place::key(&lookup.namespace, &lookup.key),
             )
         },
+    };
+}
+
+impl CommandPayload for Box<Reread> {
+    const RULES: CommandRules<Self> = CommandRules {
+        limits: |reread, bounds| {
+            let lookup = AnyCommand::limits(&reread.lookup, bounds)?;
+            Ok(lookup + size_of_val(&reread.known[..]))
+        },
+        rights: |reread, user| AnyCommand::rights(&reread.lookup, user),
+        cost: |reread, uses| AnyCommand::cost(&reread.lookup, uses),
+        shape: |_| Shape::Plain,
+        prerequisite: |_| None,
+        audit: |_| None,
+        activity: |reread| AnyCommand::activity(&reread.lookup),
     };
 }
 

@@ -98,6 +98,7 @@ pub use commands::collections::{
     hash::has_large_hashes,
     length,
     page::read_elements,
+    reread::KnownElements,
     sample::sample_positions,
 };
 pub use commands::lease::{describe_lease, leased_outside, leases};

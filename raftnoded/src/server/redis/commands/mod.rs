@@ -27,6 +27,7 @@ use crate::redis::{
     reply::Reply,
     request::Request,
 };
+pub(super) use server::role;
 pub(super) use server::{Sections, info, replicas};
 pub(super) use unbatched::Census;
 
@@ -65,6 +66,7 @@ pub(super) enum Unbatched {
     /// Waits until this many other members have all acknowledged writes.
     Wait(i64, Option<Duration>),
     Sentinel(Request),
+    Role,
 }
 
 /// Plans a command.
@@ -98,6 +100,7 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
         Handler::Session(OnSession::Sentinel) => {
             return Planned::Unbatched(Unbatched::Sentinel(request));
         }
+        Handler::Session(OnSession::Role) => return Planned::Unbatched(Unbatched::Role),
         Handler::Session(OnSession::Config) => server::set_config(session, &request),
         Handler::Session(OnSession::Wait) => {
             Some(server::wait(&request).map(|(count, timeout)| Unbatched::Wait(count, timeout)))

@@ -133,16 +133,14 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
     Ok(Reply::Map(found))
 }
 
-/// Each member accepts writes, so each is a master without replicas. It is also a Sentinel, or the replica that a
-/// client has looked for.
-pub(super) fn role(session: &mut Session) -> Plan<Reply> {
+/// Returns the [role](crate::server::redis::roles) of this member. It is also a Sentinel.
+pub(in crate::server::redis) fn role(session: &Session) -> Plan<Reply> {
     if session.role.is_sentinel() {
         let names = Reply::Array(MASTER_NAMES.map(Reply::text).into());
         return Ok(Reply::Array(vec![Reply::text("sentinel"), names]));
     }
     let offset = Reply::Integer(0);
-    session.settle_role();
-    if let Some([host, port]) = &session.replica_of {
+    if let Some([host, port]) = &session.replica_of() {
         return Ok(Reply::Array(vec![
             Reply::text("slave"),
             Reply::text(host),
@@ -151,7 +149,6 @@ pub(super) fn role(session: &mut Session) -> Plan<Reply> {
             offset,
         ]));
     }
-    session.note_writer();
     Ok(Reply::Array(vec![
         Reply::text("master"),
         offset,
@@ -237,7 +234,7 @@ pub(in crate::server::redis) fn info(
          keyspace_hits:{hits}\r\nkeyspace_misses:{misses}\r\n",
         summary.traffic.connections, summary.traffic.requests,
     );
-    let replication = match &session.replica_of {
+    let replication = match &session.replica_of() {
         Some([host, port]) => format!(
             "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:up\r\n\
              slave_read_only:0\r\nconnected_slaves:0\r\n"

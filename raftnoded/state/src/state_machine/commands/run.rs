@@ -179,6 +179,7 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
             store.cost.add(meter.work());
             result?
         }
+        Step::Reread(reread) => collections::reread::reread(store, reread)?,
         Step::Mutate(mutation) => StepResult::Mutated(collections::mutate(store, mutation)?),
         Step::Shrink(mutation) => StepResult::Mutated(shrink::shrink(store, mutation)?),
         Step::AddFloat(add) => StepResult::Float(float::add(store, add)?),

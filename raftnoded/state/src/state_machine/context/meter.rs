@@ -28,8 +28,10 @@ use crate::state_machine::layout::proposal::Policy;
 #[derive(Default)]
 pub(crate) struct Meter {
     policy: Policy,
-    /// Whether the results of its reads stay on this member. That never holds in `apply`.
+    /// Whether the results of its reads stay on this member. In `apply`, that holds only for a reread.
     is_local: bool,
+    /// Whether the step only writes elements whose size it has checked.
+    is_copying: Cell<bool>,
     work: Cell<u64>,
     /// The memory of the values that a command has changed, or of the elements that a step has read.
     held: Cell<u64>,
@@ -120,11 +122,23 @@ impl Meter {
     }
 
     pub(crate) fn hash(&self, bytes: usize) -> Result<(), Rejection> {
-        self.spend(bytes as u64 * HASH_WORK)
+        self.spend(self.charged(bytes) * HASH_WORK)
     }
 
     pub(crate) fn write(&self, bytes: usize) -> Result<(), Rejection> {
-        self.spend(WRITE_WORK + bytes as u64 * BYTE_WORK)
+        self.spend(WRITE_WORK + self.charged(bytes) * BYTE_WORK)
+    }
+
+    /// Counts only the number of the following writes, and not their bytes.
+    pub(crate) fn start_copy(&self) {
+        self.is_copying.set(true);
+    }
+
+    fn charged(&self, bytes: usize) -> u64 {
+        match self.is_copying.get() {
+            true => 0,
+            false => bytes as u64,
+        }
     }
 
     /// Counts elements that stay in memory until the end of the step.
@@ -161,6 +175,7 @@ pub(crate) fn check_answer(answer: &Answer, limit: u64) -> Result<(), Rejection>
         | Answer::Id(_)
         | Answer::Fields(_)
         | Answer::Shrunk(..)
+        | Answer::Patch(_)
         | Answer::Stream(..) => false,
     };
     check_limit(if is_one { 0 } else { answer.size() }, limit)

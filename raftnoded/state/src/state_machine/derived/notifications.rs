@@ -209,6 +209,7 @@ fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static 
         | Step::Get(_)
         | Step::Touch(_)
         | Step::Lookup(_)
+        | Step::Reread(_)
         | Step::TouchValue(_)
         | Step::Publish(_)
         | Step::Script(_)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, Outcome, StepResult},
+    protocol::{Answer, Outcome, Patched, StepResult},
     types::{Element, Entry, TxnResult},
 };
 
@@ -89,6 +89,13 @@ impl<'a> Values<'a> {
             StepResult::Found(answer) | StepResult::Mutated(answer) => match answer {
                 Answer::Elements(all) | Answer::Numbered(_, all) => {
                     all.iter_mut().for_each(|it| self.add_element(number, it));
+                }
+                Answer::Patch(parts) => {
+                    for part in parts {
+                        if let Patched::New(element) = part {
+                            self.add_element(number, element);
+                        }
+                    }
                 }
                 Answer::Delivered(streams) => {
                     streams

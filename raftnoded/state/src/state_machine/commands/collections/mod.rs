@@ -11,6 +11,7 @@
 //! | [`group`] | The consumer groups of streams. |
 //! | [`series`] | Takes consecutive steps on one collection as one change. |
 //! | [`merge`] | Adds a newer collection to one that an undo brings back. |
+//! | [`reread`] | Repeats a large read, and returns what has changed. |
 //! | [`shrink`] | Does a part of a large removal. |
 //! | [`combine`], [`sample`], [`page`] | Unions, random elements, and listings. |
 //!
@@ -31,6 +32,7 @@ pub(crate) mod hash;
 mod list;
 pub(super) mod merge;
 pub(crate) mod page;
+pub(crate) mod reread;
 pub(crate) mod sample;
 pub(super) mod series;
 mod set;
@@ -40,7 +42,9 @@ mod writer;
 
 use bytes::Bytes;
 use common::{
-    protocol::{Answer, End, Fault, GroupChange, Lookup, Mutation, OnCollection, Span, StepResult},
+    protocol::{
+        Answer, End, Fault, Feature, GroupChange, Lookup, Mutation, OnCollection, Span, StepResult,
+    },
     types::{CollectionKind, Element, Lifetime, StreamId},
 };
 
@@ -311,6 +315,11 @@ fn save(
     target: Target<'_>,
     elements: &[Element],
 ) -> Result<Answer, StoreError> {
+    let bytes: u64 = elements.iter().map(Element::size).sum();
+    if store.has(Feature::LargeStores) && bytes <= store.policy.max_changed() {
+        target.meter.start_copy();
+    }
+
     let writer = Writer::replacing(store, target)?;
     load(writer, elements, None, Lifetime::Default)
 }
