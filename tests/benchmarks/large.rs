@@ -275,6 +275,65 @@ async fn redis_and_back_by_number_of_keys() {
     }
 }
 
+/// Returns the command that stores a small key of a kind in Redis. Each kind has 100 bytes.
+fn small_key(kind: &str, key: String) -> ::redis::Cmd {
+    let words = ["a", "b", "c", "d"].map(|letter| letter.repeat(25));
+    match kind {
+        "string" => ::redis::cmd("SET").arg((key, words.concat())).to_owned(),
+        "hash" => ::redis::cmd("HSET").arg((key, &words[..])).to_owned(),
+        _ => ::redis::cmd("RPUSH").arg((key, &words[..])).to_owned(),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-large BENCH_ONLY=small`"]
+async fn small_collections_beside_strings() {
+    println!("\n| keys | server | kind | command | keys/s | share of the rate for strings |");
+    println!("|{}", " --- |".repeat(6));
+
+    for keys in list("BENCH_KEYS", "100000") {
+        let count: u64 = keys.parse().expect("BENCH_KEYS has numbers");
+        for name in list("BENCH_SUBJECTS", SUBJECTS) {
+            let mut of_strings = [None; 6];
+            for kind in ["string", "hash", "list"] {
+                let subject = Raftnode::start(&name).await;
+                let started = Redis::start(subject.cluster.directory(), &[]).await;
+                let (server, mut redis) = started.expect("this machine has redis-server");
+                for first in (0..count).step_by(10_000) {
+                    let mut batch = ::redis::pipe();
+                    for key in (first..count.min(first + 10_000)).map(random_key) {
+                        batch.add_command(small_key(kind, key));
+                    }
+                    batch.exec(&mut redis).expect("keys");
+                }
+
+                let url = |database| format!("redis://127.0.0.1:{}/{database}", server.port);
+                let file = subject.cluster.directory().join("export.jsonl");
+                let file = file.to_str().expect("path");
+                let ways = [
+                    ("`import` from Redis", ["import", "first", &url(0)]),
+                    ("`export` to Redis", ["export", "first", &url(1)]),
+                    ("`export`", ["export", "first", file]),
+                    ("`import`", ["import", "second", file]),
+                    ("`cp`", ["cp", "first", "third"]),
+                    ("`mv`", ["mv", "third", "fourth"]),
+                ];
+
+                let raftctl = subject.raftctl(subject.cluster.address(0));
+                for ((way, line), of_strings) in ways.into_iter().zip(&mut of_strings) {
+                    let (began, mut command) = (Instant::now(), raftctl.command());
+                    let child = command.arg("-q").args(line).spawn();
+                    let (seconds, _) = finish(vec![child.expect("raftctl starts")], began).await;
+
+                    let rate = count as f64 / seconds;
+                    let share = rate / *of_strings.get_or_insert(rate);
+                    println!("| {keys} | {name} | {kind} | {way} | {rate:.0} | {share:.2} |");
+                }
+            }
+        }
+    }
+}
+
 /// Returns the puts per second of many clients.
 fn put_rate(subject: &Raftnode) -> f64 {
     let line = "bench put --exactly-once --namespace load --clients 64 --keys 10000 --warmup 1s --duration 10s -o json";

@@ -144,9 +144,11 @@ async fn data_of_every_type_comes_back_equal() {
     }
     all.exec(&mut redis).expect("the data");
     let url = |database| format!("redis://127.0.0.1:{}/{database}", server.port);
-    raftctl
-        .run(&["-q", "import", "default", &url(0)])
-        .prints("");
+    let imported = raftctl.run(&["-q", "import", "default", &url(0)]);
+    let warning = "warning: key \"sparse\" has more than 1 MiB";
+    let has_one_warning =
+        imported.stderr.starts_with(warning) && imported.stderr.lines().count() == 1;
+    assert!(imported.code == 0 && has_one_warning, "{imported:?}");
     raftctl
         .run(&["-q", "export", "default", &url(1)])
         .prints("");
@@ -280,12 +282,138 @@ async fn a_full_redis_gets_no_part_of_a_collection() {
         failed.code == 1 && failed.stderr.matches("maxmemory").count() == 1,
         "{failed:?}"
     );
+    assert_eq!(
+        Client::connect(&address).run("DBSIZE"),
+        "0",
+        "a draft stays"
+    );
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn an_export_names_each_key_that_redis_evicts() {
+    let (cluster, raftctl, _) = single().await;
+    let settings = ["--maxmemory", "4mb", "--maxmemory-policy", "volatile-lru"];
+    let Some((server, _)) = Redis::start(cluster.directory(), &settings).await else {
+        return skip("this machine has no redis-server");
+    };
+    let mut client = Client::connect(cluster.address(0));
+    let push = command("RPUSH jobs").arg("v".repeat(100_000)).to_owned();
+    client.pipeline(&vec![push; 70]);
+    client.run("SET last 1");
+
+    // Redis may evict only keys with a TTL, such as the draft of the queue.
+    let address = format!("127.0.0.1:{}", server.port);
+    let export = || {
+        raftctl.run(&[
+            "-v",
+            "export",
+            "default",
+            &format!("redis://{address}"),
+            "--on-conflict",
+            "overwrite",
+        ])
+    };
     let mut redis = Client::connect(&address);
-    let left = redis.run("RANDOMKEY");
-    assert_eq!(redis.run("EXISTS jobs"), "0");
-    assert_ne!(
-        redis.run(&format!("TTL {left}")),
-        "-1",
-        "{left} never expires"
+    let failed = export();
+    assert!(
+        failed.code == 9 && failed.stderr.contains("key \"jobs\" is not exported"),
+        "{failed:?}"
+    );
+    assert_eq!(redis.run("KEYS *"), "[last]");
+
+    client.run("DEL jobs");
+    let pages = Vec::from_iter((0..70).map(|number| format!("page{number}")));
+    let set = |page| {
+        command("SETEX")
+            .arg((page, 900, "v".repeat(100_000)))
+            .to_owned()
+    };
+    client.pipeline(&Vec::from_iter(pages.iter().map(set)));
+
+    let said = export().stderr;
+    for page in &pages {
+        let is_named = said.contains(&format!("key \"{page}\" was exported, but"));
+        assert_eq!(
+            is_named,
+            redis.run(&format!("EXISTS {page}")) == "0",
+            "{page}: {said}"
+        );
+    }
+    assert!(said.contains("Redis has evicted"), "{said}");
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn a_check_that_redis_refuses_is_reported() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, _)) = Redis::start(cluster.directory(), &[]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let address = format!("127.0.0.1:{}", server.port);
+    Client::connect(&address)
+        .run("ACL SETUSER app on >secret ~* +@all -@dangerous; SET session ada");
+
+    for (way, database) in [("import", 0), ("export", 1)] {
+        let run = raftctl.run(&[
+            way,
+            "default",
+            &format!("redis://app:secret@{address}/{database}"),
+        ]);
+        assert!(
+            run.code == 0 && run.stderr.contains("refuses INFO"),
+            "{run:?}"
+        );
+    }
+}
+
+/// A member with a higher limit stands in for Redis.
+#[tokio::test]
+async fn a_dry_run_names_all_keys_that_do_not_fit_and_an_option_skips_them() {
+    let (cluster, raftctl, _) = single().await;
+    let old = Cluster::single(&["--max-value-bytes", "4MiB"]).await;
+    let large = "v".repeat(1_200_000);
+    let mut client = Client::connect(old.address(0));
+    client.run("MSET a 1 c 2 z 3; RPUSH short x");
+    client.pipeline(
+        &["SET b", "SET d", "RPUSH jobs small"].map(|line| command(line).arg(&large).to_owned()),
+    );
+
+    let url = format!("redis://{}", old.address(0));
+    let import =
+        |more: &[&str]| raftctl.run(&[&["import", "default", &url, "-o", "plain"], more].concat());
+    let names_all = |said: &str| {
+        ["\"b\"", "\"d\"", "\"jobs\""]
+            .iter()
+            .all(|key| said.contains(key))
+    };
+
+    let refused = import(&["--dry-run"]);
+    assert!(
+        refused.code == 9 && names_all(&refused.stderr),
+        "{}",
+        refused.stderr
+    );
+    assert!(
+        refused.stderr.contains("--skip-too-large"),
+        "{}",
+        refused.stderr
+    );
+
+    let dry = import(&["--dry-run", "--skip-too-large"]);
+    let expected = "would add 4 keys, change 0 and keep 0; it would skip 3 keys";
+    assert!(
+        dry.code == 0 && names_all(&dry.stderr) && dry.stderr.contains(expected),
+        "{dry:?}"
+    );
+
+    let real = import(&["--skip-too-large"]);
+    assert!(
+        real.text().starts_with("4\t3\t") && names_all(&real.stderr),
+        "{real:?}"
+    );
+    assert_eq!(
+        Client::connect(cluster.address(0)).run("KEYS *"),
+        "[a c short z]"
     );
 }

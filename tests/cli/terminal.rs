@@ -61,6 +61,26 @@ async fn get_adds_a_newline_and_escapes_control_characters() {
 }
 
 #[tokio::test]
+async fn no_format_sends_control_characters() {
+    let (cluster, direct) = single().await;
+    let value = "a\u{1b}[2J\u{9b}2J";
+    direct.put("default", "k", value).await.expect("put");
+
+    let formats = ["env", "dotenv", "docker", "systemd", "csv", "json", "yaml"];
+    let mut lines = Vec::from(formats.map(|format| format!("export default --format {format}")));
+    lines.extend(["export default", "ls default -o json"].map(str::to_owned));
+
+    for line in lines {
+        let (shown, _) = run(&cluster, &Vec::from_iter(line.split(' ')));
+        assert!(
+            !shown.contains("\u{1b}[2J") && !shown.contains('\u{9b}'),
+            "{line}: {shown:?}"
+        );
+        assert!(shown.contains("2J"), "{line}: {shown:?}");
+    }
+}
+
+#[tokio::test]
 async fn ls_truncates_lines_to_the_terminal_width() {
     let (cluster, direct) = single().await;
     direct

@@ -11,7 +11,7 @@ use common::{
 use hyper::Method;
 
 use super::closed::{local, start, wait_for_level};
-use crate::harness::cluster::{Http, wait_for};
+use crate::harness::cluster::{Http, Raftctl, wait_for};
 
 /// Returns some fields of each audit line, sorted. Returns `None` while a line is incomplete.
 fn lines(file: impl AsRef<Path>, names: &[&str]) -> Option<Vec<String>> {
@@ -154,4 +154,56 @@ async fn changes_of_a_history_are_audited() {
     fs::create_dir(&file).expect("directory");
     assert_ne!(send(Method::DELETE, "/v1/history/shop?all").await, 200);
     assert_eq!(send(Method::POST, "/v1/undo/shop?key=password").await, 200);
+}
+
+#[tokio::test]
+async fn a_command_within_its_grants_is_not_audited_as_forbidden() {
+    let directory = tempfile::tempdir().expect("directory");
+    let file = directory.path().join("audit.log");
+    let cluster = start(1, &["--audit-log", file.to_str().expect("path")]).await;
+    wait_for_level(&cluster).await;
+    local(&cluster, 0, &["ns", "create", "shop"]);
+
+    let source = directory.path().join("keys.json");
+    fs::write(&source, r#"{"app/a": "1", "web/a": "2"}"#).expect("file");
+    let import = format!("import shop {} --batch 1", source.display());
+    let of_app = [
+        &import,
+        "cp shop app/a app/b",
+        "mv shop app/b web/c",
+        "undo shop web/c",
+        "del shop app/a web/a",
+    ];
+
+    let users: [(&[&str], &[&str]); 2] = [
+        (&["app", "write:shop/app/", "write:shop/web/"], &of_app),
+        (
+            &["owner", "manage:shop", "write:shop"],
+            &["history purge shop app/a"],
+        ),
+    ];
+    for (user, commands) in users {
+        let token = local(&cluster, 0, &[&["user", "add"], user].concat()).text();
+        for line in commands {
+            let mut command = Raftctl::new(cluster.address(0)).command();
+            let run = command
+                .env("RAFTCTL_TOKEN", token.trim())
+                .arg("--yes")
+                .args(line.split(' '));
+            let ended = run.output().expect("raftctl runs");
+            assert!(ended.status.success(), "{line}: {ended:?}");
+        }
+    }
+
+    // The lines are in order, so all earlier ones are written once this one is.
+    local(&cluster, 0, &["ns", "create", "last"]);
+    let all = wait_for("the last line", async || {
+        let all = lines(&file, &["subject", "result"])?;
+        all.contains(&"last, ok".to_owned()).then_some(all)
+    })
+    .await;
+    assert!(
+        !all.iter().any(|line| line.ends_with("forbidden")),
+        "{all:?}"
+    );
 }

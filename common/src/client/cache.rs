@@ -50,7 +50,12 @@ impl Client {
             namespace: namespace.to_owned(),
             before: None,
         };
-        evictions.before = evictions.describe().await.and_then(|it| it.cache);
+        if self
+            .is_allowed(|sender| sender.may_describe(namespace))
+            .await
+        {
+            evictions.before = evictions.describe().await.and_then(|it| it.cache);
+        }
         evictions
     }
 }

@@ -117,6 +117,13 @@ impl Client {
         .await
     }
 
+    /// Returns whether the user has a right, as the cluster confirms. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn is_allowed(&self, right: impl FnOnce(&types::Sender) -> bool) -> bool {
+        let sender = self.read(types::WhoAmI, Consistency::Linearizable).await;
+        sender.is_ok_and(|sender| right(&sender))
+    }
+
     /// Like [`Client::read`], for the payload of any query. Only `raftctl` may use it.
     #[doc(hidden)]
     pub async fn ask<P: Payload<Query>>(

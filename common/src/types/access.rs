@@ -350,6 +350,35 @@ pub struct Sender {
     pub grants: Vec<Grant>,
 }
 
+/// A refused request leaves a line in the audit log. So a program asks these before a request that it can do without.
+impl Sender {
+    /// Returns whether the sender may read all keys with a prefix.
+    pub fn may_read(&self, namespace: &str, prefix: &[u8]) -> bool {
+        self.grants
+            .iter()
+            .any(|grant| grant.lets_read(namespace, prefix))
+    }
+
+    /// Returns whether the sender may write all keys with a prefix.
+    pub fn may_write(&self, namespace: &str, prefix: &[u8]) -> bool {
+        self.grants
+            .iter()
+            .any(|grant| grant.lets_write(namespace, prefix))
+    }
+
+    /// Returns whether the sender may see the size and the settings of a namespace.
+    pub fn may_describe(&self, namespace: &str) -> bool {
+        let manages =
+            |grant: &Grant| matches!(grant, Grant::Manage(scope) if scope.covers(namespace, b""));
+        self.may_read(namespace, b"") || self.grants.iter().any(manages)
+    }
+
+    /// Returns whether the sender may see the schedules of backups.
+    pub fn may_back_up(&self) -> bool {
+        self.grants.contains(&Grant::Backup) || self.grants.contains(&Grant::Admin)
+    }
+}
+
 payloads!(ReadQuery: Query -> QueryReply {
     ListAccess => Access(AccessList),
     WhoAmI => Sender(Sender),

@@ -8,7 +8,7 @@ use common::{
         self,
         time::{date, date_in_seconds},
     },
-    types::{EventKind, Get, Moment, PastChange, Revision},
+    types::{EventKind, Get, Moment, PastChange, Revision, Sender},
 };
 use serde::Serialize;
 
@@ -139,8 +139,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         erase_files(&space, namespace, None, invocation).await?
     };
     report(namespace, key.as_ref(), revision, *wait, invocation)?;
-    // The user may lack the right to see them.
-    for log in invocation.client().kept_logs().await.unwrap_or_default() {
+
+    let client = invocation.client();
+    if !client.is_allowed(Sender::may_back_up).await {
+        return Ok(());
+    }
+    for log in client.kept_logs().await.unwrap_or_default() {
         invocation.output.note(&format!(
             "the backups and the log of the schedule {} keep the erased values for at least {}",
             log.schedule,

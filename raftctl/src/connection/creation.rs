@@ -34,6 +34,13 @@ impl<'a> Creation<'a> {
         else {
             return None;
         };
+        if !client
+            .is_allowed(|sender| sender.may_describe(namespace))
+            .await
+        {
+            return None;
+        }
+
         let info = client.describe_namespace(namespace).await.ok()?;
         let created = info.create_revision;
         let starts_late = created == 0 || info.settings.default_ttl.is_some();

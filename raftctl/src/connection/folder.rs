@@ -1,4 +1,4 @@
-//! Points out a folder that was given as a key.
+//! Folders: where a prefix must end, and the hint for a folder that was given as a key.
 //!
 //! Some commands take a prefix after the namespace, and others a key, so people mix them up. The cluster checks the
 //! lookups like any read, so a hint names only a key that the user may see.
@@ -35,6 +35,36 @@ pub(crate) fn is_separator(byte: &u8) -> bool {
 /// Whether a key ends like a folder.
 pub(crate) fn is_named_like(key: &[u8]) -> bool {
     key.last().is_some_and(is_separator)
+}
+
+/// Whether a prefix is empty or ends between two words. Any other prefix also matches its neighbours, as `app` does `apple`.
+pub(crate) fn ends_with_separator(prefix: &[u8]) -> bool {
+    prefix.last().is_none_or(u8::is_ascii_punctuation)
+}
+
+/// Refuses a prefix that ends within a word.
+pub(crate) fn check_prefix(prefix: &[u8]) -> Result<(), Failure> {
+    if ends_with_separator(prefix) {
+        return Ok(());
+    }
+    Err(Failure::usage(
+        "the prefix must end with a separator, or it would also match its neighbours",
+        format!("use{}", option("prefix", [prefix, b"/"].concat())),
+    ))
+}
+
+/// Returns a name with its separator, if that is a folder with keys.
+pub(crate) async fn named_by(namespace: &str, name: &[u8], client: &Client) -> Option<Bytes> {
+    for separator in [b"/", b":"] {
+        let folder = Bytes::from([name, separator].concat());
+        if first(namespace, &folder, Takes::Prefix, client)
+            .await
+            .is_some()
+        {
+            return Some(folder);
+        }
+    }
+    None
 }
 
 /// Returns a hint if a key is missing, and other keys begin with it.

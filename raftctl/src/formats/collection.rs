@@ -21,15 +21,20 @@ pub(crate) struct CollectionPart {
     pub(crate) so_far: Collection,
     pub(crate) last_id: Option<StreamId>,
     pub(crate) elements: Vec<Element>,
+    pub(crate) is_first: bool,
     pub(crate) is_last: bool,
 }
 
 impl CollectionPart {
+    /// Whether it has all elements of its collection.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.is_first && self.is_last
+    }
+
     /// Whether it is a whole collection that no error in its elements can refuse. So it can share a transaction.
-    pub(super) fn can_join(&self) -> bool {
-        use CollectionKind::{List, Set, SortedSet};
-        let is_whole = self.is_last && self.so_far.length == self.elements.len() as u64;
-        is_whole && matches!(self.so_far.kind, List | Set | SortedSet)
+    pub(crate) fn can_join(&self) -> bool {
+        use CollectionKind::{Hash, List, Set, SortedSet};
+        self.is_whole() && matches!(self.so_far.kind, List | Set | SortedSet | Hash)
     }
 }
 
@@ -41,6 +46,8 @@ pub(crate) struct Parts {
     last_id: Option<StreamId>,
     elements: Vec<Element>,
     bytes: u64,
+    /// Whether no part was taken yet.
+    is_first: bool,
 }
 
 impl Parts {
@@ -51,6 +58,7 @@ impl Parts {
             last_id,
             elements: Vec::new(),
             bytes: 0,
+            is_first: true,
         }
     }
 
@@ -99,6 +107,7 @@ impl Parts {
                 so_far: self.so_far,
                 last_id: self.last_id,
                 elements: std::mem::take(&mut self.elements),
+                is_first: std::mem::take(&mut self.is_first),
                 is_last,
             }),
             ..self.item.clone()

@@ -121,10 +121,13 @@ impl Item {
         self.filter.is_some() || self.collection.is_some()
     }
 
-    /// Whether this needs a separate batch. `cp` and `mv` handle each collection on its own.
+    /// Whether this needs a separate batch.
     fn is_alone(&self) -> bool {
-        let joins = |part: &CollectionPart| part.can_join() && self.origin.is_none();
-        self.is_part() && !self.collection.as_ref().is_some_and(joins)
+        self.is_part()
+            && !self
+                .collection
+                .as_ref()
+                .is_some_and(CollectionPart::can_join)
     }
 
     /// Returns the size of the value, even if it is omitted.

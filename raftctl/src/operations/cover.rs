@@ -8,7 +8,7 @@ use std::{ops::Range, time::Duration};
 use common::{
     Client, Error,
     json::time::date_in_seconds,
-    types::{BackupFile, Grant, ListSchedules, RestorablePeriod, Revision, Schedule, WhoAmI},
+    types::{BackupFile, ListSchedules, RestorablePeriod, Revision, Schedule, WhoAmI},
 };
 use futures::future::join_all;
 
@@ -122,8 +122,7 @@ impl Cover {
 
 async fn search(client: &Client, life: &Range<Revision>) -> Result<Cover, Error> {
     // A refused request would leave a line in the audit log.
-    let grants = client.read(WhoAmI, Default::default()).await?.grants;
-    if !grants.contains(&Grant::Admin) && !grants.contains(&Grant::Backup) {
+    if !client.read(WhoAmI, Default::default()).await?.may_back_up() {
         let reason = "that needs the grant `backup`".to_owned();
         return Ok(Cover::Unknown(reason, None));
     }

@@ -13,7 +13,7 @@ use common::{
     },
 };
 
-use super::state;
+use super::{short::ShortCollections, state};
 use crate::{
     connection::large,
     formats::jsonl::Writer,
@@ -126,7 +126,7 @@ impl Receiver for Lines<'_> {
     }
 
     async fn flush(&mut self) -> Result<(), Failure> {
-        self.file.write(self.writer.take()).await
+        self.file.write_json(self.writer.take()).await
     }
 }
 
@@ -206,7 +206,7 @@ impl Export<'_> {
         let read = self.read(&reading, &mut lines).await;
         *has_begun = lines.has_begun;
         let exported = read?;
-        lines.file.write(lines.writer.finish()?).await?;
+        lines.file.write_json(lines.writer.finish()?).await?;
         Ok(exported)
     }
 
@@ -289,8 +289,13 @@ impl Export<'_> {
         state.fallback = exact.filter(|_| reading.uses_history);
         receiver.begin(prefix, revision)?;
         let (mut keys, mut expired) = (0, 0);
+        let mut short = ShortCollections::new(client, namespace);
         loop {
-            for (entry, value_type) in typed.entries().filter(|it| target.includes(&it.0.key)) {
+            let included = typed
+                .entries()
+                .enumerate()
+                .filter(|(_, (entry, _))| target.includes(&entry.key));
+            for (at, (entry, value_type)) in included {
                 // An import would replace the current value with one that expires at once.
                 if moment.or(state.fallback).is_some() && entry.ttl == Some(Duration::ZERO) {
                     expired += 1;
@@ -301,8 +306,20 @@ impl Export<'_> {
                 }
                 let mut is_whole = true;
                 if !reading.keys_only && entry.collection().is_some() {
-                    let elements = ReadElements::new(namespace, entry.key.clone());
-                    is_whole = read_collection(client, entry, elements, state, receiver).await?;
+                    if short.lacks(entry) {
+                        let fetched = short.fetch(&typed.page.entries[at..]);
+                        tokio::join!(receiver.flush(), fetched).0?;
+                    }
+
+                    if let Some(elements) = short.take(entry) {
+                        receiver.collection(entry, None)?;
+                        elements
+                            .iter()
+                            .try_for_each(|element| receiver.element(element))?;
+                    } else {
+                        let read = ReadElements::new(namespace, entry.key.clone());
+                        is_whole = read_collection(client, entry, read, state, receiver).await?;
+                    }
                 } else {
                     receiver.entry(entry, value_type)?;
                 }

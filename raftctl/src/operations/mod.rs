@@ -2,7 +2,9 @@
 
 pub(crate) mod cover;
 pub(crate) mod export;
+mod short;
 pub(crate) mod state;
 pub(crate) mod stored;
+pub(crate) mod transfer;
 pub(crate) mod types;
 pub(crate) mod undo;

@@ -98,6 +98,8 @@ pub(crate) struct Output {
     format: Format,
     color: bool,
     stderr_color: bool,
+    /// Whether stdout is a terminal.
+    is_terminal: bool,
     quiet: bool,
     verbose: bool,
     /// The options that have chosen the cluster, each after a space.
@@ -117,6 +119,7 @@ impl Output {
             format,
             color: colored(AutoStream::choice(&io::stdout())),
             stderr_color: colored(AutoStream::choice(&io::stderr())),
+            is_terminal: io::stdout().is_terminal(),
             quiet,
             verbose,
             access: String::new(),
@@ -178,7 +181,11 @@ impl Output {
             Format::Plain => self.raw(record.plain()),
             Format::Json => {
                 let line = serde_json::to_string(record);
-                self.raw(line.map_err(|error| Failure::Output(error.into()))? + "\n")
+                let line = line.map_err(|error| Failure::Output(error.into()))? + "\n";
+                match self.is_terminal {
+                    true => self.raw(text::escape_json(&line)),
+                    false => self.raw(line),
+                }
             }
         }
     }
@@ -271,7 +278,7 @@ impl Output {
 
     fn labeled(&self, label: &str, text: &str) {
         to_stderr(&match self.format {
-            Format::Json => format!("{}\n", serde_json::json!({ label: text })),
+            Format::Json => text::escape_json(&format!("{}\n", serde_json::json!({ label: text }))),
             Format::Table | Format::Plain => self.line(&format!("{label}:"), text),
         });
     }
@@ -370,7 +377,7 @@ pub(crate) fn warning(text: &str) {
 /// Prints a failure as a JSON object on stderr.
 pub(crate) fn print_json_failure(failure: &Failure) {
     if let Ok(line) = serde_json::to_string(&failure.record()) {
-        to_stderr(&format!("{line}\n"));
+        to_stderr(&format!("{}\n", text::escape_json(&line)));
     }
 }
 

@@ -17,6 +17,18 @@ pub(crate) fn escape_for_terminal(bytes: impl AsRef<[u8]>) -> String {
     escape_except(bytes.as_ref(), "\\\t\n")
 }
 
+/// Escapes what could control a terminal in a text of JSON. Its meaning stays the same.
+pub(crate) fn escape_json(json: &str) -> String {
+    let mut text = String::with_capacity(json.len());
+    for character in json.chars() {
+        match is_unsafe(character) && character != '\n' {
+            true => text.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => text.push(character),
+        }
+    }
+    text
+}
+
 /// Escapes bytes and puts them between double quotes.
 pub(crate) fn quote(bytes: impl AsRef<[u8]>) -> String {
     format!("\"{}\"", escape(bytes).replace('"', "\\\""))

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, Metadata},
-    io::{self, Seek, Write},
+    io::{self, IsTerminal, Seek, Write},
     os::{fd::RawFd, unix::ffi::OsStrExt},
     path::Path,
 };
@@ -13,7 +13,7 @@ use super::{
     place::{self, Place},
     replacement::Replacement,
 };
-use crate::output::Failure;
+use crate::output::{Failure, text::escape_json};
 
 const STDOUT: RawFd = 1;
 
@@ -75,6 +75,10 @@ impl Destination {
         self.replacement.is_some()
     }
 
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.file.is_terminal()
+    }
+
     pub(crate) fn is_stdout(&self) -> bool {
         self.name.is_none()
     }
@@ -104,6 +108,23 @@ impl Destination {
     ) -> Result<(), Failure> {
         self.blocking(move |mut file| file.write_all(bytes.as_ref()))
             .await
+    }
+
+    /// Writes whole lines of JSON. A terminal gets escapes for the control characters that JSON allows.
+    ///
+    /// # Errors
+    /// If the bytes cannot be written.
+    pub(crate) async fn write_json(
+        &mut self,
+        json: impl AsRef<[u8]> + Send + 'static,
+    ) -> Result<(), Failure> {
+        match self.is_terminal() {
+            true => {
+                self.write(escape_json(&String::from_utf8_lossy(json.as_ref())))
+                    .await
+            }
+            false => self.write(json).await,
+        }
     }
 
     /// Removes everything that was written to a file.

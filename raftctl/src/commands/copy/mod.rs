@@ -1,4 +1,4 @@
-//! `raftctl cp` and `mv`: the reader of an export feeds the writer of an import.
+//! `raftctl cp` and `mv`: the reader of an export feeds the [writer](crate::operations::transfer).
 
 mod mover;
 mod route;
@@ -25,22 +25,17 @@ use self::{
     shapes::Shapes,
     source::{Event, Left},
     survey::Survey,
-    undo::Collections,
 };
-use super::{
-    Invocation,
-    import::{
-        OnConflict, RETRY_TIMEOUT, etcd,
-        place::Unit,
-        write::{Import, note_silence},
-    },
-    undo::offer::Offer,
-};
+use super::{Invocation, undo::offer::Offer};
 use crate::{
     cli::args::bytes,
     cluster,
     connection::typo,
-    formats::read::{Target, excerpt},
+    formats::{Item, read::excerpt},
+    operations::transfer::{
+        Change, Destination, OnConflict, Outcome, RETRY_TIMEOUT, Rules, Writer, etcd, note_silence,
+        place::Unit,
+    },
     output::{
         Exit, Failure, Output, Record, Value,
         text::{counted, grouped},
@@ -160,7 +155,7 @@ struct Job<'a> {
     client: &'a Client,
     /// Only the keys themselves wait long for a cluster that is down.
     impatient: Client,
-    /// See [`Target::etcd`].
+    /// The revision that has created the destination, if it is for etcd clients.
     etcd: Option<Revision>,
     /// The keys with a lease that would be overwritten. The survey finds them.
     leased: OnceCell<HashSet<Bytes>>,
@@ -187,14 +182,11 @@ impl Job<'_> {
         self.is_move() && (self.route.is_within_namespace() || self.has_moves.get())
     }
 
-    /// Returns a writer for the destination.
-    fn import(&self, on_conflict: OnConflict) -> Import<'_> {
-        let target = Target {
-            etcd: self.etcd,
-            ..Target::default()
-        };
-        let namespace = &self.route.to.namespace;
-        Import::with(self.client, namespace, on_conflict, Unit::Key, target)
+    fn destination(&self) -> Destination {
+        Destination {
+            is_etcd: self.etcd.is_some(),
+            ..Destination::new(&self.route.to.namespace)
+        }
     }
 
     async fn patiently<T>(&self, request: impl Future<Output = T>) -> T {
@@ -202,41 +194,25 @@ impl Job<'_> {
     }
 }
 
-/// What was written so far.
-#[derive(Default)]
-struct Progress {
-    keys: u64,
+/// The writing of a job.
+struct Transfer<'a> {
+    writer: Writer<'a>,
+    /// The number of keys whose new name exists.
     skipped: u64,
-    revision: Option<Revision>,
-    /// Whether a further transaction may be stored.
-    is_in_doubt: bool,
-    created_namespace: bool,
-    /// What an unfinished key leaves behind.
-    remains: Option<String>,
 }
 
-impl Progress {
-    fn of(import: &Import) -> Self {
-        Self {
-            keys: import.imported,
-            skipped: import.skipped,
-            revision: import.revision,
-            is_in_doubt: import.is_in_doubt(),
-            created_namespace: import.created_namespace,
-            remains: import.remains(),
-        }
-    }
-
+impl Transfer<'_> {
     /// Returns a clause such as "moved 12 keys, skipped 3".
     fn describe(&self, verb: Verb) -> String {
-        let mut text = format!("{} {}", verb.past(), counted(self.keys, "key"));
+        let progress = self.writer.progress();
+        let mut text = format!("{} {}", verb.past(), counted(progress.written, "key"));
         if self.skipped > 0 {
             text += &format!(", skipped {}", grouped(self.skipped));
         }
-        if self.is_in_doubt {
+        if progress.is_in_doubt() {
             text += "; the last transaction may be stored";
         }
-        if let Some(remains) = &self.remains {
+        if let Some(remains) = self.writer.remains() {
             text += &format!("; {remains}");
         }
         text
@@ -321,14 +297,24 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let shapes = Shapes::look_out(survey, job).await;
     let left = Left::listed();
-    let mut import = job.import(job.args.on_conflict);
-    let mut collections = Collections::default();
-    let mut mover = Mover::new(job, &left, survey.revision);
+    let mut done = Transfer {
+        writer: Writer::new(job.client, job.destination()),
+        skipped: 0,
+    };
+
     let work = async {
-        match job.verb {
-            Verb::Copy => copy(&mut import, &mut collections, &left, job).await,
-            Verb::Move => mover.run().await,
+        if job.verb == Verb::Copy {
+            return copy(&mut done, &left, job).await;
         }
+        let mut mover = Mover {
+            job,
+            writer: &mut done.writer,
+            left: &left,
+            skipped: &mut done.skipped,
+            began: survey.revision,
+            changed: Vec::new(),
+        };
+        mover.run().await
     };
     let ended = tokio::select! {
         ended = work => ended.map(|()| None),
@@ -339,7 +325,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let is_complete = has_finished && left.count() == 0;
     let tidy = async {
         // The progress names a draft that stays.
-        let _ = mover.discard_draft(&job.impatient).await;
+        let _ = done.writer.discard_draft(&job.impatient).await;
         if has_finished && job.is_move() {
             warn_of_new_keys(survey, job).await;
         }
@@ -348,10 +334,8 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         () = tidy => {}
         _ = signals.next() => {}
     }
-    let progress = match job.verb {
-        Verb::Copy => Progress::of(&import),
-        Verb::Move => mover.progress(),
-    };
+
+    let progress = done.writer.progress();
     if progress.created_namespace {
         // A copy is often named after its source, and that is no typo.
         match typo::similar_namespace(namespace, &job.impatient).await {
@@ -362,17 +346,17 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         }
     }
     if is_complete {
-        confirm(&progress, job)?;
+        confirm(&done, job)?;
     }
     left.warn(job);
-    let is_divided = progress.keys > 0 && (!is_complete || progress.skipped > 0);
-    if mover.has_names && is_divided {
+    let is_divided = progress.written > 0 && (!is_complete || done.skipped > 0);
+    if job.is_move() && progress.touched.has_names && is_divided {
         output.shortfall(
             "only a part of the imported settings has moved, so `export --nested` may give them another shape",
         );
     }
     let conclude = async {
-        if let Some(revision) = progress.revision.filter(|_| !is_divided) {
+        if let Some(revision) = progress.revision().filter(|_| !is_divided) {
             shapes.report(revision, job).await;
         }
         if let Some(count) = evictions.count().await {
@@ -381,8 +365,8 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         match job.verb {
             // After an error, even a quiet command says how to revert its part.
             _ if output.is_quiet() && is_complete => Vec::new(),
-            Verb::Copy => undo::of_copy(&import, &collections, survey, job).await,
-            Verb::Move => undo::of_move(&mover, survey, job).await,
+            Verb::Copy => undo::of_copy(progress, survey, job).await,
+            Verb::Move => undo::of_move(progress, survey, job).await,
         }
     };
     let offers = tokio::select! {
@@ -399,42 +383,29 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         }
         Ok(caught) => {
             if caught.is_some() {
-                let done = progress.describe(job.verb);
+                let done = done.describe(job.verb);
                 output.note(&format!("interrupted: {done}; {}", resumption(job)));
             }
             offers.iter().for_each(|offer| offer.print(output));
             return caught.map_or(Ok(()), |caught| Err(caught.into()));
         }
     };
-    Err(explain(failure, &progress, &offers, job))
+    Err(explain(failure, &done, &offers, job))
 }
 
-async fn copy(
-    import: &mut Import<'_>,
-    collections: &mut Collections,
-    left: &Left,
-    job: &Job<'_>,
-) -> Result<(), Failure> {
+async fn copy(done: &mut Transfer<'_>, left: &Left, job: &Job<'_>) -> Result<(), Failure> {
     let warn = |text: &str| job.bar.suspend(|| job.output().shortfall(text));
     let take = async |event| {
         match event {
-            Event::Batch(batch) => {
-                let part = batch.first().filter(|item| item.is_part());
-                let (key, before) = (part.map(|item| item.key.clone()), import.imported);
-                job.patiently(import.write(batch)).await?;
-                if let Some(key) = key.filter(|_| import.imported > before) {
-                    collections.add(&key);
-                }
-            }
-            Event::Complete(_) => {}
-            Event::Abandoned => {
-                import.remains().iter().for_each(|text| warn(text));
-                import.abandon_collection();
-            }
+            Event::Batch(batch) => job.patiently(copy_batch(batch, done, job)).await?,
+            Event::FilterEnd(_) => {}
+            Event::Abandoned => job.patiently(done.writer.abandon_key()).await?,
         }
-        job.bar.set_position(import.imported + import.skipped);
+        job.bar
+            .set_position(done.writer.progress().written + done.skipped);
         Ok(())
     };
+
     let seen = source::read(job, &[job.route.source()], false, left, take).await?;
     job.bar.suspend(|| seen.warn_of_leases(job));
     if seen.is_mixed {
@@ -443,6 +414,35 @@ async fn copy(
         );
     }
     Ok(())
+}
+
+async fn copy_batch(
+    batch: Vec<Item>,
+    done: &mut Transfer<'_>,
+    job: &Job<'_>,
+) -> Result<(), Failure> {
+    let on_conflict = job.args.on_conflict;
+    let rules = Rules {
+        skips_conflicts: on_conflict == OnConflict::Skip,
+        ..Rules::default()
+    };
+    let changes = batch
+        .into_iter()
+        .map(|item| Change::write(item, on_conflict));
+    let report = done.writer.write(changes.collect(), rules).await;
+
+    for (change, outcome) in &report.outcomes {
+        match outcome {
+            Outcome::Conflict { .. } if rules.skips_conflicts => done.skipped += 1,
+            Outcome::Conflict { .. } => return Err(survey::conflict(&change.item.key, &job.route)),
+            _ => {}
+        }
+    }
+
+    match report.error.clone() {
+        Some(error) => Err(Unit::Key.refused(&report.failed(), error)),
+        None => Ok(()),
+    }
 }
 
 /// Warns of keys that other clients have created in the source. The move is complete, so nothing here fails.
@@ -486,13 +486,14 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
     }
 }
 
-fn confirm(progress: &Progress, job: &Job) -> Result<(), Failure> {
+fn confirm(done: &Transfer, job: &Job) -> Result<(), Failure> {
+    let progress = done.writer.progress();
     let record = Record::new()
         .json("namespace", &job.route.from.namespace)
         .json("to_namespace", &job.route.to.namespace)
-        .field(job.verb.past(), Value::Count(progress.keys))
-        .field("skipped", Value::Count(progress.skipped))
-        .field("revision", progress.revision.map(Value::Id));
+        .field(job.verb.past(), Value::Count(progress.written))
+        .field("skipped", Value::Count(done.skipped))
+        .field("revision", progress.revision().map(Value::Id));
     job.output().done(&record)?;
     job.output().flush()
 }
@@ -506,17 +507,19 @@ fn resumption(job: &Job) -> String {
 }
 
 /// Adds to a failure what was written before it, and how to revert that.
-fn explain(failure: Failure, progress: &Progress, offers: &[Offer], job: &Job) -> Failure {
-    if progress.keys == 0 && !progress.is_in_doubt && progress.remains.is_none() {
+fn explain(failure: Failure, done: &Transfer, offers: &[Offer], job: &Job) -> Failure {
+    if !done.writer.has_written() {
         return failure;
     }
-    let (exit, code) = match progress.is_in_doubt {
+
+    let progress = done.writer.progress();
+    let (exit, code) = match progress.is_in_doubt() {
         true => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
         false => (failure.exit(), failure.code()),
     };
-    let hint = failure.hint().filter(|_| !progress.is_in_doubt);
+    let hint = failure.hint().filter(|_| !progress.is_in_doubt());
     let mut lines = vec![hint.unwrap_or_else(|| resumption(job))];
     lines.extend(offers.iter().map(|offer| offer.text().to_owned()));
-    let message = format!("{}; {}", failure.cause(), progress.describe(job.verb));
+    let message = format!("{}; {}", failure.cause(), done.describe(job.verb));
     Failure::new(exit, code, message).with_hint(lines.join("\n"))
 }

@@ -74,7 +74,7 @@ impl Route {
             let message = "a key has at least one byte";
             return Err(Failure::usage(message, forms(command)));
         }
-        let is_folder = |name: &Bytes| name.last().is_none_or(u8::is_ascii_punctuation);
+        let is_folder = |name: &Bytes| folder::ends_with_separator(name);
         if self.is_prefix && is_folder(from) && !is_folder(to) {
             let separator = from.last().copied().filter(folder::is_separator);
             let mut meant = self.clone();

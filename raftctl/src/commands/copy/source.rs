@@ -2,18 +2,19 @@
 //!
 //! The next page is read while the batches are written, and only a few wait in between.
 
-use std::{cell::RefCell, collections::HashSet, future::pending, time::Duration};
+use std::{cell::RefCell, collections::HashSet, future::pending};
 
 use bytes::Bytes;
-use common::types::{
-    BloomBlock, Element, Entry, Lifetime, Revision, StreamId, ValueType, WatchTarget,
-};
+use common::types::{BloomBlock, Element, Entry, Revision, StreamId, ValueType, WatchTarget};
 use tokio::sync::mpsc::{self, Sender};
 
 use super::Job;
 use crate::{
     formats::{Batches, FilterPart, Item, Origin, Parts, read::excerpt},
-    operations::export::{Export, Reading, Receiver, Resumable},
+    operations::{
+        export::{Export, Reading, Receiver, Resumable},
+        transfer::lifetime_of,
+    },
     output::{Exit, Failure, Tally, text::counted},
 };
 
@@ -27,8 +28,8 @@ const MOVED_KEYS: usize = 1000;
 pub(super) enum Event {
     /// Keys that fit into a transaction, or one part of a collection or Bloom filter.
     Batch(Vec<Item>),
-    /// All parts of this key have come.
-    Complete(Box<Item>),
+    /// All blocks of this Bloom filter have come.
+    FilterEnd(Box<Item>),
     /// The parts of a collection end early. It comes again if it still exists.
     Abandoned,
 }
@@ -192,7 +193,7 @@ impl Source<'_> {
             has_parts: has_parts(entry),
         };
         Item {
-            lifetime: lifetime(entry),
+            lifetime: lifetime_of(entry),
             origin: Some(origin),
             ..Item::new(self.keys + 1, self.job.route.new_key(&entry.key), "")
         }
@@ -318,9 +319,9 @@ impl Receiver for Source<'_> {
         if let Some(last) = self.parts.take().and_then(Parts::into_last) {
             self.push(last);
         }
-        if !self.keys_only && has_parts(entry) {
+        if !self.keys_only && entry.bloom.is_some() {
             self.end_batch();
-            self.ready.push(Event::Complete(self.item(entry).into()));
+            self.ready.push(Event::FilterEnd(self.item(entry).into()));
         }
         self.keys += 1;
         self.seen.leased += u64::from(entry.lease.is_some());
@@ -337,10 +338,4 @@ impl Receiver for Source<'_> {
 
 fn has_parts(entry: &Entry) -> bool {
     entry.bloom.is_some() || entry.collection().is_some()
-}
-
-/// Returns the lifetime that lets a copy expire with its original. The default TTL of a namespace does not apply.
-pub(super) fn lifetime(entry: &Entry) -> Lifetime {
-    let ttl = entry.ttl.map(|ttl| ttl.max(Duration::from_millis(1)));
-    ttl.map_or(Lifetime::Forever, Lifetime::Ttl)
 }

@@ -15,14 +15,14 @@ use super::{
     source::{self, Event, Left},
 };
 use crate::{
-    commands::import::{
+    connection::folder,
+    formats::{Item, read::excerpt},
+    operations::transfer::{
         OnConflict,
-        check::{Check, Rules},
+        check::{Check, Options},
         etcd,
         place::Unit,
     },
-    connection::folder,
-    formats::{Item, read::excerpt},
     output::{
         Exit, Failure, Record, Table, Tone,
         shell::word,
@@ -48,6 +48,7 @@ pub(super) struct Survey {
 pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
     let (client, route, output) = (job.client, &job.route, job.output());
     check_namespaces(job).await?;
+    check_folder(job).await?;
     let mut survey = Survey {
         revision: client.read(GetRevision, Default::default()).await?,
         is_vacant: is_vacant(job).await?,
@@ -56,13 +57,17 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
     if job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant {
         let _ = job.leased.set(job.patiently(leased(job)).await?);
     }
-    let rules = Rules {
-        namespace: &route.to.namespace,
+
+    let destination = job.destination();
+    let options = Options {
+        destination: &destination,
         on_conflict: job.args.on_conflict,
         replace: false,
         dry_run: job.args.dry_run,
+        skips_too_large: false,
+        splits_binary: false,
     };
-    let mut check = Check::start(client, rules, Unit::Key).await?;
+    let mut check = Check::start(client, options, Unit::Key).await?;
     if survey.is_vacant {
         check.assume_new_keys();
     }
@@ -94,7 +99,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         for (item, exists) in keys.clone() {
             survey.add(item, exists, &mut check, job)?;
         }
-        check.batch(&batch, &stored)?;
+        job.patiently(check.batch(&batch, &stored)).await?;
         job.bar.set_position(survey.keys);
         if job.args.dry_run {
             let records = Vec::from_iter(keys.map(|(item, exists)| row(item, exists, job)));
@@ -294,6 +299,47 @@ async fn check_namespaces(job: &Job<'_>) -> Result<(), Failure> {
         }
         _ => Ok(()),
     }
+}
+
+/// Catches a folder whose separator was forgotten. As a prefix, `app` also matches `apple`, and leaves the `/` of `app/host`.
+async fn check_folder(job: &Job<'_>) -> Result<(), Failure> {
+    let Route {
+        from,
+        to,
+        is_prefix,
+    } = &job.route;
+    if !is_prefix || folder::ends_with_separator(&from.name) {
+        return Ok(());
+    }
+    let Some(name) = folder::named_by(&from.namespace, &from.name, job.client).await else {
+        return Ok(());
+    };
+
+    // Each key of the folder would get two separators.
+    if folder::is_named_like(&to.name) {
+        let mut meant = job.route.clone();
+        meant.from.name = name;
+        let message = "the old prefix must end with a separator, as the new one does";
+        let hint = format!("use `{}`", meant.command(&job.command()));
+        return Err(Failure::usage(message, hint));
+    }
+
+    let count = async |prefix: &Bytes| {
+        let (namespace, prefix) = (from.namespace.clone(), prefix.clone());
+        let reply = job
+            .client
+            .read(Count { namespace, prefix }, Default::default());
+        Ok::<_, Error>(reply.await?.count)
+    };
+    if let others @ 1.. = count(&from.name).await?.saturating_sub(count(&name).await?) {
+        job.output().shortfall(&format!(
+            "the prefix {} also matches {} outside the folder {}",
+            quote(&from.name),
+            counted(others, "key"),
+            quote(&name)
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the error for a source without keys.

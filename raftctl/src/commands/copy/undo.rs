@@ -10,93 +10,68 @@ use bytes::Bytes;
 use common::types::{GetRevision, Revision, Txn, WatchTarget};
 
 use super::{
-    Job, Progress,
-    mover::Mover,
+    Job,
     route::{Route, Side, operands},
     survey::Survey,
 };
 use crate::{
-    commands::{
-        import::{OnConflict, write::Import},
-        undo::offer::{Extent, Offer, Written},
-    },
+    commands::undo::offer::{Extent, Offer, Written},
     connection::folder,
     formats::read::excerpt,
+    operations::transfer::{Collections, OnConflict, Progress},
     output::{
         shell::{option, word},
         text::grouped,
     },
 };
 
-/// The most collections that a warning names.
-const NAMED_KEYS: usize = 10;
-
-/// The collections and Bloom filters that were written.
-#[derive(Default)]
-pub(super) struct Collections {
-    /// The new names of the first ones.
-    named: Vec<Bytes>,
-    count: u64,
-}
-
-impl Collections {
-    pub(super) fn add(&mut self, key: &Bytes) {
-        self.count += 1;
-        if self.named.len() < NAMED_KEYS {
-            self.named.push(key.clone());
-        }
+/// Names the keys that an undo leaves in the destination.
+fn warning_of(collections: &Collections, job: &Job) -> Option<Offer> {
+    let mut keys = Vec::from_iter(collections.named.iter().map(excerpt)).join(", ");
+    if let more @ 1.. = collections.count - collections.named.len() as u64 {
+        keys += &format!(" and {} more", grouped(more));
     }
 
-    /// Names the keys that an undo leaves in the destination.
-    fn warning(&self, job: &Job) -> Option<Offer> {
-        let mut keys = Vec::from_iter(self.named.iter().map(excerpt)).join(", ");
-        if let more @ 1.. = self.count - self.named.len() as u64 {
-            keys += &format!(" and {} more", grouped(more));
-        }
-        let namespace = &job.route.to.namespace;
-        (self.count > 0).then(|| {
-            Offer::Warning(format!(
-                "an undo removes no new collection or Bloom filter, so these stay in namespace {namespace:?} until you delete them: {keys}"
-            ))
-        })
-    }
+    let namespace = &job.route.to.namespace;
+    (collections.count > 0).then(|| {
+        Offer::Warning(format!(
+            "an undo removes no new collection or Bloom filter, so these stay in namespace {namespace:?} until you delete them: {keys}"
+        ))
+    })
 }
 
-pub(super) async fn of_copy(
-    import: &Import<'_>,
-    collections: &Collections,
-    survey: &Survey,
-    job: &Job<'_>,
-) -> Vec<Offer> {
-    let Some(written) = import.written() else {
+pub(super) async fn of_copy(progress: &Progress, survey: &Survey, job: &Job<'_>) -> Vec<Offer> {
+    let Some(written) = Written::of(&job.route.to.namespace, progress) else {
         return Vec::new();
     };
+    let collections = &progress.touched.collections;
+
     let delete = command("del", &job.route.to, "", job);
     let opposite = format!("to delete the copy, and whatever else is there by then: {delete}");
     if survey.is_vacant && collections.count > 0 {
         return vec![Offer::Command(opposite)];
     }
-    let last = last_revision(&Progress::of(import), job).await;
+    let last = last_revision(progress, job).await;
     let offer = of_side(&job.route.to, (written.first, last), written.extent, job).await;
     let mut offers = or_else(offer, survey.is_vacant.then_some(opposite));
-    offers.extend(collections.warning(job).filter(|_| job.route.is_prefix));
+    offers.extend(warning_of(collections, job).filter(|_| job.route.is_prefix));
     offers
 }
 
-pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -> Vec<Offer> {
-    let (route, progress) = (&job.route, mover.progress());
-    let Some(first) = mover.first_revision else {
+pub(super) async fn of_move(progress: &Progress, survey: &Survey, job: &Job<'_>) -> Vec<Offer> {
+    let (route, collections) = (&job.route, &progress.touched.collections);
+    let Some((first, _)) = progress.revisions else {
         return Vec::new();
     };
     let back = route.reversed().command(&job.command());
     let opposite = survey
         .is_vacant
         .then(|| format!("to move the keys back: {back}"));
-    let last = last_revision(&progress, job).await;
-    let is_one = !progress.is_in_doubt && progress.revision == Some(first);
+    let last = last_revision(progress, job).await;
+    let is_one = !progress.is_in_doubt() && progress.revision() == Some(first);
     let extent = |changes| match is_one {
         true => Extent::One,
-        false => Extent::Several((!progress.is_in_doubt).then_some(changes)),
+        false => Extent::Several((!progress.is_in_doubt()).then_some(changes)),
     };
 
     // The undo of either side moves the keys back. Only that of the destination also restores all that they overwrote.
@@ -107,16 +82,16 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
         };
         let has_source = route.is_nested() && route.from.name.starts_with(&route.to.name);
         let changes = if has_source {
-            2 * progress.keys
+            2 * progress.written
         } else {
-            progress.keys
+            progress.written
         };
         let offer = of_side(&route.to, (first, last), extent(changes), job).await;
         if !matches!(offer, Some(Offer::NoHistory)) {
             return or_else(offer, opposite);
         }
 
-        let offer = of_side(&route.from, (first, last), extent(progress.keys), job).await;
+        let offer = of_side(&route.from, (first, last), extent(progress.written), job).await;
         let mut offers = or_else(offer, opposite);
         if job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant {
             let loss = "nothing brings back the keys that this has overwritten: the destination keeps no history";
@@ -125,7 +100,7 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
         return offers;
     }
 
-    match (mover.collections.named.first(), &opposite) {
+    match (collections.named.first(), &opposite) {
         (Some(_), Some(opposite)) => return vec![Offer::Command(opposite.clone())],
         (Some(key), None) if job.is_rename() || !route.is_prefix => {
             return of_renamed_parts(key, first, job).await;
@@ -138,25 +113,25 @@ pub(super) async fn of_move(mover: &Mover<'_>, survey: &Survey, job: &Job<'_>) -
             namespace: &route.from.namespace,
             keys: slice::from_ref(&route.from.name),
             first,
-            extent: extent(2 * progress.keys),
+            extent: extent(2 * progress.written),
         };
         let both = WatchTarget::Prefix(common_folder(route));
         let offer = written.guarded_offer(both, last, &job.impatient, job.invocation);
         return or_else(offer.await, opposite);
     }
-    let restores = of_side(&route.from, (first, last), extent(progress.keys), job).await;
+    let restores = of_side(&route.from, (first, last), extent(progress.written), job).await;
     // Without that undo, the one of the destination would delete the only copy.
     let Some(Offer::Command(restores)) = restores else {
         let warning = restores.map(|it| Offer::Warning(format!("in the source, {}", it.text())));
         return or_else(warning, opposite);
     };
-    let extent = match mover.has_drafts {
+    let extent = match progress.first_draft.is_some() {
         true => Extent::Several(None),
-        false => extent(progress.keys),
+        false => extent(progress.written),
     };
     let removes = of_side(&route.to, (first, last), extent, job).await;
     let mut offers = chain(restores, removes, job);
-    offers.extend(mover.collections.warning(job));
+    offers.extend(warning_of(collections, job));
     offers
 }
 
@@ -221,13 +196,13 @@ fn common_folder(
 /// Returns a revision that is not before the last write of the command.
 async fn last_revision(progress: &Progress, job: &Job<'_>) -> Revision {
     // A transaction that is still on its way precedes this empty one.
-    if progress.is_in_doubt
+    if progress.is_in_doubt()
         && let Ok(reply) = job.impatient.write(Txn::default()).await
     {
         return reply.revision;
     }
     let current = job.impatient.read(GetRevision, Default::default()).await;
-    current.ok().or(progress.revision).unwrap_or_default()
+    current.ok().or(progress.revision()).unwrap_or_default()
 }
 
 /// Returns the steps that revert the move of collections into a destination with other keys. `key` is one of them.

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use common::types::{Entry, ValueType};
 
 use crate::{
-    commands::import::plan::{Plan, Wanted},
     connection::prefix::{State, is_plain},
     formats::{
         Item,
@@ -17,6 +16,7 @@ use crate::{
         shape::is_names_key,
         write::yaml,
     },
+    operations::transfer::plan::{Plan, Wanted},
     output::{Exit, Failure},
 };
 

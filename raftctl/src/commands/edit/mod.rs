@@ -1,6 +1,7 @@
 //! `raftctl edit`: opens a value in an editor, and writes it unless somebody else has changed it.
 
 mod document;
+mod lifetimes;
 mod merge;
 mod prefix;
 #[cfg(test)]

@@ -10,19 +10,16 @@ use serde_json::json;
 use super::{
     Invocation,
     document::{Changes, Document, Settings, is_blank},
+    lifetimes,
     merge::{Merged, merge},
 };
 use crate::{
-    commands::{
-        import::{
-            OnConflict, apply, check_prefix, place::Unit, plan::Plan, replace, write::Import,
-        },
-        undo::offer::revert_keys,
-    },
-    connection::{prefix::Prefix, typo},
-    formats::{
-        Item,
-        read::{Target, excerpt},
+    commands::{import::replace, undo::offer::revert_keys},
+    connection::{folder::check_prefix, prefix::Prefix, typo},
+    formats::{Item, read::excerpt},
+    operations::transfer::{
+        Destination, Writer,
+        plan::{Difference, Plan},
     },
     output::{
         self, Exit, Failure, Record, Table, Tone, Value,
@@ -173,7 +170,8 @@ impl Edit<'_> {
             if !merged.conflicts.is_empty() {
                 return Ok(Outcome::Conflict(merged, now));
             }
-            let plan = plan(&merged.clean, &now);
+            let clean = lifetimes::follow_elements(merged.clean, &now);
+            let plan = plan(&clean, &now);
             if plan.is_empty() {
                 return Ok(Outcome::Unchanged);
             }
@@ -182,7 +180,7 @@ impl Edit<'_> {
                 continue;
             }
             if let Some(revision) = self.commit(&plan).await? {
-                return Ok(Outcome::Written(merged.clean, revision));
+                return Ok(Outcome::Written(clean, revision));
             }
         }
         Err(replace::outpaced())
@@ -208,15 +206,14 @@ impl Edit<'_> {
         let Prefix {
             client, namespace, ..
         } = &self.source;
-        let rule = OnConflict::Overwrite;
-        let mut import = Import::with(client, namespace, rule, Unit::Line, Target::default());
-        let changes = Vec::from_iter(plan.changes());
-        let sent = apply::send(&mut import, namespace, &changes, &[]).await;
-        sent.map_err(refused)?;
-        if import.created_namespace {
+        let mut writer = Writer::new(client, Destination::new(namespace));
+        let changes = Vec::from_iter(plan.changes().map(Difference::guarded));
+        writer.write_together(&changes).await.map_err(refused)?;
+
+        if writer.progress().created_namespace {
             typo::note_created(namespace, client, &self.invocation.output).await;
         }
-        Ok(import.revision)
+        Ok(writer.progress().revision())
     }
 
     /// Whether the user can decide to open the editor again. `--yes` must not: an editor that is a script would repeat

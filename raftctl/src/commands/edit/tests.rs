@@ -1,10 +1,13 @@
 //! What an edit of a document changes, alone and beside the changes of others.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use common::types::{Entry, ValueType};
+use common::types::{Entry, Lifetime, ValueType};
 
 use super::{
     document::{Changes, Document, Settings, is_blank},
+    lifetimes::follow_elements,
     merge::merge,
 };
 use crate::connection::prefix::State;
@@ -142,5 +145,37 @@ fn only_what_both_have_changed_is_a_conflict() {
         let merged = merge(&changes, &document.settings, &settings(now));
         let found = [words(&merged.clean), words(&merged.conflicts)];
         assert_eq!(found, [clean, conflicts], "{text} beside {now}");
+    }
+}
+
+#[test]
+fn a_ttl_moves_with_its_element() {
+    for (text, expected) in [
+        ("a: [y, z]", "0=10 1=none"),
+        ("a: [w, x, y, z]", "1=none 2=10"),
+        ("a: [x, w, y, z]", "1=default 2=10"),
+        ("a: [y, x, z]", "0=10 1=none"),
+        ("a: [x, edited, z]", ""),
+        ("a: [x, z]", "1=none"),
+    ] {
+        let mut now = settings("a/0=x a/1=y a/2=z");
+        now.shown.entries[1].ttl = Some(Duration::from_secs(10));
+        let document = Document::new(now).unwrap();
+        let (changes, _) = document.changes(text.as_bytes()).unwrap();
+
+        let changes = follow_elements(changes, &document.settings);
+        let lifetimes = changes.values().flatten().filter_map(|item| {
+            let lifetime = match item.lifetime {
+                Lifetime::Ttl(ttl) => ttl.as_secs().to_string(),
+                Lifetime::Forever => "none".to_owned(),
+                Lifetime::Default if item.key != "app/a/3" => "default".to_owned(),
+                _ => return None,
+            };
+            Some(format!(
+                "{}={lifetime}",
+                str::from_utf8(&item.key[6..]).unwrap()
+            ))
+        });
+        assert_eq!(Vec::from_iter(lifetimes).join(" "), expected, "{text}");
     }
 }

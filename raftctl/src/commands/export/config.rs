@@ -186,6 +186,21 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// Escapes the characters of a value that would control a terminal, as `get` does.
+fn for_terminal(mut text: String, format: Format) -> String {
+    if format == Format::Csv {
+        text = text.replace("\r\n", "\n");
+    }
+
+    let shown = output::text::escape_for_terminal(&text);
+    if shown != text {
+        output::warning(
+            "control characters are shown as escapes; a file or a pipe gets them as they are",
+        );
+    }
+    shown
+}
+
 /// The file or folder of an export.
 pub(super) struct Target<'a> {
     args: &'a Args,
@@ -232,7 +247,11 @@ impl Target<'_> {
                 if let Some(mode) = config.mode {
                     file.set_mode(mode);
                 }
-                file.write(text).await?;
+                match format {
+                    Format::Json => file.write_json(text).await?,
+                    _ if file.is_terminal() => file.write(for_terminal(text, format)).await?,
+                    _ => file.write(text).await?,
+                }
                 file.finish().await?;
                 is_file
             }

@@ -19,11 +19,11 @@ use common::{
     types::{Revision, WatchTarget},
 };
 
-use super::{Invocation, import::OnConflict};
+use super::Invocation;
 use crate::{
     cli::args::{PastArgs, bytes},
     connection::redis::Server,
-    operations::export,
+    operations::{export, transfer::OnConflict},
     output::{
         self, Failure, Output, Record, Value,
         text::{counted, quote},

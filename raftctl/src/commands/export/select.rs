@@ -6,7 +6,7 @@ use common::types::ValueType;
 
 use crate::{
     connection::{
-        folder::is_separator,
+        folder::{ends_with_separator, is_separator},
         prefix::{State, is_plain},
     },
     formats::{
@@ -177,7 +177,7 @@ impl<'a> Selection<'a> {
 /// Returns the part of a prefix that names lose. A prefix that ends within a word ends at its last `/`, so that
 /// `app` does not turn `apple` into `le`.
 fn stem(prefix: &[u8]) -> &[u8] {
-    if prefix.last().is_some_and(u8::is_ascii_punctuation) {
+    if ends_with_separator(prefix) {
         return prefix;
     }
     let slash = prefix.iter().rposition(|byte| *byte == b'/');

@@ -10,13 +10,11 @@ use common::{
     types::{Lifetime, Revision, WatchTarget},
 };
 
-use super::{
-    Invocation,
-    plan::{Plan, Wanted},
-};
+use super::Invocation;
 use crate::{
     connection::prefix::{Prefix, State},
     formats::read::excerpt,
+    operations::transfer::plan::{Plan, Wanted},
     output::{
         Exit, Failure, Output, Tally,
         shell::{option, word},

@@ -12,9 +12,10 @@ use common::{
 };
 use futures::{StreamExt, stream};
 
-use super::{Args, OnConflict};
+use super::Args;
 use crate::{
     formats::{Item, read::excerpt, shape},
+    operations::transfer::OnConflict,
     output::{Failure, Output, Tally, text::grouped, warning},
 };
 

@@ -1,38 +1,35 @@
 //! `raftctl import`: writes keys from a file, a folder or Redis.
 
-pub(super) mod apply;
-pub(super) mod check;
-pub(super) mod etcd;
+mod apply;
 mod guard;
 mod lists;
-mod mixed;
-pub(super) mod place;
-pub(super) mod plan;
 mod preview;
 pub(super) mod replace;
 mod settings;
 mod source;
-pub(super) mod write;
+mod write;
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use bytes::Bytes;
-use clap::ValueEnum;
 use common::{ErrorCode, types::Revision};
 
-use self::{source::Source, write::Import};
+use self::{
+    source::{Reader, Source},
+    write::Import,
+};
 use super::Invocation;
 use crate::{
     cli::args::bytes,
     cluster,
-    connection::typo,
+    connection::{folder::check_prefix, typo},
     formats::read::{Format, Target, leases},
-    output::{Exit, Failure, Record, Value, shell::option},
+    operations::transfer::{
+        Destination, OnConflict, RETRY_TIMEOUT, check::Options, etcd, place::Unit,
+    },
+    output::{Exit, Failure, Record, Value},
     system::signals::Signals,
 };
-
-/// How long to retry while the cluster does not respond, unless the user sets a timeout.
-pub(super) const RETRY_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 const DETAILS: &str = "\
 Reads the output of `raftctl export`, .env, Java properties, INI, JSON, YAML, TOML, CSV, TSV, the \
@@ -54,6 +51,9 @@ keys with a TTL, and keys with a lease that --leases does not describe.
 
 From Redis, each key arrives or is counted as skipped, and warnings name what stays behind. \
 --dry-run also names the commands that the server has run and raftnode lacks.
+
+--dry-run names all keys that exceed a limit on sizes. An import stops at the first one, unless \
+you pass --skip-too-large.
 
 An export that was made with --settings creates the namespace with them. A namespace that exists \
 keeps its own, and a warning names the differences.
@@ -111,20 +111,15 @@ pub(crate) struct Args {
         hide_possible_values = true
     )]
     on_conflict: OnConflict,
+    /// Skip the keys whose name, value or elements exceed a limit, and name each
+    #[arg(long, conflicts_with = "replace")]
+    skip_too_large: bool,
     /// Fail if the source has no keys and no settings, as after an error in a pipe
     #[arg(long)]
     fail_if_empty: bool,
     /// Maximum number of keys per transaction
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     batch: u32,
-}
-
-/// What to do if a key exists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum OnConflict {
-    Skip,
-    Overwrite,
-    Fail,
 }
 
 impl Args {
@@ -137,6 +132,43 @@ impl Args {
         }
     }
 
+    fn destination(&self, reader: &Reader) -> Destination {
+        let creates_etcd = reader
+            .settings
+            .as_ref()
+            .is_some_and(|settings| settings.etcd);
+        Destination {
+            namespace: self.namespace.clone(),
+            is_etcd: reader.target.etcd.is_some() || creates_etcd,
+            leases: reader.target.leases.clone(),
+        }
+    }
+
+    /// Returns what the check before the first write must know.
+    fn options<'a>(&self, destination: &'a Destination, unit: Unit) -> Options<'a> {
+        Options {
+            destination,
+            on_conflict: self.rule(),
+            replace: self.replace,
+            dry_run: self.dry_run,
+            skips_too_large: self.skip_too_large,
+            splits_binary: unit == Unit::Key,
+        }
+    }
+
+    /// Adds the option that skips keys to the error for one that is too large.
+    fn advise(&self, failure: Failure) -> Failure {
+        if failure.code() != ErrorCode::TooLarge.as_str() || self.replace || self.skip_too_large {
+            return failure;
+        }
+
+        let skip = "--skip-too-large imports the other keys";
+        let hint = failure
+            .hint()
+            .map_or(skip.to_owned(), |hint| format!("{hint}; {skip}"));
+        failure.with_hint(hint)
+    }
+
     fn check(&self) -> Result<(), Failure> {
         self.prefix.as_deref().map_or(Ok(()), check_prefix)?;
         match self.replace && self.on_conflict == OnConflict::Skip {
@@ -147,17 +179,6 @@ impl Args {
             false => Ok(()),
         }
     }
-}
-
-/// Refuses a prefix that ends within a word.
-pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Failure> {
-    if prefix.last().is_none_or(u8::is_ascii_punctuation) {
-        return Ok(());
-    }
-    Err(Failure::usage(
-        "the prefix must end with a separator, or it would also match its neighbours",
-        format!("use{}", option("prefix", [prefix, b"/"].concat())),
-    ))
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
@@ -190,8 +211,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         match (args.replace, args.dry_run) {
             (true, _) => replace::run(&mut import, &mut reader, &client, args, invocation).await,
             (false, true) => preview::run(&mut reader, &client, args, output).await,
-            (false, false) => import.run(&mut reader, args, invocation).await,
-        }?;
+            (false, false) => import.run(&mut reader, invocation).await,
+        }
+        .map_err(|failure| args.advise(failure))?;
         reader.bar.finish_and_clear();
         if let Some(settings) = reader.settings.as_ref().filter(|_| args.dry_run) {
             settings::preview(&args.namespace, settings, &client, invocation).await?;
@@ -221,13 +243,21 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     reader.bar.finish_and_clear();
     import.skipped += reader.skipped;
-    if matches!(ended, Ok(None)) && !args.replace && !import.created_namespace {
+
+    // The report names a draft that stays.
+    tokio::select! {
+        _ = import.writer.discard_draft(&impatient) => {}
+        _ = signals.next() => {}
+    }
+    let (progress, has_written) = (import.writer.progress(), import.writer.has_written());
+
+    if matches!(ended, Ok(None)) && !args.replace && !import.has_created_namespace() {
         tokio::select! {
             () = reader.lists.check(&impatient, args, output) => {}
             _ = signals.next() => {}
         }
     }
-    if import.created_namespace {
+    if import.has_created_namespace() {
         typo::note_created(&args.namespace, &client, output).await;
     }
     if let Some(created) = &import.configured
@@ -259,21 +289,21 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Err(caught.into());
         }
         Err(failure) => {
-            let (exit, code) = match import.is_in_doubt() {
+            let (exit, code) = match progress.is_in_doubt() {
                 true => (Exit::TIMEOUT, ErrorCode::OutcomeUnknown.as_str()),
                 false => (failure.exit(), failure.code()),
             };
-            let cause = match import.has_written() {
+            let cause = match has_written {
                 true => failure.cause(),
                 false => failure.to_string(),
             };
             let message = format!("{name}, {cause}; {}", import.stored());
             let mut hint = match failure.hint() {
-                Some(hint) if code == "invalid_input" && import.imported > 0 => {
+                Some(hint) if code == "invalid_input" && progress.written > 0 => {
                     format!("{hint}, then {resume}")
                 }
-                Some(hint) if !import.is_in_doubt() => hint,
-                _ if !import.has_written() => String::new(),
+                Some(hint) if !progress.is_in_doubt() => hint,
+                _ if !has_written => String::new(),
                 _ => resume.to_owned(),
             };
             if let Some(offer) = offer.await {
@@ -284,12 +314,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     let record = Record::new()
         .json("namespace", &args.namespace)
-        .field("imported", Value::Count(import.imported))
+        .field("imported", Value::Count(progress.written))
         .field("skipped", Value::Count(import.skipped))
-        .field("revision", import.revision.map(Value::Id));
+        .field("revision", progress.revision().map(Value::Id));
     let record = match args.replace {
         true => record
-            .field("deleted", Value::Count(import.deleted))
+            .field("deleted", Value::Count(progress.deleted))
             .field("unchanged", Value::Count(import.unchanged)),
         false => record,
     };

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 use common::{Client, types::Lifetime};
 
-use super::{Args, OnConflict, check::Check, source::Reader};
+use super::{Args, source::Reader};
 use crate::{
     formats::Item,
+    operations::transfer::{OnConflict, check::Check},
     output::{
         Failure, Output, Record, Table, Tone, Value, describe::summary, text::counted, warning,
     },
@@ -18,15 +19,25 @@ pub(super) async fn run(
     args: &Args,
     output: &Output,
 ) -> Result<(), Failure> {
-    let mut check = Check::start(client, args, reader.unit).await?;
+    let mut next = reader.next(output).await?;
+    let destination = args.destination(reader);
+    let mut check =
+        Check::start(client, args.options(&destination, reader.unit), reader.unit).await?;
+
     let (mut table, mut checked) = (Table::default(), Ok(()));
     let (mut added, mut changed, mut kept) = (0, 0, 0);
-    while let Some(batch) = reader.next(output).await? {
+    while let Some(batch) = next {
         let stored = check.lookup(&batch).await?;
-        checked = checked.and_then(|()| check.batch(&batch, &stored));
+        if checked.is_ok() {
+            checked = check.batch(&batch, &stored).await;
+        }
+
         let mut records = Vec::new();
         let keys = batch.iter().zip(stored);
         for (item, stored) in keys.filter(|(item, _)| item.ends_key() && !item.is_block()) {
+            if args.skip_too_large && check.misfits.contains(&item.key) {
+                continue;
+            }
             let is_same = !item.is_repeat && stored.is_some_and(|it| check.is_same(item, it));
             let exists = stored.is_some() || item.is_repeat;
             match exists {
@@ -42,13 +53,14 @@ pub(super) async fn run(
         if !records.is_empty() {
             reader.bar.suspend(|| output.list(&mut table, &records))?;
         }
+        next = reader.next(output).await?;
     }
     reader.bar.finish_and_clear();
     output.flush()?;
     checked?;
-    check.finish(reader).await?;
+    check.end(reader.settings.is_some()).await?;
     reader.lists.check(client, args, output).await;
-    let skipped = match reader.skipped {
+    let skipped = match reader.skipped + check.misfits.count() {
         0 => String::new(),
         count => format!("; it would skip {}", counted(count, "key")),
     };

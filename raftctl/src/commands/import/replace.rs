@@ -6,10 +6,8 @@ use common::{Client, Error, ErrorCode, Rejection, types::Revision};
 
 use super::{
     Args, Invocation,
-    apply::{Applied, Writer},
-    check::Check,
+    apply::{Applied, apply},
     guard,
-    plan::{self, Change, Plan, Wanted},
     preview::change,
     source::Reader,
     write::{Import, patiently},
@@ -17,7 +15,13 @@ use super::{
 use crate::{
     connection::prefix::{MAX_BYTES, Prefix, State},
     formats::{Item, read::excerpt, write::tree::Node},
-    operations::types::kind::Type,
+    operations::{
+        transfer::{
+            check::Check,
+            plan::{self, Difference, Plan, Wanted},
+        },
+        types::kind::Type,
+    },
     output::{
         Exit, Failure, Output, Record, Table, Tally,
         text::{counted, escape, quote, size},
@@ -63,10 +67,11 @@ pub(super) async fn run(
         show(&plan, args, output)?;
         warn_of_types(&plan, &state, output);
         let check = async {
-            Check::start(client, args, reader.unit)
-                .await?
-                .plan(&plan, reader)
-                .await
+            let destination = args.destination(reader);
+            let options = args.options(&destination, reader.unit);
+            let mut check = Check::start(client, options, reader.unit).await?;
+            check.plan(&plan).await?;
+            check.end(reader.settings.is_some()).await
         };
         patiently(check, reader, output).await?;
         import.unchanged = plan.unchanged.len() as u64;
@@ -97,19 +102,13 @@ pub(super) async fn run(
                 .confirm(format!("this deletes {keys} that the source lacks"))
                 .await?;
         }
-        let writer = Writer {
-            import,
-            client,
-            args,
-            output,
-        };
-        match patiently(writer.apply(&plan), reader, output).await? {
+        match patiently(apply(&plan, import, args, output), reader, output).await? {
             Applied::Whole => {
                 let prefix = Prefix {
                     client: client.with_timeout(invocation.timeout),
                     ..prefix
                 };
-                verify(&prefix, wanted, import.revision, output).await;
+                verify(&prefix, wanted, import.writer.progress().revision(), output).await;
                 return Ok(());
             }
             Applied::Partly => return Ok(()),
@@ -166,7 +165,7 @@ pub(crate) fn outpaced() -> Failure {
     .with_hint("try again, or choose a longer --prefix")
 }
 
-fn record(Change { key, old, new }: Change) -> Record {
+fn record(Difference { key, old, new }: Difference) -> Record {
     // Otherwise, a new type would look like no change.
     let retyped = new.filter(|new| new.is_leaf && old.is_some_and(|old| old.value == new.value));
     let shown = retyped.map(|new| match Node::of(&new.value, new.value_type) {

@@ -18,13 +18,14 @@ use tokio::{
     task::{self, JoinHandle},
 };
 
-use super::{Args, OnConflict, lists::Lists, place::Unit};
+use super::{Args, lists::Lists};
 use crate::{
     connection::redis::Server,
     formats::{
         Item,
         read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis},
     },
+    operations::transfer::{OnConflict, place::Unit},
     output::{Exit, Failure, Output, warning},
     system::input,
 };

@@ -44,12 +44,12 @@ pub(crate) async fn advise(
     if let Some(failure) = creation::explain(&error, &invocation.client()).await {
         return failure;
     }
-    // The user may lack the right to see them.
-    let schedules = invocation
-        .client()
-        .read(ListSchedules, Default::default())
-        .await;
-    let schedules = schedules.unwrap_or_default();
+
+    let (client, mut schedules) = (invocation.client(), Vec::new());
+    if client.is_allowed(common::types::Sender::may_back_up).await {
+        let listed = client.read(ListSchedules, Default::default()).await;
+        schedules = listed.unwrap_or_default();
+    }
     let stored = search(moment, &schedules, invocation).await;
     let (found, source) = match (stored, schedules.first()) {
         (

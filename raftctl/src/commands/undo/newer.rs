@@ -175,6 +175,13 @@ impl Undo<'_> {
         invocation: &Invocation,
     ) {
         let all = Scope::new(self.scope.namespace, None, None);
+        if !client
+            .is_allowed(|sender| sender.may_read(all.namespace, b""))
+            .await
+        {
+            return;
+        }
+
         let history = client.namespace(all.namespace).history("");
         let Ok(page) = history.revision(deleted).limit(SEARCHED_CHANGES).await else {
             return;

@@ -17,7 +17,10 @@ use tokio::time::{sleep, timeout};
 
 use super::{AT_RISK, Invocation, Scope, Undo};
 use crate::{
-    operations::undo::{Changes, Plan, changed},
+    operations::{
+        transfer::Progress,
+        undo::{Changes, Plan, changed},
+    },
     output::{
         Exit, Failure, Output, PROGRESS,
         text::{counted, quote},
@@ -80,7 +83,27 @@ pub(crate) enum Extent {
     Moves(Option<u64>),
 }
 
-impl Written<'_> {
+impl<'a> Written<'a> {
+    /// Returns what a writer has changed in a namespace, if a write was confirmed.
+    pub(crate) fn of(namespace: &'a str, progress: &'a Progress) -> Option<Self> {
+        let (first, last) = progress.revisions?;
+
+        // A collection may have taken several changes.
+        let is_counted = progress.touched.collections.count == 0 && !progress.is_in_doubt();
+        let extent = match is_counted && first == last {
+            true => Extent::One,
+            false => Extent::Several(is_counted.then_some(progress.written + progress.deleted)),
+        };
+
+        Some(Self {
+            namespace,
+            keys: progress.touched.bounds.as_ref()?,
+            // A rollback must not stop between a draft and its key, or it would give the key the name of the draft.
+            first: progress.first_draft.map_or(first, |draft| draft.min(first)),
+            extent,
+        })
+    }
+
     /// Returns how to revert it.
     pub(crate) async fn offer(&self, client: &Client, invocation: &Invocation) -> Option<Offer> {
         // The prefix lets the command work with a token that is restricted to it.
@@ -108,6 +131,14 @@ impl Written<'_> {
         client: &Client,
         invocation: &Invocation,
     ) -> Option<Offer> {
+        // A refused request would accuse the user in the audit log. The grants may cover each key, but not their common prefix.
+        let sender = client.read(WhoAmI, Consistency::Linearizable).await.ok();
+        let may_describe = sender
+            .as_ref()
+            .is_some_and(|sender| sender.may_describe(self.namespace));
+        let uncovered =
+            sender.filter(|sender| !sender.may_write(scope.namespace, scope.target.prefix()));
+
         let (first, before) = (self.first, self.first.saturating_sub(1));
         let (changes, options) = match self.extent {
             Extent::One => (
@@ -115,7 +146,9 @@ impl Written<'_> {
                 format!("--revision {first}"),
             ),
             Extent::Several(_) | Extent::Moves(_) => {
-                let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
+                if may_describe {
+                    let _ = timeout(TRIM_TIME, self.trimmed(client)).await;
+                }
                 let guard = last.map(|last| format!(" --unless-changed-since {last}"));
                 let options = format!("--to {before}{}", guard.unwrap_or_default());
                 (Changes::After(before.into()), options)
@@ -125,10 +158,11 @@ impl Written<'_> {
 
         if let Extent::Several(Some(changes)) | Extent::Moves(Some(changes)) = self.extent
             && changes > MAX_CHECKED
+            && uncovered.is_none()
+            && may_describe
             // Otherwise the dry run fails at once, and tells why.
             && let Ok(Some(history)) = client.namespace(self.namespace).describe_history().await
             && history.oldest < first
-            && client.read(WhoAmI, Consistency::Linearizable).await.is_ok_and(|sender| may_write(&sender, &scope))
         {
             let others = match self.extent {
                 Extent::Moves(_) => AS_THEY_ARE,
@@ -145,6 +179,24 @@ impl Written<'_> {
             unchanged_since: None,
         };
         let not_kept = "this cannot be undone: the history could not keep it".to_owned();
+        if let Some(sender) = uncovered {
+            return match self
+                .by_grant(&undo, &sender, &options, client, invocation)
+                .await
+            {
+                Ok((preview, commands)) => judge(&preview, self.extent, &commands),
+                Err(Error::RevisionUnavailable { .. }) => Some(Offer::Warning(not_kept)),
+                Err(Error::NoHistory { .. }) => Some(Offer::NoHistory),
+                Err(Error::UpgradeRequired { .. }) => None,
+                Err(error) => {
+                    let cause = Failure::from(error).cause();
+                    Some(Offer::Warning(format!(
+                        "cannot check the history ({cause})"
+                    )))
+                }
+            };
+        }
+
         let warning = match undo.plan(client, invocation).await {
             Ok(Plan { preview, .. }) => {
                 // A rollback never removes a collection, but the undo of one revision does.
@@ -166,18 +218,6 @@ impl Written<'_> {
             Err(Error::RevisionUnavailable { .. }) => not_kept,
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
             Err(Error::UpgradeRequired { .. }) => return None,
-            // The token covers each key, but not their common prefix.
-            Err(Error::Forbidden { .. }) => {
-                match self.by_grant(&undo, &options, client, invocation).await {
-                    Ok((preview, commands)) => return judge(&preview, self.extent, &commands),
-                    Err(Error::RevisionUnavailable { .. }) => not_kept,
-                    Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
-                    Err(error) => format!(
-                        "cannot check the history ({})",
-                        Failure::from(error).cause()
-                    ),
-                }
-            }
             Err(Error::UndoConflict { later, .. }) => {
                 format!("this cannot be undone as a whole: revision {later} changed a key again")
             }
@@ -233,6 +273,14 @@ impl Written<'_> {
             scope: Scope::new(namespace, None, Some(&common_prefix(&keys))),
             ..*narrow
         };
+        let prefix = other.scope.target.prefix();
+        if !client
+            .is_allowed(|sender| sender.may_write(namespace, prefix))
+            .await
+        {
+            return None;
+        }
+
         let whole = other.plan(client, invocation).await.ok()?.preview;
         if whole.effects.skipped > 0 || changed(&whole.effects) < reverted + preview.effects.skipped
         {
@@ -248,11 +296,11 @@ impl Written<'_> {
     async fn by_grant(
         &self,
         whole: &Undo<'_>,
+        sender: &Sender,
         options: &str,
         client: &Client,
         invocation: &Invocation,
     ) -> Result<(UndoPreview, String), Error> {
-        let sender = client.read(WhoAmI, Consistency::Linearizable).await?;
         let user = sender.user.as_ref().map(|(name, _)| name);
         let (mut sum, mut commands) = (UndoPreview::default(), Vec::new());
 
@@ -320,12 +368,6 @@ fn taken_name(note: &UndoNote) -> Option<&KeyName> {
         } => old.as_ref(),
         _ => None,
     }
-}
-
-/// Returns whether one grant of a user covers all keys of an undo.
-fn may_write(sender: &Sender, scope: &Scope<'_>) -> bool {
-    let mut grants = sender.grants.iter();
-    grants.any(|grant| grant.lets_write(scope.namespace, scope.target.prefix()))
 }
 
 /// Returns the prefixes within the keys of an undo that some grants let a user write. None contains another.

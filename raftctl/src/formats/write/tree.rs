@@ -117,6 +117,51 @@ impl Node {
         };
         Self::Table(members.into_iter().map(member).collect())
     }
+
+    /// Notes the tables below a path that were most likely a list or a section before single keys changed.
+    fn find_broken_shapes(&self, path: &str, problems: &mut Vec<Problem>) {
+        let members = match self {
+            Self::Table(members) => members,
+            Self::List(elements) => {
+                for (index, element) in elements.iter().enumerate() {
+                    element.find_broken_shapes(&format!("{path}{index}/"), problems);
+                }
+                return;
+            }
+            Self::Text(_) | Self::Binary(_) | Self::Literal(_) => return,
+        };
+        let mut note =
+            |key: &str, reason| problems.push(Problem::new(&Bytes::from(key.to_owned()), reason));
+
+        // Names such as ids and status codes are far apart.
+        let indexes: Option<Vec<_>> = members.keys().map(|name| shape::index(name)).collect();
+        let last = indexes.and_then(|indexes| indexes.into_iter().max());
+        if last.is_some_and(|last| (members.len()..2 * members.len()).contains(&last))
+            && !path.is_empty()
+        {
+            note(
+                path,
+                "its numbers have a gap, so it becomes a map and no list",
+            );
+        }
+
+        let is_null = |name| matches!(members.get(name), Some((_, Self::Literal(text))) if ["", "~", "null"].contains(&text.as_str()));
+        for name in members.keys() {
+            if name
+                .split_once('/')
+                .is_some_and(|(section, _)| is_null(section))
+            {
+                note(
+                    &format!("{path}{name}"),
+                    "its section is a key with the value null, so it stands beside that; delete that key",
+                );
+            }
+        }
+
+        for (name, (_, value)) in members {
+            value.find_broken_shapes(&format!("{path}{name}/"), problems);
+        }
+    }
 }
 
 /// Returns the document for pairs and their types. `check` refuses a value, or returns a warning.
@@ -137,8 +182,11 @@ pub(super) fn document(
             }
         }
     }
+
+    let content = Node::build(leaves, 0);
+    content.find_broken_shapes("", &mut misread);
     Written {
-        content: Node::build(leaves, 0),
+        content,
         skipped: Vec::new(),
         refused,
         misread,

@@ -1,31 +1,48 @@
-//! Looks for keys that Redis already has, before an export writes.
+//! Looks up the keys of an export in Redis: those in the way before it, and those that were evicted after it.
+
+use std::time::Instant;
 
 use bytes::Bytes;
 use common::types::{BloomBlock, Element, Entry, Revision, StreamId, ValueType};
 use indicatif::ProgressBar;
 
-use super::target::{Target, exists};
+use super::target::Target;
 use crate::{
     operations::export::{Export, Reading, Receiver, Resumable},
     output::Failure,
 };
 
-/// Fails if Redis has one of the keys.
-pub(super) async fn refuse_existing(
+/// A key of the export, and whether Redis has it.
+pub(super) struct Found {
+    pub(super) key: Bytes,
+    pub(super) revision: Revision,
+    /// When it expires.
+    pub(super) end: Option<Instant>,
+    pub(super) is_in_redis: bool,
+}
+
+/// Passes each key of an export to `visit`.
+pub(super) async fn look_up(
     export: &Export<'_>,
     target: &Target,
     bar: &ProgressBar,
+    visit: &mut dyn FnMut(Found) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let mut check = Check {
         target,
         bar,
+        visit,
         keys: Vec::new(),
         last: None,
+        read_at: Instant::now(),
     };
     let reading = Reading {
         keys_only: true,
         ..Reading::default()
     };
+
+    bar.set_message("checking");
+    bar.set_position(0);
     export.read_all(reading, &mut check).await?;
     check.flush().await
 }
@@ -33,9 +50,12 @@ pub(super) async fn refuse_existing(
 struct Check<'a> {
     target: &'a Target,
     bar: &'a ProgressBar,
+    visit: &'a mut dyn FnMut(Found) -> Result<(), Failure>,
     /// The keys that are not looked up yet.
-    keys: Vec<Bytes>,
+    keys: Vec<Found>,
     last: Option<Bytes>,
+    /// No TTL counts from before this time.
+    read_at: Instant,
 }
 
 impl Resumable for Check<'_> {
@@ -53,8 +73,12 @@ impl Receiver for Check<'_> {
 
     fn entry(&mut self, entry: &Entry, _: Option<ValueType>) -> Result<(), Failure> {
         // A Bloom filter is not exported.
-        self.keys
-            .extend(entry.bloom.is_none().then(|| entry.key.clone()));
+        self.keys.extend(entry.bloom.is_none().then(|| Found {
+            key: entry.key.clone(),
+            revision: entry.revision,
+            end: entry.ttl.map(|ttl| self.read_at + ttl),
+            is_in_redis: false,
+        }));
         self.last = Some(entry.key.clone());
         Ok(())
     }
@@ -74,7 +98,14 @@ impl Receiver for Check<'_> {
     async fn flush(&mut self) -> Result<(), Failure> {
         let keys = std::mem::take(&mut self.keys);
         self.bar.inc(keys.len() as u64);
-        let found = self.target.first_existing(&keys).await?;
-        found.map_or(Ok(()), |key| Err(exists(key)))
+
+        let answers = self.target.has(keys.iter().map(|found| &found.key)).await?;
+        for (found, is_in_redis) in keys.into_iter().zip(answers) {
+            (self.visit)(Found {
+                is_in_redis,
+                ..found
+            })?;
+        }
+        Ok(())
     }
 }

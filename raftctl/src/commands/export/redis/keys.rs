@@ -1,24 +1,21 @@
-//! Turns the keys of an export into commands for Redis.
-//!
-//! A collection is first written to a *draft*: a key with another name, which expires if the export ends early. The
-//! draft is renamed once Redis has confirmed all its elements. So no program sees a part of a collection.
+//! Turns the keys of an export into commands for Redis, and sends them in batches.
 
-use std::time::{Duration, Instant};
+use std::{collections::HashSet, time::Instant};
 
 use bytes::Bytes;
 use common::{
     json::Fields,
-    protocol::GroupRow,
     types::{
         BloomBlock, Collection, CollectionKind, Element, Entry, Revision, StreamId, ValueType,
     },
 };
 use indicatif::ProgressBar;
-use redis::{Pipeline, Value};
+use redis::Value;
 
 use super::{
     OnConflict,
-    target::{Content, Key, Target, exists},
+    draft::{Commands, Draft},
+    target::{Content, Key, Stored, Target, exists},
 };
 use crate::{
     formats::read::excerpt,
@@ -31,25 +28,10 @@ const BATCH: usize = 1000;
 
 const BATCH_BYTES: u64 = 1 << 20;
 
-/// How long a draft outlives its last write.
-const DRAFT_TTL: Duration = Duration::from_secs(3600);
-
-/// The collection whose elements are being read.
-struct Draft {
-    key: Bytes,
-    name: Bytes,
-    collection: Collection,
-    last_id: Option<StreamId>,
-    end: Option<Instant>,
-}
-
 /// The buffered commands and keys.
 #[derive(Default)]
 struct Batch {
-    /// The commands for drafts.
-    parts: Pipeline,
-    /// The position of each command that adds a pending item, and the name of its stream.
-    claims: Vec<(usize, Bytes)>,
+    drafts: Commands,
     keys: Vec<Key>,
     bytes: u64,
 }
@@ -60,6 +42,10 @@ pub(super) struct Keys<'a> {
     output: &'a Output,
     batch: Batch,
     draft: Option<Draft>,
+    /// The drafts that Redis may have.
+    sent_drafts: HashSet<Bytes>,
+    /// The collections whose draft Redis has evicted.
+    pub(super) lost: HashSet<Bytes>,
     last: Option<Bytes>,
     /// The time from which the TTLs count.
     read_at: Instant,
@@ -86,6 +72,8 @@ impl<'a> Keys<'a> {
             output,
             batch: Batch::default(),
             draft: None,
+            sent_drafts: HashSet::new(),
+            lost: HashSet::new(),
             last: None,
             read_at: Instant::now(),
             is_past,
@@ -98,7 +86,7 @@ impl<'a> Keys<'a> {
     }
 
     /// Counts a warning about a key. `text` follows its name.
-    fn remark(&mut self, key: &[u8], text: &str) {
+    pub(super) fn remark(&mut self, key: &[u8], text: &str) {
         let warning = format!("key {} {text}", excerpt(key));
         if warning != self.last_warning {
             self.bar.suspend(|| self.output.verbose(&warning));
@@ -119,40 +107,37 @@ impl<'a> Keys<'a> {
     }
 
     fn begin_draft(&mut self, entry: &Entry, collection: Collection, last_id: Option<StreamId>) {
-        let suffix = format!(":loading:{:016x}", rand::random::<u64>());
-        let name = Bytes::from([&entry.key, suffix.as_bytes()].concat());
-        if collection.kind == CollectionKind::Stream && collection.length == 0 {
-            // No other command creates an empty stream.
-            let parts = &mut self.batch.parts;
-            parts
-                .cmd("XGROUP")
-                .arg(("CREATE", &name[..], "empty", 0, "MKSTREAM"));
-            parts.cmd("XGROUP").arg(("DESTROY", &name[..], "empty"));
-        }
-        self.draft = Some(Draft {
-            key: entry.key.clone(),
-            end: self.end_of(entry),
-            name,
+        self.draft = Some(Draft::new(
+            &entry.key,
             collection,
             last_id,
-        });
+            self.end_of(entry),
+        ));
     }
 
     /// Deletes the draft of a collection that ends early.
     fn abandon(&mut self) {
         if let Some(draft) = self.draft.take() {
-            self.batch.parts.cmd("UNLINK").arg(&draft.name[..]);
+            self.batch
+                .drafts
+                .pipeline
+                .cmd("UNLINK")
+                .arg(&draft.name[..]);
         }
     }
 
     /// Sends the batch: first the elements, and then the keys that are complete.
     pub(super) async fn send(&mut self) -> Result<(), Failure> {
-        let mut batch = std::mem::take(&mut self.batch);
-        if let Some(draft) = &self.draft {
-            keep(&mut batch.parts, draft);
+        let Batch {
+            mut drafts, keys, ..
+        } = std::mem::take(&mut self.batch);
+        if let Some(draft) = &mut self.draft {
+            draft.flush(&mut drafts);
         }
-        let replies = self.target.run(batch.parts).await?;
-        for (at, stream) in batch.claims {
+
+        self.sent_drafts.extend(drafts.started);
+        let replies = self.target.run(drafts.pipeline).await?;
+        for (at, stream) in drafts.claims {
             if replies.get(at) == Some(&Value::Array(Vec::new())) {
                 self.remark(
                     &stream,
@@ -160,71 +145,50 @@ impl<'a> Keys<'a> {
                 );
             }
         }
-        for keys in batch.keys.chunks(BATCH) {
-            let stored = self.target.store(keys).await?;
-            self.stored += stored.iter().filter(|it| **it).count() as u64;
+
+        // Each draft has a transaction of its own, because its rename fails if Redis has just evicted it.
+        let groups = keys.chunk_by(|first, next| first.draft().or(next.draft()).is_none());
+        for keys in groups.flat_map(|group| group.chunks(BATCH)) {
+            let outcomes = self.target.store(keys).await?;
             self.bar.inc(keys.len() as u64);
-            for (key, _) in keys.iter().zip(stored).filter(|(_, is_stored)| !is_stored) {
-                if self.target.on_conflict == OnConflict::Fail {
-                    return Err(exists(&key.name));
-                }
-                self.skipped += 1;
-            }
+            self.count(keys, outcomes)?;
         }
         Ok(())
     }
-}
 
-/// Adds the command that keeps a draft for [`DRAFT_TTL`].
-fn keep(parts: &mut Pipeline, draft: &Draft) {
-    parts
-        .cmd("EXPIRE")
-        .arg(&draft.name[..])
-        .arg(DRAFT_TTL.as_secs());
-}
+    /// Counts the keys of a transaction. Fails if one exists and must not.
+    fn count(&mut self, keys: &[Key], outcomes: Vec<Stored>) -> Result<(), Failure> {
+        let mut first_existing = None;
+        for (key, outcome) in keys.iter().zip(outcomes) {
+            if let Some(draft) = key.draft() {
+                self.sent_drafts.remove(draft);
+            }
 
-/// Adds the command for a part of the consumer groups of a stream.
-fn add_group_row(batch: &mut Batch, draft: &Draft, row: &GroupRow, counts_reads: bool) {
-    let (parts, stream) = (&mut batch.parts, &draft.name[..]);
-    match row {
-        GroupRow::Group(group) => {
-            // The copy has never had other items than those that it has now.
-            let read = group
-                .lag
-                .and_then(|lag| draft.collection.length.checked_sub(lag));
-            parts.cmd("XGROUP").arg((
-                "CREATE",
-                stream,
-                &group.name[..],
-                group.last_delivered.to_string(),
-            ));
-            parts.arg(
-                read.filter(|_| counts_reads)
-                    .map(|read| ("ENTRIESREAD", read)),
-            );
+            match outcome {
+                Stored::Whole => self.stored += 1,
+                Stored::Exists if self.target.on_conflict == OnConflict::Fail => {
+                    first_existing.get_or_insert(&key.name);
+                }
+                Stored::Exists => self.skipped += 1,
+                Stored::Evicted => {
+                    self.lost.insert(key.name.clone());
+                    self.remark(
+                        &key.name,
+                        "is not exported: Redis has evicted its elements while they arrived",
+                    );
+                }
+            }
         }
-        GroupRow::Consumer(it) => {
-            parts
-                .cmd("XGROUP")
-                .arg(("CREATECONSUMER", stream, &it.group[..], &it.name[..]));
-        }
-        GroupRow::Pending(it) => {
-            batch.claims.push((parts.len(), draft.key.clone()));
-            parts.cmd("XCLAIM").arg((
-                stream,
-                &it.group[..],
-                &it.consumer[..],
-                0,
-                it.id.to_string(),
-            ));
-            parts.arg((
-                "IDLE",
-                it.idle,
-                "RETRYCOUNT",
-                it.deliveries,
-                "FORCE",
-                "JUSTID",
-            ));
+        first_existing.map_or(Ok(()), |key| Err(exists(key)))
+    }
+
+    /// Deletes the drafts that an export leaves if it ends early. A warning names those that stay.
+    pub(super) async fn remove_drafts(&mut self) {
+        let drafts = Vec::from_iter(self.sent_drafts.drain());
+        if self.target.remove(&drafts).await.is_err() {
+            for draft in &drafts {
+                self.remark(draft, "is an unfinished draft, and may stay in Redis");
+            }
         }
     }
 }
@@ -307,47 +271,18 @@ impl Receiver for Keys<'_> {
     }
 
     fn element(&mut self, element: &Element) -> Result<(), Failure> {
-        let Some(draft) = &self.draft else {
+        let Some(draft) = &mut self.draft else {
             return Ok(());
         };
+
         self.batch.bytes += element.size();
-        let (parts, name) = (&mut self.batch.parts, &draft.name[..]);
-        match (draft.collection.kind, element) {
-            (CollectionKind::List, Element::Plain(value)) => {
-                parts.cmd("RPUSH").arg((name, &value[..]))
-            }
-            (CollectionKind::Set, Element::Plain(member)) => {
-                parts.cmd("SADD").arg((name, &member[..]))
-            }
-            (_, Element::Scored(member, score)) => {
-                parts
-                    .cmd("ZADD")
-                    .arg((name, score.to_string(), &member[..]))
-            }
-            // A block is named after its position.
-            (CollectionKind::Bitmap, Element::Field(start, bytes)) => {
-                parts.cmd("SETRANGE").arg((name, &start[..], &bytes[..]))
-            }
-            (_, Element::Field(field, value)) => {
-                parts.cmd("HSET").arg((name, &field[..], &value[..]))
-            }
-            (_, Element::Item(id, fields)) => {
-                let fields =
-                    Vec::from_iter(fields.iter().map(|(field, value)| (&field[..], &value[..])));
-                parts.cmd("XADD").arg((name, id.to_string(), fields))
-            }
-            (_, Element::OfGroup(row)) => {
-                add_group_row(&mut self.batch, draft, row, self.target.counts_reads);
-                return Ok(());
-            }
-            _ => {
-                let message = format!("key {} has an unknown kind of element", excerpt(&draft.key));
-                return Err(Failure::usage(
-                    message,
-                    "use the raftctl of the cluster's version",
-                ));
-            }
-        };
+        if !draft.add(element, self.target.counts_reads, &mut self.batch.drafts) {
+            let message = format!("key {} has an unknown kind of element", excerpt(&draft.key));
+            return Err(Failure::usage(
+                message,
+                "use the raftctl of the cluster's version",
+            ));
+        }
         Ok(())
     }
 
@@ -356,26 +291,14 @@ impl Receiver for Keys<'_> {
         if !is_whole {
             return self.abandon();
         }
-        let Some(draft) = self.draft.take() else {
-            return;
-        };
-        if let Some(last) = draft.last_id.filter(|id| *id != StreamId::MIN) {
-            self.batch
-                .parts
-                .cmd("XSETID")
-                .arg((&draft.name[..], last.to_string()));
+        if let Some(draft) = self.draft.take() {
+            self.batch.keys.push(draft.finish(&mut self.batch.drafts));
         }
-        keep(&mut self.batch.parts, &draft);
-        self.batch.keys.push(Key {
-            name: draft.key,
-            content: Content::Draft(draft.name),
-            end: draft.end,
-        });
     }
 
     async fn flush(&mut self) -> Result<(), Failure> {
         let batch = &self.batch;
-        if batch.keys.len() + batch.parts.len() >= BATCH || batch.bytes >= BATCH_BYTES {
+        if batch.keys.len() + batch.drafts.pipeline.len() >= BATCH || batch.bytes >= BATCH_BYTES {
             self.send().await?;
         }
         if self.is_past && self.draft.is_none() {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use redis::{Connection, Pipeline, RedisResult, Value, cmd, pipe};
+use redis::{Cmd, Connection, Pipeline, RedisResult, Value, cmd, pipe};
 use tokio::task::spawn_blocking;
 
 use super::OnConflict;
@@ -26,8 +26,37 @@ pub(super) struct Key {
 
 pub(super) enum Content {
     String(Bytes),
-    /// The name of the key that has all its elements.
-    Draft(Bytes),
+    /// The name of a draft that does not exist yet, and the command that gives it all elements.
+    Short {
+        draft: Bytes,
+        fill: Cmd,
+    },
+    /// The name of a draft that has got all elements, the command that counts them, and the right count.
+    Draft {
+        draft: Bytes,
+        counter: &'static str,
+        count: u64,
+    },
+}
+
+impl Key {
+    /// Returns the name of its draft, if Redis has that already.
+    pub(super) fn draft(&self) -> Option<&Bytes> {
+        match &self.content {
+            Content::Draft { draft, .. } => Some(draft),
+            Content::String(_) | Content::Short { .. } => None,
+        }
+    }
+}
+
+/// What became of a key.
+#[derive(Clone, Copy)]
+pub(super) enum Stored {
+    Whole,
+    /// Another key is in its way.
+    Exists,
+    /// Redis has evicted its draft.
+    Evicted,
 }
 
 pub(super) struct Target {
@@ -38,6 +67,8 @@ pub(super) struct Target {
     pub(super) has_keys: bool,
     /// Whether a consumer group knows how many items it has read, as from Redis 7 on.
     pub(super) counts_reads: bool,
+    /// Whether the user may ask for `INFO`.
+    pub(super) has_info: bool,
     /// The number of evictions before the export, if the server tells it.
     evicted: Option<u64>,
 }
@@ -77,6 +108,7 @@ impl Target {
                 evicted: evicted(&mut redis),
                 redis: Arc::new(Mutex::new(redis)),
                 has_keys: keys > 0,
+                has_info: !fields.is_empty(),
                 counts_reads: version.is_some_and(|major: u32| major >= 7),
                 server,
                 on_conflict,
@@ -109,52 +141,118 @@ impl Target {
         }
     }
 
-    pub(super) async fn first_existing<'k>(
+    /// Returns for each key whether Redis has it.
+    pub(super) async fn has(
         &self,
-        keys: &'k [Bytes],
-    ) -> Result<Option<&'k Bytes>, Failure> {
+        keys: impl Iterator<Item = &Bytes>,
+    ) -> Result<Vec<bool>, Failure> {
         let mut questions = pipe();
         for key in keys {
             questions.cmd("EXISTS").arg(&key[..]);
         }
-        let mut found = keys.iter().zip(self.run(questions).await?);
-        Ok(found
-            .find(|(_, reply)| *reply != Value::Int(0))
-            .map(|(key, _)| key))
+
+        let replies = self.run(questions).await?;
+        Ok(replies
+            .iter()
+            .map(|reply| *reply != Value::Int(0))
+            .collect())
     }
 
-    /// Stores keys in one transaction. Returns for each whether it was stored, or another one was in its way.
-    pub(super) async fn store(&self, keys: &[Key]) -> Result<Vec<bool>, Failure> {
+    pub(super) async fn remove(&self, keys: &[Bytes]) -> Result<(), Failure> {
+        let mut commands = pipe();
+        for key in keys {
+            commands.cmd("UNLINK").arg(&key[..]);
+        }
+        self.run(commands).await.map(drop)
+    }
+
+    /// Stores keys in one transaction. A key that has a [draft](Key::draft) must be the only one.
+    pub(super) async fn store(&self, keys: &[Key]) -> Result<Vec<Stored>, Failure> {
+        let [
+            Key {
+                content:
+                    Content::Draft {
+                        draft,
+                        counter,
+                        count,
+                    },
+                ..
+            },
+        ] = keys
+        else {
+            return self.commit(keys).await;
+        };
+
+        // Nothing adds to the draft any more. So after this count, it is either whole or gone.
+        let mut question = pipe();
+        question.cmd(counter).arg(&draft[..]);
+        if self.run(question).await? != [Value::Int(count.cast_signed())] {
+            self.remove(std::slice::from_ref(draft)).await?;
+            return Ok(vec![Stored::Evicted]);
+        }
+
+        // The rename of a draft that is gone fails. Any other error leaves the draft.
+        match self.commit(keys).await {
+            Err(_)
+                if self
+                    .has([draft].into_iter())
+                    .await
+                    .is_ok_and(|found| found == [false]) =>
+            {
+                Ok(vec![Stored::Evicted])
+            }
+            stored => stored,
+        }
+    }
+
+    async fn commit(&self, keys: &[Key]) -> Result<Vec<Stored>, Failure> {
         let (overwrites, now) = (self.on_conflict == OnConflict::Overwrite, Instant::now());
         let (mut commands, mut deciding) = (pipe(), Vec::new());
         commands.atomic();
+
         for Key { name, content, end } in keys {
             // A key that has expired since it was read does so at once.
             let ttl = end.map(|end| end.saturating_duration_since(now).as_millis().max(1) as u64);
-            match content {
+
+            let draft = match content {
                 Content::String(value) => {
                     deciding.push(commands.len());
                     commands.cmd("SET").arg(&name[..]).arg(&value[..]);
                     commands
                         .arg(ttl.map(|ttl| ("PX", ttl)))
                         .arg((!overwrites).then_some("NX"));
+                    continue;
                 }
-                Content::Draft(draft) => {
-                    commands
-                        .cmd(ttl.map_or("PERSIST", |_| "PEXPIRE"))
-                        .arg(&draft[..])
-                        .arg(ttl);
-                    deciding.push(commands.len());
-                    commands.cmd(if overwrites { "RENAME" } else { "RENAMENX" });
-                    commands.arg(&draft[..]).arg(&name[..]);
-                    commands.cmd("UNLINK").arg(&draft[..]);
+                Content::Short { draft, fill } => {
+                    commands.add_command(fill.clone());
+                    &draft[..]
                 }
+                Content::Draft { draft, .. } => {
+                    commands.cmd("PERSIST").arg(&draft[..]);
+                    &draft[..]
+                }
+            };
+
+            if let Some(ttl) = ttl {
+                commands.cmd("PEXPIRE").arg((draft, ttl));
             }
+            deciding.push(commands.len());
+            match overwrites {
+                true => commands.cmd("RENAME").arg((draft, &name[..])),
+                false => commands
+                    .cmd("RENAMENX")
+                    .arg((draft, &name[..]))
+                    .cmd("UNLINK")
+                    .arg(draft),
+            };
         }
+
         let replies = self.run(commands).await?;
-        let is_stored =
-            |at: usize| !matches!(replies.get(at), None | Some(Value::Nil | Value::Int(0)));
-        Ok(deciding.into_iter().map(is_stored).collect())
+        let outcome = |at: usize| match replies.get(at) {
+            None | Some(Value::Nil | Value::Int(0)) => Stored::Exists,
+            Some(_) => Stored::Whole,
+        };
+        Ok(deciding.into_iter().map(outcome).collect())
     }
 
     /// Returns the number of keys that the server has evicted since the export began, if it tells that.

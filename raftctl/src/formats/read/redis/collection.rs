@@ -7,10 +7,15 @@ use common::{
     json::Fields,
     types::{CollectionKind, Element, StreamId},
 };
-use redis::{Connection, ErrorKind, RedisError, RedisResult, Value, cmd, from_redis_value};
+use redis::{
+    Connection, ErrorKind, Pipeline, RedisError, RedisResult, Value, cmd, from_redis_value,
+};
 
 /// The number of elements that a request asks for.
 pub(super) const PAGE: u64 = 500;
+
+/// The length up to which a collection is read together with other keys.
+const SHORT: u64 = 64;
 
 /// The default limit of a value. A larger hash becomes a collection.
 pub(super) const MAX_JSON_BYTES: usize = 1 << 20;
@@ -42,15 +47,7 @@ impl<'a> Pages<'a> {
                 let fields = pairs(self.scan(redis, "HSCAN", at as u64)?);
                 fields.map(|it| Element::Field(it.0, it.1)).collect()
             }
-            _ => {
-                let scored = |(member, score): (Bytes, Bytes)| {
-                    let score = str::from_utf8(&score).ok().and_then(|it| it.parse().ok());
-                    let score = score.ok_or_else(|| unexpected("a score is not a number"))?;
-                    Ok(Element::Scored(member, score))
-                };
-                let members = pairs(self.scan(redis, "ZSCAN", at as u64)?);
-                members.map(scored).collect::<RedisResult<_>>()?
-            }
+            _ => scored(self.scan(redis, "ZSCAN", at as u64)?)?,
         };
         Ok(Some(elements))
     }
@@ -113,6 +110,42 @@ pub(super) fn to_json(fields: &[Element]) -> Option<Vec<u8>> {
 pub(super) fn whole_hash(reply: Value) -> Option<Vec<Element>> {
     let (next, words): (u64, Vec<Vec<u8>>) = from_redis_value(reply).ok()?;
     (next == 0).then(|| pairs(words).map(|it| Element::Field(it.0, it.1)).collect())
+}
+
+/// Adds the command that reads a list, a set or a sorted set if it is short. Most are, and need no further request.
+pub(super) fn read_short(reads: &mut Pipeline, key: &[u8], kind: CollectionKind) {
+    match kind {
+        CollectionKind::List => reads.cmd("LRANGE").arg((key, 0, SHORT)),
+        CollectionKind::Set => reads.cmd("SSCAN").arg((key, 0, "COUNT", SHORT)),
+        CollectionKind::SortedSet => reads.cmd("ZSCAN").arg((key, 0, "COUNT", SHORT)),
+        _ => reads.cmd("EXISTS").arg(key),
+    };
+}
+
+/// Returns the elements of a collection, if the reply to [`read_short`] has all of them.
+pub(super) fn whole_short(reply: Value, kind: CollectionKind) -> Option<Vec<Element>> {
+    if kind == CollectionKind::List {
+        let values: Vec<Vec<u8>> = from_redis_value(reply).ok()?;
+        return (values.len() as u64 <= SHORT).then(|| plain(values));
+    }
+
+    let (next, words): (u64, Vec<Vec<u8>>) = from_redis_value(reply).ok()?;
+    match kind {
+        CollectionKind::Set if next == 0 => Some(plain(words)),
+        CollectionKind::SortedSet if next == 0 => scored(words).ok(),
+        _ => None,
+    }
+}
+
+fn scored(words: Vec<Vec<u8>>) -> RedisResult<Vec<Element>> {
+    let element = |(member, score): (Bytes, Bytes)| {
+        let score = str::from_utf8(&score)
+            .ok()
+            .and_then(|text| text.parse().ok());
+        let score = score.ok_or_else(|| unexpected("a score is not a number"))?;
+        Ok(Element::Scored(member, score))
+    };
+    pairs(words).map(element).collect()
 }
 
 fn plain(values: Vec<Vec<u8>>) -> Vec<Element> {

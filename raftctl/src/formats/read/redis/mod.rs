@@ -15,7 +15,9 @@ use common::types::{CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
 use redis::{Connection, RedisError, RedisResult, Value, cmd, from_redis_value, pipe};
 
 use self::{
-    collection::{MAX_JSON_BYTES, Pages, stream_info, to_json, whole_hash},
+    collection::{
+        MAX_JSON_BYTES, Pages, read_short, stream_info, to_json, whole_hash, whole_short,
+    },
     field_ttls::FieldTtls,
 };
 use super::{Sink, excerpt, seen::Seen};
@@ -27,6 +29,10 @@ use crate::{
 
 /// The number of keys that a request asks for.
 const PAGE: usize = 200;
+
+/// The size of the elements that one command reads at any member, with this much more for each. See the page on limits.
+const READABLE_BYTES: u64 = 32 << 20;
+const ELEMENT_OVERHEAD: u64 = 96;
 
 /// The reason for a key that is gone when its content is read.
 const GONE: &str = "it has expired or changed during the import";
@@ -126,14 +132,25 @@ impl Reader<'_, '_> {
             ..Item::new(self.number, key, "")
         };
         match content {
-            Content::String(value) => Ok(self.sink.item(Item {
-                value_type: ValueType::of_string(&value),
-                value: value.into(),
-                ..item
-            })?),
+            Content::String(value) => self.string(item, value),
             Content::Hash(fields) => self.hash(item, fields),
+            Content::Short(kind, elements) => self.whole(item, kind, elements),
             Content::Collection(kind) => self.collection(item, kind),
         }
+    }
+
+    fn string(&mut self, mut item: Item, value: Vec<u8>) -> Result<(), Stop> {
+        (item.value_type, item.value) = (ValueType::of_string(&value), value.into());
+
+        // Its program may want to store it again as a whole.
+        if item.is_long_binary() {
+            let text = format!(
+                "key {} has more than 1 MiB; it becomes a bitmap unless --max-value-bytes is higher, and a SET of that size then fails",
+                excerpt(&item.key)
+            );
+            self.sink.warn_of("bitmap", text);
+        }
+        Ok(self.sink.item(item)?)
     }
 
     /// Passes on a hash with all its fields. It becomes a value if it fits.
@@ -145,10 +162,20 @@ impl Reader<'_, '_> {
                 ..item
             })?);
         }
+        self.whole(item, CollectionKind::Hash, fields)
+    }
+
+    /// Passes on a collection with all its elements.
+    fn whole(
+        &mut self,
+        item: Item,
+        kind: CollectionKind,
+        elements: Vec<Element>,
+    ) -> Result<(), Stop> {
         let (key, line) = (item.key.clone(), item.line);
-        let mut parts = Parts::new(item, CollectionKind::Hash, None);
-        for field in fields {
-            parts.push(line, field, self.sink)?;
+        let mut parts = Parts::new(item, kind, None);
+        for element in elements {
+            parts.push(line, element, self.sink)?;
         }
         self.finish(&key, parts)
     }
@@ -184,13 +211,23 @@ impl Reader<'_, '_> {
             first.extend(page);
         }
         let mut parts = Parts::new(item, kind, last_id);
-        let mut page = Some(first);
+        let (mut page, mut reply_bytes) = (Some(first), 0);
         while let Some(elements) = page {
             for element in elements {
+                reply_bytes += element.size() + ELEMENT_OVERHEAD;
                 parts.push(line, element, self.sink)?;
             }
             page = self.next_page(&mut pages)?;
         }
+
+        if reply_bytes > READABLE_BYTES {
+            let text = format!(
+                "key {} has more than 32 MiB, which a small member does not return at once; a program must read it in parts",
+                excerpt(&key)
+            );
+            self.sink.warn_of("large", text);
+        }
+
         for row in groups {
             parts.push(line, row.into(), self.sink)?;
         }
@@ -220,6 +257,8 @@ enum Content {
     String(Vec<u8>),
     /// All fields of a short hash.
     Hash(Vec<Element>),
+    /// All elements of a short list, set or sorted set.
+    Short(CollectionKind, Vec<Element>),
     /// Its elements are not read yet.
     Collection(CollectionKind),
 }
@@ -238,17 +277,13 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
     let types: Vec<String> = types.query(connection)?;
     let mut reads = pipe();
     for (key, kind) in keys.iter().zip(&types) {
-        match kind.as_str() {
-            "string" => reads.cmd("GET").arg(key),
+        match (kind.as_str(), CollectionKind::from_name(kind)) {
+            ("string", _) => _ = reads.cmd("GET").arg(key),
             // Most hashes fit into one page, and need no further request.
-            "hash" => reads
-                .cmd("HSCAN")
-                .arg(key)
-                .arg(0)
-                .arg("COUNT")
-                .arg(collection::PAGE),
-            _ => reads.cmd("EXISTS").arg(key),
-        };
+            ("hash", _) => _ = reads.cmd("HSCAN").arg((key, 0, "COUNT", collection::PAGE)),
+            (_, Some(kind)) => read_short(&mut reads, key, kind),
+            (_, None) => _ = reads.cmd("EXISTS").arg(key),
+        }
         reads.cmd("PTTL").arg(key);
     }
     let mut replies = reads.query::<Vec<Value>>(connection)?.into_iter();
@@ -263,9 +298,16 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
                 Some(fields) => Ok(Content::Hash(fields)),
                 None => Ok(Content::Collection(CollectionKind::Hash)),
             },
-            _ => CollectionKind::from_name(kind)
-                .map(Content::Collection)
-                .ok_or_else(|| format!("raftnode cannot import its type, {}", excerpt(kind))),
+            (_, reply) => match CollectionKind::from_name(kind) {
+                Some(kind) => Ok(match whole_short(reply, kind) {
+                    Some(elements) => Content::Short(kind, elements),
+                    None => Content::Collection(kind),
+                }),
+                None => Err(format!(
+                    "raftnode cannot import its type, {}",
+                    excerpt(kind)
+                )),
+            },
         };
         fetched.push((value, ttl));
     }

@@ -12,6 +12,11 @@ use crate::{
 /// Warns of other databases, other nodes and functions. A user may lack the right to ask.
 pub(super) fn warn_of_the_rest(redis: &mut Connection, database: i64, sink: &mut Sink) {
     let fields = info(redis, "default");
+    if fields.is_empty() {
+        let text = "the server refuses INFO to this user, so other databases and the other nodes of a cluster may stay behind unnoticed";
+        sink.warn(text.to_owned());
+    }
+
     let databases = fields
         .keys()
         .filter_map(|name| name.strip_prefix("db")?.parse::<i64>().ok());

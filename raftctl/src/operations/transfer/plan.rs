@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, ValueType};
 
+use super::change::{Action, Change, Guard};
 use crate::{
     connection::{
         folder::is_separator,
@@ -21,17 +22,33 @@ pub(crate) struct Plan<'a> {
     /// The keys to write, with what they replace.
     pub(crate) puts: Vec<(Item, Option<&'a Entry>)>,
     pub(crate) deletes: Vec<&'a Entry>,
-    pub(super) unchanged: Vec<&'a Entry>,
+    pub(crate) unchanged: Vec<&'a Entry>,
     /// The keys that stay although the source lacks them, and why.
-    pub(super) spared: Vec<(&'a Entry, &'static str)>,
+    pub(crate) spared: Vec<(&'a Entry, &'static str)>,
 }
 
 /// The write or the delete of a key.
 #[derive(Clone, Copy)]
-pub(crate) struct Change<'a> {
-    pub(super) key: &'a Bytes,
-    pub(super) old: Option<&'a Entry>,
-    pub(super) new: Option<&'a Item>,
+pub(crate) struct Difference<'a> {
+    pub(crate) key: &'a Bytes,
+    pub(crate) old: Option<&'a Entry>,
+    pub(crate) new: Option<&'a Item>,
+}
+
+impl Difference<'_> {
+    /// Returns the change for a writer. It holds only if the key is as it was read.
+    pub(crate) fn guarded(self) -> Change {
+        let (item, action) = match self.new {
+            Some(new) => (new.clone(), Action::Write),
+            None => (Item::new(0, self.key.clone(), ""), Action::Delete),
+        };
+        let guard = Guard::unchanged(self.old);
+        Change {
+            item,
+            action,
+            guard,
+        }
+    }
 }
 
 impl<'a> Plan<'a> {
@@ -87,13 +104,13 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the deletes, and then the writes.
-    pub(crate) fn changes(&self) -> impl Iterator<Item = Change<'_>> {
-        let deletes = self.deletes.iter().map(|old| Change {
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Difference<'_>> {
+        let deletes = self.deletes.iter().map(|old| Difference {
             key: &old.key,
             old: Some(old),
             new: None,
         });
-        let puts = self.puts.iter().map(|(new, old)| Change {
+        let puts = self.puts.iter().map(|(new, old)| Difference {
             key: &new.key,
             old: *old,
             new: Some(new),
@@ -110,7 +127,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether it deletes all keys, or a whole folder of the namespace.
-    pub(super) fn deletes_strangers(&self) -> bool {
+    pub(crate) fn deletes_strangers(&self) -> bool {
         let folder = |old: &'a Entry| Some(&old.key[..old.key.iter().position(is_separator)?]);
         let kept: HashSet<_> = self.shared().map(folder).collect();
         kept.is_empty()
@@ -122,7 +139,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether the changes fit into a transaction with the default limit.
-    pub(super) fn is_small(&self) -> bool {
+    pub(crate) fn is_small(&self) -> bool {
         let puts = self
             .puts
             .iter()
@@ -135,7 +152,7 @@ impl<'a> Plan<'a> {
 
 /// Reads a flat map of strings as an export without `--nested`, if the prefix has its names as paths. Such an export
 /// knows neither types nor names, so those stay.
-pub(super) fn recognize_flat_export(wanted: &mut Wanted, state: &State, prefix: &[u8]) {
+pub(crate) fn recognize_flat_export(wanted: &mut Wanted, state: &State, prefix: &[u8]) {
     let keys = state.entries.iter().map(|it| &it.key);
     let (nested, top): (Vec<_>, Vec<_>) = keys.partition(|key| key[prefix.len()..].contains(&b'/'));
     if nested.iter().any(|key| wanted.contains_key(*key))

@@ -17,20 +17,15 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
-    pub(super) fn range(self, (first, last): (u64, u64)) -> String {
+    pub(crate) fn range(self, (first, last): (u64, u64)) -> String {
         match first == last {
             true => format!("{self} {first}"),
             false => format!("{self}s {first} to {last}"),
         }
     }
 
-    /// Returns whether a value that is too long is stored as a bitmap. Redis does not tell those from other strings.
-    pub(super) fn may_split(self, item: &Item) -> bool {
-        self == Self::Key && item.origin.is_none() && item.is_long_binary()
-    }
-
     /// Returns the error for a key that must not exist.
-    pub(super) fn exists(self, item: &Item) -> Failure {
+    pub(crate) fn exists(self, item: &Item) -> Failure {
         let message = format!("{self} {}: key {} exists", item.line, excerpt(&item.key));
         Failure::new(Exit::PRECONDITION, "exists", message).with_hint(
             "--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them",

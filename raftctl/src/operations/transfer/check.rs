@@ -1,26 +1,31 @@
 //! Finds what the cluster would refuse, before an import writes.
 //!
-//! The check is not a reservation: other clients may write in between. Where a size is uncertain, it takes the
-//! lower one, so it refuses nothing that would work.
+//! The cluster itself judges the sizes, by a [rehearsal](super::misfits). The quotas are a sum over all batches, which no
+//! request shows, so the check adds them up. It is not a reservation: other clients may write in between. Where a size is
+//! uncertain, it takes the lower one, so it refuses nothing that would work.
 
 use std::{
     hash::{BuildHasher, RandomState},
     time::Duration,
 };
 
-use bytes::Bytes;
 use common::{
-    Client, Error, ErrorCode, Rejection,
+    Client, Error, Rejection,
     client::Report,
     protocol::{ReadSteps, Step, StepResult},
     types::{
-        Condition, Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES,
-        MAX_KEY_BYTES, NamespaceInfo, Put, Quota, Revision, Role, Sender, ValueType, WhoAmI,
+        Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES, MAX_KEY_BYTES,
+        NamespaceInfo, Quota, Role, Sender, ValueType, WhoAmI,
     },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::{Args, OnConflict, place::Unit, plan::Plan, source::Reader};
+use super::{
+    Destination, OnConflict,
+    misfits::{Misfits, Rehearsal, largest_value},
+    place::Unit,
+    plan::Plan,
+};
 use crate::{
     formats::Item,
     output::{Failure, text::size},
@@ -31,22 +36,14 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The options that decide what is checked.
 #[derive(Clone, Copy)]
-pub(crate) struct Rules<'a> {
-    pub(crate) namespace: &'a str,
+pub(crate) struct Options<'a> {
+    pub(crate) destination: &'a Destination,
     pub(crate) on_conflict: OnConflict,
     pub(crate) replace: bool,
     pub(crate) dry_run: bool,
-}
-
-impl<'a> From<&'a Args> for Rules<'a> {
-    fn from(args: &'a Args) -> Self {
-        Self {
-            namespace: &args.namespace,
-            on_conflict: args.rule(),
-            replace: args.replace,
-            dry_run: args.dry_run,
-        }
-    }
+    /// See [`Rules`](super::Rules) for these two.
+    pub(crate) skips_too_large: bool,
+    pub(crate) splits_binary: bool,
 }
 
 /// A key that the namespace has.
@@ -61,10 +58,9 @@ pub(crate) struct Stored {
 
 pub(crate) struct Check<'a> {
     client: &'a Client,
-    rules: Rules<'a>,
+    options: Options<'a>,
     unit: Unit,
-    user: String,
-    grants: Vec<Grant>,
+    sender: Sender,
     /// The namespace with the keys that were checked so far, if it exists and the user may describe it.
     space: Option<NamespaceInfo>,
     /// Whether the namespace may have keys.
@@ -72,8 +68,8 @@ pub(crate) struct Check<'a> {
     /// Whether the result depends on the keys that exist.
     needs_lookup: bool,
     seed: RandomState,
-    /// The item with the largest value, without that value, and its size.
-    largest: Option<(Item, usize)>,
+    rehearsal: Rehearsal<'a>,
+    pub(crate) misfits: Misfits,
     /// The size of the earlier parts of the current collection.
     parts_bytes: u64,
     /// The bytes that the import adds to keys and values.
@@ -83,20 +79,16 @@ pub(crate) struct Check<'a> {
 impl<'a> Check<'a> {
     pub(crate) async fn start(
         client: &'a Client,
-        rules: impl Into<Rules<'a>>,
+        options: Options<'a>,
         unit: Unit,
     ) -> Result<Self, Failure> {
-        let rules: Rules = rules.into();
-        let Sender { user, grants } = client.read(WhoAmI, Consistency::Linearizable).await?;
+        let namespace = &options.destination.namespace;
+        let sender = client.read(WhoAmI, Consistency::Linearizable).await?;
+
         // A refused request would leave a line in the audit log.
-        let may_describe = grants.iter().any(|grant| match grant {
-            Grant::Read(scope) | Grant::Write(scope) | Grant::Manage(scope) => {
-                scope.covers(rules.namespace, b"")
-            }
-            grant => *grant == Grant::Admin,
-        });
+        let may_describe = sender.may_describe(namespace);
         let space = match may_describe {
-            true => match client.describe_namespace(rules.namespace).await {
+            true => match client.describe_namespace(namespace).await {
                 Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
                 space => Some(space?),
             },
@@ -107,21 +99,25 @@ impl<'a> Check<'a> {
         Ok(Self {
             needs_lookup: has_keys
                 && (has_quota
-                    || rules.dry_run
-                    || rules.replace
-                    || rules.on_conflict == OnConflict::Fail),
+                    || options.dry_run
+                    || options.replace
+                    || options.on_conflict == OnConflict::Fail),
             client,
-            rules,
+            options,
             unit,
-            user: user.map(|(name, _)| name).unwrap_or_default(),
-            grants,
+            sender,
             space,
             seed: RandomState::new(),
-            largest: None,
+            rehearsal: Rehearsal::new(client, options),
+            misfits: Misfits::new(unit, options),
             parts_bytes: 0,
             growth: 0,
             has_keys,
         })
+    }
+
+    fn namespace(&self) -> &'a str {
+        &self.options.destination.namespace
     }
 
     /// Spares the lookups, if the caller knows that none of its keys exists.
@@ -131,7 +127,8 @@ impl<'a> Check<'a> {
 
     /// Whether neither a quota nor a missing grant can refuse a key with this prefix.
     pub(crate) fn admits_all(&self, prefix: &[u8]) -> bool {
-        !self.space.as_ref().is_some_and(has_quota) && self.may(self.rules.namespace, prefix, true)
+        !self.space.as_ref().is_some_and(has_quota)
+            && self.sender.may_write(self.namespace(), prefix)
     }
 
     /// Whether the namespace has its own limit for values, which also applies to the elements of a collection.
@@ -148,14 +145,14 @@ impl<'a> Check<'a> {
         }
         let is_readable = |item: &Item| {
             (1..=MAX_KEY_BYTES).contains(&item.key.len())
-                && self.may(self.rules.namespace, &item.key, false)
+                && self.sender.may_read(self.namespace(), &item.key)
         };
         let is_wanted = |item: &Item| item.ends_key() && !item.is_block() && is_readable(item);
         let wanted = Vec::from_iter((0..batch.len()).filter(|it| is_wanted(&batch[*it])));
         let mut rest = &wanted[..];
         // The values of a whole batch might not fit into memory.
         while !rest.is_empty() {
-            let get = |index: &usize| Get::new(self.rules.namespace, batch[*index].key.clone());
+            let get = |index: &usize| Get::new(self.namespace(), batch[*index].key.clone());
             let keys = rest.iter().map(get).collect();
             let reply = self
                 .client
@@ -164,7 +161,7 @@ impl<'a> Check<'a> {
             for (index, entry) in rest.iter().zip(&reply.entries) {
                 stored[*index] = entry.as_ref().map(|entry| Stored {
                     size: entry.size,
-                    content: match self.rules.dry_run {
+                    content: match self.options.dry_run {
                         true => self.seed.hash_one((&entry.value, entry.ttl.is_some())),
                         false => 0,
                     },
@@ -173,7 +170,7 @@ impl<'a> Check<'a> {
             }
             rest = &rest[reply.entries.len().clamp(1, rest.len())..];
         }
-        if self.rules.dry_run {
+        if self.options.dry_run {
             self.add_types(batch, &mut stored).await?;
         }
         Ok(stored)
@@ -184,7 +181,7 @@ impl<'a> Check<'a> {
         let found = batch.iter().zip(stored);
         let mut found = Vec::from_iter(found.filter_map(|(item, it)| Some((item, it.as_mut()?))));
         while !found.is_empty() {
-            let get = |item: &Item| Step::GetType(Get::new(self.rules.namespace, item.key.clone()));
+            let get = |item: &Item| Step::GetType(Get::new(self.namespace(), item.key.clone()));
             let steps = ReadSteps(found.iter().map(|(item, _)| get(item)).collect());
             let results = match self.client.ask(steps, Consistency::Linearizable).await {
                 Err(Error::UpgradeRequired { .. }) => return Ok(()),
@@ -201,31 +198,70 @@ impl<'a> Check<'a> {
     }
 
     /// Whether the import would store what a key already has.
-    pub(super) fn is_same(&self, item: &Item, stored: Stored) -> bool {
+    pub(crate) fn is_same(&self, item: &Item, stored: Stored) -> bool {
         let expires = matches!(item.lifetime, Lifetime::Ttl(_) | Lifetime::Lease(_));
         item.filter.is_none()
             && item.collection.is_none()
             // A value that only gains a type keeps its bytes.
-&& (stored.value_type == item.value_type || item.is_leaf && stored.value_type.is_none())
+            && (stored.value_type == item.value_type || item.is_leaf && stored.value_type.is_none())
             && stored.content == self.seed.hash_one((&item.value, expires))
     }
 
-    /// Checks a batch, given the result of [`Check::lookup`].
-    pub(crate) fn batch(
+    /// Checks a batch, given the result of [`Check::lookup`]. A key that is too large joins the [`misfits`](Self::misfits),
+    /// so that one check names them all.
+    pub(crate) async fn batch(
         &mut self,
         batch: &[Item],
         stored: &[Option<Stored>],
     ) -> Result<(), Failure> {
-        let before = self.space.as_ref().map(|space| (space.keys, space.bytes));
-        for (item, stored) in batch.iter().zip(stored).filter(|it| !it.0.is_block()) {
+        let checked = self.check_batch(batch, stored).await;
+        checked.map_err(|failure| self.misfits.failure().unwrap_or(failure))
+    }
+
+    async fn check_batch(
+        &mut self,
+        batch: &[Item],
+        stored: &[Option<Stored>],
+    ) -> Result<(), Failure> {
+        let unit = self.unit;
+        let refused = |item, error| unit.refused(std::slice::from_ref(item), error);
+        let keys = || {
+            batch
+                .iter()
+                .zip(stored)
+                .filter(|(item, _)| !item.is_block())
+        };
+
+        for (item, stored) in keys() {
             // A dry run lists such keys instead.
-            if stored.is_some() && self.rules.on_conflict == OnConflict::Fail && !self.rules.dry_run
+            if stored.is_some()
+                && self.options.on_conflict == OnConflict::Fail
+                && !self.options.dry_run
             {
-                return Err(self.unit.exists(item));
+                return Err(unit.exists(item));
             }
-            let checked = self.item(item, *stored);
-            checked.map_err(|error| self.unit.refused(std::slice::from_ref(item), error))?;
+            let permitted = self.require_write(self.namespace(), &item.key);
+            permitted.map_err(|error| refused(item, error))?;
         }
+
+        let items = Vec::from_iter(keys().map(|(item, _)| item));
+        let mut refusals = self.rehearsal.run(&items, unit).await?;
+
+        let before = self.space.as_ref().map(|space| (space.keys, space.bytes));
+        for (at, (item, stored)) in keys().enumerate() {
+            let refusal = refusals
+                .remove(&at)
+                .or_else(|| self.value_quota(item, *stored).err());
+            if let Some(error) = refusal {
+                self.misfits.add(item, error);
+            }
+
+            match self.misfits.contains(&item.key) {
+                true => self.parts_bytes = 0,
+                false => self.count(item, *stored),
+            }
+        }
+
         let Some((space, (keys, bytes))) = self.space.as_ref().zip(before) else {
             return Ok(());
         };
@@ -242,8 +278,8 @@ impl<'a> Check<'a> {
         checked.map_err(|error| self.unit.refused(batch, error))
     }
 
-    /// Makes the whole check for `--replace`.
-    pub(super) async fn plan(mut self, plan: &Plan<'_>, reader: &Reader) -> Result<(), Failure> {
+    /// Checks the changes of `--replace`.
+    pub(crate) async fn plan(&mut self, plan: &Plan<'_>) -> Result<(), Failure> {
         // A transaction deletes first.
         for old in plan.deletes.iter().filter(|_| plan.is_small()) {
             self.free(old.key.len() as u64 + old.size);
@@ -257,8 +293,7 @@ impl<'a> Check<'a> {
             .iter()
             .map(|(new, old)| (new.clone(), old.map(|it| stored(it.size))));
         let (items, stored): (Vec<_>, Vec<_>) = puts.unzip();
-        self.batch(&items, &stored)?;
-        self.finish(reader).await
+        self.batch(&items, &stored).await
     }
 
     /// Counts a key of this size that is deleted to make room.
@@ -272,79 +307,67 @@ impl<'a> Check<'a> {
 
     /// Fails unless the user may write or delete a key.
     pub(crate) fn require_write(&self, namespace: &str, key: &[u8]) -> Result<(), Error> {
-        match self.may(namespace, key, true) {
+        match self.sender.may_write(namespace, key) {
             true => Ok(()),
             false => Err(Error::Forbidden {
-                user: self.user.clone(),
+                user: self
+                    .sender
+                    .user
+                    .clone()
+                    .map(|(name, _)| name)
+                    .unwrap_or_default(),
                 missing: Grant::Write(namespace.into()),
             }),
         }
     }
 
-    fn item(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Error> {
-        let length = item.key.len();
-        if length == 0 {
-            let message = "a key has at least one byte".to_owned();
-            return Err(Error::Invalid { message });
-        } else if length > MAX_KEY_BYTES {
-            return Err(Error::too_large("key", length, MAX_KEY_BYTES, "fixed"));
-        }
-        self.require_write(self.rules.namespace, &item.key)?;
-        let elements = item.collection.iter().flat_map(|part| &part.elements);
-        let largest = elements
-            .clone()
-            .map(largest_value)
-            .max()
-            .unwrap_or(item.value_size());
-        if self
-            .largest
+    fn is_skipped(&self, item: &Item, stored: Option<Stored>) -> bool {
+        self.options.on_conflict == OnConflict::Skip && (stored.is_some() || item.is_repeat)
+    }
+
+    /// Fails if the namespace has a lower limit for values and elements than the cluster.
+    fn value_quota(&self, item: &Item, stored: Option<Stored>) -> Result<(), Error> {
+        let space = self
+            .space
             .as_ref()
-            .is_none_or(|(_, size)| largest > *size)
-            && !self.unit.may_split(item)
-        {
-            self.largest = Some((Item::new(item.line, item.key.clone(), ""), largest));
-        }
+            .filter(|_| !self.is_skipped(item, stored));
+        let limit = space.and_then(|space| space.settings.max_value_bytes);
+        self.quota(Quota::Value, largest_value(item) as u64, limit)
+    }
+
+    /// Adds a key to the size of the namespace.
+    fn count(&mut self, item: &Item, stored: Option<Stored>) {
+        let elements = item.collection.iter().flat_map(|part| &part.elements);
         self.parts_bytes += elements.map(Element::size).sum::<u64>();
         if !item.ends_key() {
-            return Ok(());
+            return;
         }
+
         let filter = item.filter.as_ref().map_or(0, |part| part.filter.size());
         let size = std::mem::take(&mut self.parts_bytes) + filter + item.value.len() as u64;
         let size = item.origin.map_or(size, |origin| origin.size);
-        let is_skipped =
-            self.rules.on_conflict == OnConflict::Skip && (stored.is_some() || item.is_repeat);
-        if is_skipped {
-            return Ok(());
+        if self.is_skipped(item, stored) {
+            return;
         }
+
         let (keys, added, freed) = match stored {
             // The size of the earlier value is not known any more.
             _ if item.is_repeat => (0, 0, 0),
             Some(old) => (0, size, old.size),
-            None => (1, length as u64 + size, 0),
+            None => (1, item.key.len() as u64 + size, 0),
         };
         self.growth += added as i64 - freed as i64;
-        let Some(space) = &mut self.space else {
-            return Ok(());
-        };
-        space.keys += keys;
-        space.bytes = (space.bytes + added).saturating_sub(freed);
-        let limit = space.settings.max_value_bytes;
-        self.quota(Quota::Value, largest as u64, limit)
-    }
-
-    fn may(&self, namespace: &str, key: &[u8], writes: bool) -> bool {
-        self.grants.iter().any(|grant| match grant {
-            Grant::Write(scope) => scope.covers(namespace, key),
-            Grant::Read(scope) => !writes && scope.covers(namespace, key),
-            grant => *grant == Grant::Admin,
-        })
+        if let Some(space) = &mut self.space {
+            space.keys += keys;
+            space.bytes = (space.bytes + added).saturating_sub(freed);
+        }
     }
 
     fn quota(&self, quota: Quota, wanted: u64, limit: Option<u64>) -> Result<(), Error> {
         match limit.filter(|limit| wanted > *limit) {
             None => Ok(()),
             Some(limit) => Err(Error::Rejected(Rejection::QuotaExceeded {
-                namespace: self.rules.namespace.to_owned(),
+                namespace: self.namespace().to_owned(),
                 quota,
                 wanted,
                 limit,
@@ -352,24 +375,25 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Ends the check of a source, whose settings may create the namespace.
-    pub(super) async fn finish(self, reader: &Reader) -> Result<(), Failure> {
-        self.end(reader.settings.is_some()).await
-    }
+    /// Ends the check with what only the leader knows. The source may have settings that create the namespace.
+    pub(crate) async fn end(&mut self, creates_namespace: bool) -> Result<(), Failure> {
+        if let Some(failure) = self.misfits.failure() {
+            return Err(failure);
+        }
+        if !creates_namespace {
+            self.rehearsal.require_namespace(self.unit).await?;
+        }
 
-    /// Ends the check with what only the leader knows.
-    pub(crate) async fn end(self, creates_namespace: bool) -> Result<(), Failure> {
-        self.probe(creates_namespace).await?;
         let may_ask =
             |grant: &Grant| matches!(grant, Grant::Admin | Grant::Monitor | Grant::Operate);
         // A small import that a full cluster refuses fails at its first write.
-        let least = if self.rules.dry_run {
+        let least = if self.options.dry_run {
             0
         } else {
             MAX_DELETE_BYTES as i64
         };
         if self.growth > least
-            && self.grants.iter().any(may_ask)
+            && self.sender.grants.iter().any(may_ask)
             && let Some(reason) = self.lack_of_space().await
         {
             return Err(Error::ReadOnly { reason }.into());
@@ -393,7 +417,7 @@ impl<'a> Check<'a> {
         let (needed, limit) = (self.growth.unsigned_abs(), details.max_memory_bytes);
         // Without a lookup, a key that is skipped counts as new, and an overwritten one frees nothing.
         let is_exact = self.needs_lookup || !self.has_keys;
-        let is_certain = is_exact || self.rules.on_conflict == OnConflict::Overwrite;
+        let is_certain = is_exact || self.options.on_conflict == OnConflict::Overwrite;
         if is_certain && status.store == "memory" && limit > 0 && needed > limit {
             let (needed, limit) = (size(needed), size(limit));
             return Some(format!(
@@ -402,45 +426,10 @@ impl<'a> Check<'a> {
         }
         status.read_only.filter(|_| is_exact)
     }
-
-    /// Sends a put whose condition never holds. That tests `--max-value-bytes`, and whether a namespace is created.
-    async fn probe(&self, creates_namespace: bool) -> Result<(), Failure> {
-        let Some((item, size)) = self.largest.clone() else {
-            return Ok(());
-        };
-        let put = Put {
-            condition: Some(Condition::Revision(Revision::MAX)),
-            ..Put::new(self.rules.namespace, item.key.clone(), vec![0; size])
-        };
-        match self.client.write(put).await {
-            Err(error) if creates_namespace && error.code() == ErrorCode::NamespaceNotFound => {
-                Ok(())
-            }
-            Err(error) if error.code() != ErrorCode::ConditionFailed => {
-                Err(self.unit.refused(&[item], error))
-            }
-            _ => Ok(()),
-        }
-    }
 }
 
 fn has_quota(space: &NamespaceInfo) -> bool {
     let it = &space.settings;
     let limit = it.max_keys.or(it.max_bytes).or(it.max_value_bytes);
     limit.is_some()
-}
-
-/// Returns the size of the largest name or value in an element.
-fn largest_value(element: &Element) -> usize {
-    let larger = |name: &Bytes, value: &Bytes| name.len().max(value.len());
-    match element {
-        Element::Plain(value) | Element::Scored(value, _) => value.len(),
-        Element::Field(name, value) => larger(name, value),
-        Element::Item(_, fields) => fields
-            .iter()
-            .map(|it| larger(&it.0, &it.1))
-            .max()
-            .unwrap_or(0),
-        _ => 0,
-    }
 }

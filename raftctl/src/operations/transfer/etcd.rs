@@ -6,14 +6,14 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     protocol::{
-        Command, Outcome,
+        Command, Outcome, TypedPut,
         etcd::{self, Action, Operation},
     },
-    types::{Consistency, DescribeNamespace, Lifetime, Operator, Revision},
+    types::{Condition, Consistency, DescribeNamespace, Lifetime, Operator, Put, Revision},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
-use crate::formats::{Item, read::leases::Leases};
+use super::cluster::{Committed, Destination};
 
 /// The number of leases that are granted at a time.
 const PARALLEL: usize = 32;
@@ -36,21 +36,37 @@ pub(crate) async fn created(namespace: &str, client: &Client) -> Result<Option<R
     Ok(Some(info.create_revision))
 }
 
-pub(super) fn lease(item: &Item) -> Option<etcd::LeaseId> {
-    match item.lifetime {
+fn lease(put: &Put) -> Option<etcd::LeaseId> {
+    match put.lifetime {
         Lifetime::Lease(id) => Some(id.cast_signed()),
         _ => None,
     }
 }
 
-/// Stores all values or none. Returns `None` if a key exists and `must_be_new`.
+/// Returns the test for the condition of a put. A missing key has revision 0.
+fn test(put: &Put) -> Option<(etcd::Keys, etcd::Test)> {
+    let revision = match put.condition? {
+        Condition::Revision(revision) => revision,
+        _ => 0,
+    };
+    let test = etcd::Test {
+        field: etcd::Field::Revision,
+        operator: Operator::Equal,
+        number: revision.cast_signed(),
+        bytes: Bytes::new(),
+    };
+    Some((etcd::Keys::one(put.key.clone()), test))
+}
+
+/// Stores all values or none. Returns `None` if a condition fails.
 pub(super) async fn put_all(
     client: &Client,
-    namespace: &str,
-    items: &[Item],
-    leases: &Leases,
-    must_be_new: bool,
-) -> Result<Option<Revision>, Error> {
+    puts: &[TypedPut],
+    Destination {
+        namespace, leases, ..
+    }: &Destination,
+) -> Result<Option<Committed>, Error> {
+    let puts = puts.iter().map(|typed| &typed.put);
     let submit = async |action| {
         let namespace = namespace.to_owned();
         match client
@@ -63,39 +79,34 @@ pub(super) async fn put_all(
             }),
         }
     };
+
     // A lease keeps its id, so its owner can renew it. One that exists stays as it is.
-    let needed: HashSet<_> = items
-        .iter()
-        .filter_map(|it| leases.get_key_value(&lease(it)?))
+    let needed: HashSet<_> = puts
+        .clone()
+        .filter_map(|put| leases.get_key_value(&lease(put)?))
         .collect();
     let grants = stream::iter(needed).map(|(&id, &ttl)| submit(Action::Grant { id, ttl }));
     grants
         .buffer_unordered(PARALLEL)
         .try_collect::<Vec<_>>()
         .await?;
-    let is_absent = etcd::Test {
-        field: etcd::Field::Version,
-        operator: Operator::Equal,
-        number: 0,
-        bytes: Bytes::new(),
-    };
-    let new = items.iter().filter(|_| must_be_new);
+
     let branch = etcd::Branch {
-        compare: new
-            .map(|it| (etcd::Keys::one(it.key.clone()), is_absent.clone()))
-            .collect(),
-        then: items.len() as u32,
+        compare: puts.clone().filter_map(test).collect(),
+        then: puts.len() as u32,
         otherwise: 0,
     };
-    let puts = items.iter().map(|item| {
+    let puts = puts.map(|put| {
         Operation::Put(etcd::Put {
-            key: item.key.clone(),
-            value: Some(item.value.clone()),
-            lease: Some(lease(item).unwrap_or(0)),
+            key: put.key.clone(),
+            value: Some(put.value.clone()),
+            lease: Some(lease(put).unwrap_or(0)),
             previous: false,
         })
     });
+
     let operations = [Operation::Branch(branch)].into_iter().chain(puts);
     let reply = submit(Action::Txn(etcd::Txn(operations.collect()))).await?;
-    Ok((reply.answers.len() > 1).then_some(reply.revision))
+    let has_held = reply.answers.len() > 1;
+    Ok(has_held.then(|| Committed::of_puts(reply.revision, Vec::new())))
 }

@@ -1,0 +1,195 @@
+//! What a command wants for a key, and what became of that.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::ValueEnum;
+use common::{
+    Error, ErrorCode, Rejection,
+    types::{Entry, KeyName, Lifetime, Quota, Revision},
+};
+
+use crate::formats::Item;
+
+/// What to do if a key exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum OnConflict {
+    Skip,
+    Overwrite,
+    Fail,
+}
+
+/// The change of one key, or one part of that.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    /// The key in the destination, with the contents that the action needs.
+    pub(crate) item: Item,
+    pub(crate) action: Action,
+    pub(crate) guard: Guard,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Write,
+    Delete,
+    /// Only the guard counts.
+    Keep,
+    /// The cluster gives the key with this name its new one. It takes whatever the key has by then.
+    Rename(KeyName),
+    /// The writer stores the contents, and deletes the key with this name unless that has changed since it was read.
+    /// Before feature level 5, only this moves a key to another namespace.
+    Carry(KeyName),
+}
+
+/// The condition on a key in the destination. A missing key has revision 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Guard {
+    Any,
+    Is(Revision),
+    NotAfter(Revision),
+}
+
+impl Guard {
+    pub(crate) const ABSENT: Self = Self::Is(0);
+
+    /// Returns the guard for a key that must be as it was read.
+    pub(crate) fn unchanged(read: Option<&Entry>) -> Self {
+        Self::Is(read.map_or(0, |entry| entry.revision))
+    }
+
+    pub(super) fn holds(self, found: Option<&Entry>) -> bool {
+        let revision = found.map_or(0, |entry| entry.revision);
+        match self {
+            Self::Any => true,
+            Self::Is(expected) => revision == expected,
+            Self::NotAfter(latest) => revision <= latest,
+        }
+    }
+}
+
+impl Change {
+    /// Creates the write of a new key, which replaces an existing one only if the user has asked for that.
+    pub(crate) fn write(item: Item, on_conflict: OnConflict) -> Self {
+        let guard = match on_conflict {
+            OnConflict::Overwrite => Guard::Any,
+            OnConflict::Skip | OnConflict::Fail => Guard::ABSENT,
+        };
+        let action = Action::Write;
+        Self {
+            item,
+            action,
+            guard,
+        }
+    }
+
+    /// Creates a change without contents, for a key that must be as it was read.
+    pub(crate) fn of_read(action: Action, read: &Entry) -> Self {
+        Self {
+            item: Item::new(0, read.key.clone(), Bytes::new()),
+            action,
+            guard: Guard::unchanged(Some(read)),
+        }
+    }
+
+    /// Returns the old name of a key that moves.
+    pub(super) fn source(&self) -> Option<&KeyName> {
+        match &self.action {
+            Action::Rename(source) | Action::Carry(source) => Some(source),
+            Action::Write | Action::Delete | Action::Keep => None,
+        }
+    }
+
+    /// Returns the revision that the old name must still have.
+    pub(super) fn source_revision(&self) -> Option<Revision> {
+        let origin = self.item.origin.filter(|_| self.is_carried());
+        origin.map(|origin| origin.revision)
+    }
+
+    pub(super) fn is_carried(&self) -> bool {
+        matches!(self.action, Action::Carry(_))
+    }
+
+    /// Returns whether the key is a collection or a Bloom filter.
+    pub(super) fn has_parts(&self) -> bool {
+        self.item.is_part() || self.item.origin.is_some_and(|origin| origin.has_parts)
+    }
+}
+
+/// The problems that the writer passes over. It stops at any other.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Rules {
+    /// Whether it leaves out a key whose guard fails.
+    pub(crate) skips_conflicts: bool,
+    /// Whether it leaves out a key that is too large.
+    pub(crate) skips_too_large: bool,
+    /// Whether it stores a binary value that is too large as a bitmap. Redis does not tell those from other strings.
+    pub(crate) splits_binary: bool,
+}
+
+impl Rules {
+    pub(super) fn stop_at(self, outcome: &Outcome) -> bool {
+        matches!(outcome, Outcome::Conflict { .. }) && !self.skips_conflicts
+    }
+}
+
+/// What became of a change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Done,
+    /// It is one part of a key, and another part has the outcome of that key.
+    Part,
+    /// Its guard has failed. The key may happen to have the wanted value.
+    Conflict {
+        has_wanted_value: bool,
+    },
+    /// Another client has deleted the key that should move.
+    SourceGone,
+    /// Another client has changed it since it was read.
+    SourceChanged,
+    /// The cluster refuses the key for its size, and the rules skip it.
+    TooLarge(Error),
+    /// Its transaction has the [error](Report::error) of the report.
+    Failed,
+    /// The writer has stopped before it.
+    Unsent,
+}
+
+/// The outcome of each change of a batch.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) outcomes: Vec<(Change, Outcome)>,
+    /// The error at which the writer has stopped.
+    pub(crate) error: Option<Error>,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, changes: impl IntoIterator<Item = Change>, outcome: &Outcome) {
+        let outcomes = changes.into_iter().map(|change| (change, outcome.clone()));
+        self.outcomes.extend(outcomes);
+    }
+
+    /// Returns the keys of the transaction that has failed.
+    pub(crate) fn failed(&self) -> Vec<Item> {
+        let all = self.outcomes.iter();
+        let failed = all.filter(|(_, outcome)| *outcome == Outcome::Failed);
+        failed.map(|(change, _)| change.item.clone()).collect()
+    }
+}
+
+/// Returns whether an error is about a size, so that a smaller transaction or another key may pass.
+pub(super) fn is_too_large(error: &Error) -> bool {
+    let exceeds_quota = matches!(
+        error,
+        Error::Rejected(Rejection::QuotaExceeded {
+            quota: Quota::Value,
+            ..
+        })
+    );
+    exceeds_quota || error.code() == ErrorCode::TooLarge
+}
+
+/// Returns the lifetime that lets a copy expire with its original. The default TTL of a namespace does not apply.
+pub(crate) fn lifetime_of(original: &Entry) -> Lifetime {
+    let ttl = original.ttl.map(|ttl| ttl.max(Duration::from_millis(1)));
+    ttl.map_or(Lifetime::Forever, Lifetime::Ttl)
+}

@@ -1,0 +1,441 @@
+//! Sends changes, and splits them until each has an outcome.
+
+use std::collections::HashMap;
+
+use common::{
+    Client, Error,
+    protocol::{Feature, StepResult},
+    types::{Entry, FeatureLevel, Get, Revision},
+};
+
+use super::{
+    change::{Action, Change, Guard, Outcome, Report, Rules, is_too_large},
+    cluster::{Cluster, Committed, Destination, Transaction},
+    parts::Unfinished,
+    progress::Progress,
+    transaction::{Builder, get_source},
+};
+use crate::{formats::Item, output};
+
+/// Writes to one namespace. See [the module](super).
+pub(crate) struct Writer<'a, C = Client> {
+    pub(super) cluster: &'a C,
+    pub(crate) destination: Destination,
+    /// The highest feature level that the cluster may have. It falls when the cluster refuses a newer step.
+    level: FeatureLevel,
+    has_warned_of_types: bool,
+    pub(super) progress: Progress,
+    /// The key whose further parts follow.
+    pub(super) unfinished: Option<Unfinished>,
+}
+
+/// What follows from one attempt to write some changes.
+pub(super) enum Attempt {
+    /// They all have this outcome.
+    Settled(Outcome),
+    /// A comparison has failed.
+    Contested,
+    /// They need smaller transactions.
+    Split,
+    /// The cluster is older than the writer knew, so they need another form.
+    Repeat,
+}
+
+impl<'a, C: Cluster> Writer<'a, C> {
+    pub(crate) fn new(cluster: &'a C, destination: Destination) -> Self {
+        Self {
+            cluster,
+            destination,
+            level: Feature::LATEST.level(),
+            has_warned_of_types: false,
+            progress: Progress::default(),
+            unfinished: None,
+        }
+    }
+
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// Returns whether the cluster has a feature, as far as its replies have shown.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        feature.at_level(self.level)
+    }
+
+    /// Returns whether the writer may have changed something.
+    pub(crate) fn has_written(&self) -> bool {
+        let progress = &self.progress;
+        progress.written + progress.deleted > 0
+            || progress.is_in_doubt()
+            || self.remains().is_some()
+    }
+
+    pub(super) fn builder(&self) -> Builder<'_> {
+        Builder {
+            destination: &self.destination,
+            level: self.level,
+        }
+    }
+
+    /// Makes changes in their order, with as few transactions as possible. No key may come twice.
+    pub(crate) async fn write(&mut self, changes: Vec<Change>, rules: Rules) -> Report {
+        let mut report = Report::default();
+        let mut waiting = vec![changes];
+
+        let mut goes_on = true;
+        while goes_on && let Some(group) = waiting.pop() {
+            let Some(last_line) = group.last().map(|change| change.item.line) else {
+                continue;
+            };
+
+            let rest = self.advance(group, rules, &mut report).await;
+            goes_on = rest.is_some();
+            match rest {
+                // A collection is stored with its last part.
+                Some(rest) if rest.is_empty() && !self.has_draft() => {
+                    self.progress.line = last_line
+                }
+                // The first group is pushed last, so that the keys stay in order.
+                Some(rest) => waiting.extend(rest.into_iter().rev()),
+                None => {}
+            }
+        }
+
+        report.add(waiting.into_iter().rev().flatten(), &Outcome::Unsent);
+        report
+    }
+
+    /// Makes changes of values in one transaction. Returns false if a guard fails.
+    pub(crate) async fn write_together(&mut self, changes: &[Change]) -> Result<bool, Error> {
+        loop {
+            match self.send_whole(changes).await? {
+                Attempt::Repeat => {}
+                attempt => return Ok(matches!(attempt, Attempt::Settled(_))),
+            }
+        }
+    }
+
+    /// Sends the write of an item with a guard that never holds. So the cluster checks it, and stores nothing.
+    pub(crate) async fn rehearse(&mut self, item: Item) -> Result<(), Error> {
+        let change = Change {
+            item,
+            action: Action::Write,
+            guard: Guard::Is(Revision::MAX),
+        };
+        self.write_together(&[change]).await.map(drop)
+    }
+
+    /// Makes one attempt with a group of changes. Returns the groups that are left of it, or `None` to stop.
+    async fn advance(
+        &mut self,
+        group: Vec<Change>,
+        rules: Rules,
+        report: &mut Report,
+    ) -> Option<Vec<Vec<Change>>> {
+        let attempt = match &group[..] {
+            [only] if self.needs_parts(only) => self.write_part(only, rules).await,
+            [_] => self.send_whole(&group).await,
+            _ if group.iter().all(|change| self.may_join(change)) => self.send_whole(&group).await,
+            _ => Ok(Attempt::Split),
+        };
+
+        match attempt {
+            Ok(Attempt::Settled(outcome)) => settle(group, &outcome, rules, report),
+            Ok(Attempt::Repeat) => Some(vec![group]),
+            Ok(Attempt::Split) => Some(halves(group)),
+            Ok(Attempt::Contested) => self.sort_out(group, rules, report).await,
+            Err(error) if is_too_large(&error) => self.shrink(group, error, rules, report).await,
+            Err(error) => stop(group, error, report),
+        }
+    }
+
+    /// Returns whether a change can share a transaction with others.
+    fn may_join(&self, change: &Change) -> bool {
+        let is_possible = self.builder().has_atomic_runs() && !self.destination.is_etcd;
+        !self.needs_parts(change) && (is_possible || !change.item.is_part())
+    }
+
+    /// Finds a smaller form for a group that is too large, or gives its only key up.
+    async fn shrink(
+        &mut self,
+        mut group: Vec<Change>,
+        error: Error,
+        rules: Rules,
+        report: &mut Report,
+    ) -> Option<Vec<Vec<Change>>> {
+        let [only] = &group[..] else {
+            return Some(halves(group));
+        };
+
+        // A value may fit into a put, but not beside the delete of its source.
+        if only.is_carried() && !only.has_parts() {
+            if let Err(error) = self.abandon_key().await {
+                return stop(group, error, report);
+            }
+            return match self.write_to_draft(only).await {
+                Ok(Attempt::Settled(outcome)) => settle(group, &outcome, rules, report),
+                Ok(_) => Some(vec![group]),
+                Err(error) => stop(group, error, report),
+            };
+        }
+
+        let exceeds_limit = matches!(error, Error::TooLarge { .. });
+        if rules.splits_binary && exceeds_limit && only.item.is_long_binary() {
+            let blocks = only.item.to_bitmap().into_iter();
+            let change = |item| {
+                vec![Change {
+                    item,
+                    ..only.clone()
+                }]
+            };
+            return Some(blocks.map(change).collect());
+        }
+
+        if !rules.skips_too_large {
+            return stop(group, error, report);
+        }
+        if let Err(error) = self.give_up(only).await {
+            return stop(group, error, report);
+        }
+        report.add(group.pop(), &Outcome::TooLarge(error));
+        Some(Vec::new())
+    }
+
+    /// Takes the keys that have made a comparison fail out of a group.
+    async fn sort_out(
+        &mut self,
+        group: Vec<Change>,
+        rules: Rules,
+        report: &mut Report,
+    ) -> Option<Vec<Vec<Change>>> {
+        let obstacles = match self.find_obstacles(&group).await {
+            Ok(obstacles) => obstacles,
+            Err(error) => return stop(group, error, report),
+        };
+
+        // Smaller groups are less likely to meet a busy key. They also find a cause that keeps coming and going.
+        let is_busy = obstacles.iter().all(Option::is_none)
+            || obstacles.contains(&Some(Outcome::SourceChanged));
+
+        let (mut rest, mut stops) = (Vec::new(), false);
+        for (change, obstacle) in group.into_iter().zip(obstacles) {
+            match obstacle {
+                Some(outcome) => {
+                    stops |= rules.stop_at(&outcome);
+                    report.add([change], &outcome);
+                }
+                None => rest.push(change),
+            }
+        }
+
+        if stops {
+            report.add(rest, &Outcome::Unsent);
+            return None;
+        }
+        Some(match rest.len() {
+            0 => Vec::new(),
+            _ if is_busy => halves(rest),
+            _ => vec![rest],
+        })
+    }
+
+    /// Returns why each change cannot be made now, after a comparison has failed. A single change always has a reason.
+    pub(super) async fn find_obstacles(
+        &self,
+        group: &[Change],
+    ) -> Result<Vec<Option<Outcome>>, Error> {
+        let targets = group
+            .iter()
+            .map(|change| self.builder().get(&change.item.key));
+        let conflict = |at: usize, found: Option<&Entry>| {
+            let change = &group[at];
+            let wanted = (change.action != Action::Delete).then_some(&change.item.value);
+            let has_wanted_value = found.map(|entry| &entry.value) == wanted;
+            (!change.guard.holds(found)).then_some(Outcome::Conflict { has_wanted_value })
+        };
+        let mut obstacles = self.read_each(targets.collect(), conflict).await?;
+
+        // A batch has only moves, or none.
+        let sources = Vec::from_iter(group.iter().filter_map(get_source));
+        let revision = |_, found: Option<&Entry>| found.map(|entry| entry.revision);
+        let revisions = self.read_each(sources, revision).await?;
+        for ((change, obstacle), found) in group.iter().zip(&mut obstacles).zip(revisions) {
+            let is_stale = change
+                .source_revision()
+                .is_some_and(|read| Some(read) != found);
+            if found.is_none() {
+                *obstacle = Some(Outcome::SourceGone);
+            } else if is_stale {
+                obstacle.get_or_insert(Outcome::SourceChanged);
+            }
+        }
+
+        // The cause is gone again, but it was there.
+        if let ([only], [obstacle]) = (group, &mut obstacles[..]) {
+            obstacle.get_or_insert(match only.source() {
+                Some(_) => Outcome::SourceChanged,
+                None => Outcome::Conflict {
+                    has_wanted_value: false,
+                },
+            });
+        }
+        Ok(obstacles)
+    }
+
+    /// Reads keys, and keeps only what `judge` makes of each. All their values might not fit into memory.
+    pub(super) async fn read_each<T>(
+        &self,
+        keys: Vec<Get>,
+        judge: impl Fn(usize, Option<&Entry>) -> T,
+    ) -> Result<Vec<T>, Error> {
+        let mut judged = Vec::with_capacity(keys.len());
+        while judged.len() < keys.len() {
+            for entry in self
+                .cluster
+                .read_first(keys[judged.len()..].to_vec())
+                .await?
+            {
+                judged.push(judge(judged.len(), entry.as_ref()));
+            }
+        }
+        Ok(judged)
+    }
+
+    /// Sends one transaction with changes that each have their whole key.
+    async fn send_whole(&mut self, changes: &[Change]) -> Result<Attempt, Error> {
+        self.warn_of_types(changes);
+        let transaction = self.builder().whole(changes);
+        self.commit(transaction, changes).await
+    }
+
+    fn warn_of_types(&mut self, changes: &[Change]) {
+        let loses_types = !self.has(Feature::ValueTypes)
+            && changes
+                .iter()
+                .any(|change| change.item.value_type.is_some());
+        if loses_types && !std::mem::replace(&mut self.has_warned_of_types, true) {
+            output::warning(
+                "the values are stored without their types, because the cluster's upgrade is not finished",
+            );
+        }
+    }
+
+    /// Sends the transaction that makes some changes, and counts them.
+    pub(super) async fn commit(
+        &mut self,
+        transaction: Transaction,
+        changes: &[Change],
+    ) -> Result<Attempt, Error> {
+        let needed_level = transaction
+            .steps
+            .iter()
+            .map(|step| step.since().level)
+            .max();
+
+        let cluster = self.cluster;
+        let destination = self.destination.clone();
+        let request = cluster.commit(transaction, &destination);
+        let committed = match self.with_doubt(changes, request).await {
+            Ok(Some(committed)) => committed,
+            Ok(None) => return Ok(Attempt::Contested),
+            Err(error @ Error::UpgradeRequired { .. }) => {
+                // If the writer knew that already, it has no older form.
+                let needed = needed_level.filter(|needed| (1..=self.level).contains(needed));
+                self.level = needed.ok_or(error)? - 1;
+                return Ok(Attempt::Repeat);
+            }
+            Err(error) => return Err(error),
+        };
+
+        let refused = committed.refusals().count();
+        self.progress.count(changes, refused, committed.revision);
+        self.progress.created_namespace |= committed.has_created_namespace();
+        if let Some(error) = committed.refusals().next() {
+            return Err(error);
+        }
+
+        self.correct_ttls(changes, &committed).await?;
+        Ok(Attempt::Settled(Outcome::Done))
+    }
+
+    /// Awaits a request that makes some changes, or returns `None`. Until its reply, they count as in doubt.
+    pub(super) async fn with_doubt<T>(
+        &mut self,
+        changes: &[Change],
+        request: impl Future<Output = Result<Option<T>, Error>>,
+    ) -> Result<Option<T>, Error> {
+        let touched_before = self.progress.touched.clone();
+        self.progress.touched.add(changes);
+        self.progress.begin_doubt(changes);
+
+        let reply = request.await;
+        match &reply {
+            Err(Error::OutcomeUnknown { .. }) => {}
+            Ok(Some(_)) => self.progress.doubt = None,
+            // Keys that were skipped or refused must not widen the undo.
+            Ok(None) | Err(_) => {
+                (self.progress.doubt, self.progress.touched) = (None, touched_before)
+            }
+        }
+        reply
+    }
+
+    /// Gives carried keys the TTLs that their originals had at the end.
+    async fn correct_ttls(&self, changes: &[Change], committed: &Committed) -> Result<(), Error> {
+        let carried = changes.iter().filter(|change| change.is_carried());
+        let items: HashMap<_, _> = carried
+            .filter_map(|change| Some((&change.source()?.key, &change.item)))
+            .collect();
+
+        let mut corrections = Vec::new();
+        for result in &committed.results {
+            if let StepResult::Entry(Some(original)) = result
+                && let Some(item) = items.get(&original.key)
+            {
+                corrections.extend(
+                    self.builder()
+                        .correct_ttl(item, original, committed.revision),
+                );
+            }
+        }
+        if corrections.is_empty() {
+            return Ok(());
+        }
+
+        // One transaction does it, unless another client has written one of the keys.
+        let mut all = Transaction::default();
+        for Transaction { compare, steps } in corrections.iter().cloned() {
+            all.compare.extend(compare);
+            all.steps.extend(steps);
+        }
+        if self.cluster.commit(all, &self.destination).await?.is_none() {
+            for correction in corrections {
+                self.cluster.commit(correction, &self.destination).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Gives all changes of a group one outcome.
+fn settle(
+    group: Vec<Change>,
+    outcome: &Outcome,
+    rules: Rules,
+    report: &mut Report,
+) -> Option<Vec<Vec<Change>>> {
+    report.add(group, outcome);
+    (!rules.stop_at(outcome)).then(Vec::new)
+}
+
+/// Ends a batch with the error of a group.
+fn stop(group: Vec<Change>, error: Error, report: &mut Report) -> Option<Vec<Vec<Change>>> {
+    report.add(group, &Outcome::Failed);
+    report.error = Some(error);
+    None
+}
+
+fn halves(mut group: Vec<Change>) -> Vec<Vec<Change>> {
+    let second_half = group.split_off(group.len().div_ceil(2));
+    vec![group, second_half]
+}
