@@ -16,6 +16,7 @@ use common::types::Consistency;
 use super::program;
 use crate::harness::{
     cluster::{Cluster, FAST_ELECTIONS, contents, free_port, wait_for},
+    packages,
     resp::Client,
 };
 
@@ -265,6 +266,43 @@ async fn each_member_reports_the_role_that_the_sentinels_give_it() {
             "CONFIG GET databases; INFO replication",
         );
         assert!(direct.contains("role:master"), "{direct}");
+
+        cluster.member(leader).kill();
+        working.retain(|index| *index != leader);
+    }
+}
+
+/// All clients run at once on one host. Each fails if a member reports another role than its Sentinel has named.
+#[tokio::test]
+#[ignore = "test-all: needs Ruby, PHP, Python and Node.js"]
+async fn writers_and_readers_on_one_host_find_their_roles() {
+    let predis = packages::debian("php-predis");
+    let mut programs = ["roles.rb", "roles.php", "roles.py", "roles.mjs"].map(program);
+    let mut cluster = Cluster::start(&[]).await;
+    for program in &mut programs {
+        program
+            .env("PREDIS", &predis)
+            .args((0..3).map(|index| cluster.address(index)));
+    }
+
+    let mut working = vec![0, 1, 2];
+    for _ in 0..2 {
+        let leader = cluster.leader().await;
+        let replica_address = Some(cluster.address(leader).to_owned());
+        wait_for("each Sentinel knows the leader", async || {
+            let named = |index: &usize| replica(&mut Client::connect(cluster.address(*index)));
+            working
+                .iter()
+                .all(|index| named(index) == replica_address)
+                .then_some(())
+        })
+        .await;
+
+        thread::scope(|scope| {
+            for program in &mut programs {
+                scope.spawn(|| packages::run(program));
+            }
+        });
 
         cluster.member(leader).kill();
         working.retain(|index| *index != leader);
