@@ -250,10 +250,10 @@ async fn at_a_quota() {
     shop.admin("ns set shop --max-bytes 1500KB --max-value 500KB");
     shop.admin("ns create load --max-keys 2");
     let partial = shop.check("admin").await;
-    assert!(
-        partial.starts_with(&["import", "bloom add", "import"]),
-        "{partial:?}"
-    );
+
+    // The import of a list that does not fit leaves nothing, because it deletes its draft.
+    assert!(partial.starts_with(&["import", "bloom add"]), "{partial:?}");
+    assert!(!partial[2..].contains(&"import"), "{partial:?}");
 }
 
 #[tokio::test]
