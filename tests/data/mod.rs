@@ -12,6 +12,7 @@ mod follower_reads;
 mod history;
 mod kv;
 mod limits;
+mod manual_limits;
 mod namespaces;
 mod sketches;
 mod stale;

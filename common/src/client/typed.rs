@@ -8,6 +8,7 @@ use crate::{
     error::Error,
     protocol::{
         Command, Payload, ReadSteps, Run, Step, StepResult, TypedList, TypedPage, TypedPut,
+        WholeList, WholePage,
     },
     types::{
         Comparison, Condition, Consistency, Delete, Entry, Get, List, Moment, Operation, PutReply,
@@ -131,5 +132,17 @@ impl Client {
             Some(page) => Ok(page),
             None => Ok(self.ask_at(list, moment, consistency).await?.into()),
         }
+    }
+
+    /// Like [`Client::list_typed`], with the elements of short collections. A past state and an old cluster have none.
+    pub async fn list_whole(&self, list: List, moment: Option<Moment>) -> Result<WholePage, Error> {
+        let consistency = Consistency::Linearizable;
+
+        if moment.is_none()
+            && let Some(page) = if_supported(self.ask(WholeList(list.clone()), consistency).await)?
+        {
+            return Ok(page);
+        }
+        Ok(self.list_typed(list, moment, consistency).await?.into())
     }
 }

@@ -164,6 +164,8 @@ features! {
         Rereads,
         /// A step that stores the elements of other keys is limited by their number and by their size, not by the sum.
         LargeStores,
+        /// A listing has the elements of its short collections.
+        WholeLists,
     }
 }
 

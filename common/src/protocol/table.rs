@@ -27,7 +27,7 @@ use super::{
     Retry::{Idempotent, NeedsTag, OnlyReads},
     Revert, Run, RunReply, Script, Scrub, SetEviction, SetEvictionPolicy, SetHistory, SetInventory,
     SetLargeHashes, SetNotifications, SettingsPreview, Since, StepsReply, TypedList, TypedPage,
-    TypedPut, Undo, etcd,
+    TypedPut, Undo, WholeList, WholePage, etcd,
     generate::{
         FromPayload, Payload, Request, Retry, mismatch, payload, replies, requests, second,
     },
@@ -235,6 +235,7 @@ requests! {
         PreviewSettings(PreviewSettings)     -> SettingsPreview(Box<SettingsPreview>), AtomicSettings, OnlyReads;
         DescribeCaches(DescribeCaches)       -> CacheInfos(CacheInfos),         LruCaches, OnlyReads;
         KeptLogs(ListKeptLogs)               -> KeptLogs(Vec<KeptLog>),         KeptLogs, OnlyReads;
+        ListWhole(WholeList)                 -> Whole(WholePage),               WholeLists, OnlyReads;
     }
 }
 
@@ -270,6 +271,7 @@ replies! {
         SettingsPreview(Box<SettingsPreview>),
         CacheInfos(CacheInfos),
         KeptLogs(Vec<KeptLog>),
+        Whole(WholePage),
     }
 }
 

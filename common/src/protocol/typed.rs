@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Step};
-use crate::types::{Entry, List, ListReply, Put, ValueType};
+use crate::types::{Element, Entry, List, ListReply, Put, ValueType};
 
 /// A [`Put`] that also sets the type of its value.
 ///
@@ -58,5 +58,25 @@ impl From<ListReply> for TypedPage {
     fn from(page: ListReply) -> Self {
         let types = vec![None; page.entries.len()];
         Self { page, types }
+    }
+}
+
+/// A [`TypedList`] that also returns the elements of short collections. It saves an export one request for each.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WholeList(pub List);
+
+/// The reply to [`WholeList`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WholePage {
+    pub typed: TypedPage,
+    /// All elements of each entry that is a short collection, in the order of the collection.
+    pub elements: Vec<Option<Vec<Element>>>,
+}
+
+/// No collection has its elements.
+impl From<TypedPage> for WholePage {
+    fn from(typed: TypedPage) -> Self {
+        let elements = vec![None; typed.page.entries.len()];
+        Self { typed, elements }
     }
 }

@@ -38,8 +38,6 @@ pub(crate) struct Invocation {
     /// Whether the user set the timeout.
     pub(crate) chosen: bool,
     pub(crate) prompt: Prompt,
-    /// The start of a command that reaches the same cluster as the same user.
-    pub(crate) program: String,
 }
 
 impl Invocation {
@@ -56,7 +54,7 @@ impl Invocation {
             .cloned()
             .unwrap_or_default();
         if access.is_by_token {
-            output.note(&format!("using the addresses of the context {cluster:?}"));
+            output.note(format!("using the addresses of the context {cluster:?}"));
         }
         Self {
             output,
@@ -67,8 +65,12 @@ impl Invocation {
             credentials: access.credentials,
             timeout: timeout.unwrap_or(TIMEOUT),
             chosen: timeout.is_some(),
-            program: "raftctl".to_owned(),
         }
+    }
+
+    /// Returns the start of a command that reaches the same cluster as the same user.
+    pub(crate) fn program(&self) -> &str {
+        self.output.program()
     }
 
     /// Returns whether the token is that of `--local`, which only the member on this machine accepts.
@@ -116,7 +118,7 @@ impl Invocation {
             client: client.clone(),
             namespace: namespace.to_owned(),
             has_token: self.credentials.is_some(),
-            program: self.program.clone(),
+            program: self.program().to_owned(),
         };
         Some(Lookout::start(place, keys).await)
     }
@@ -130,7 +132,7 @@ impl Invocation {
     ) {
         if let Some(lookout) = lookout {
             for notice in lookout.notices(revision, changes).await {
-                self.output.remark(&notice.in_full());
+                self.output.remark(notice.in_full());
             }
         }
     }

@@ -332,7 +332,7 @@ impl Cli {
             globals.quiet,
             globals.verbose,
         )
-        .with_access(globals.access.typed())
+        .with_access(&globals.access.typed())
     }
 
     /// Prepares the command.
@@ -350,9 +350,12 @@ impl Cli {
             _ => globals.access.resolve()?,
         };
         let prompt = Prompt::new(globals.yes, globals.no_input);
-        let mut invocation = Invocation::new(access, globals.timeout, prompt, self.output());
-        invocation.program += &globals.access.typed();
-        Ok(invocation)
+        Ok(Invocation::new(
+            access,
+            globals.timeout,
+            prompt,
+            self.output(),
+        ))
     }
 
     /// Runs the command.

@@ -124,6 +124,9 @@ fn a_usage_error_is_one_line_for_json() {
     assert_eq!((failure.exit().0, failure.code()), (2, "usage"));
     let message = "the following required arguments were not provided: <KEY>...";
     assert_eq!(failure.to_string(), message);
-    let hint = usage_failure(&parse("stats").unwrap_err()).hint().unwrap();
+    let hint = usage_failure(&parse("stats").unwrap_err())
+        .hint()
+        .unwrap()
+        .to_string();
     assert!(hint.contains("'status'"), "{hint}");
 }

@@ -34,7 +34,7 @@ use common::{
 use strum::IntoStaticStr;
 
 use crate::output::{
-    Exit, Failure,
+    Exit, Failure, command, hint,
     text::{counted, counted_as, size},
 };
 pub(crate) use ask::{
@@ -564,7 +564,7 @@ impl Survey {
             None => "there is no other voter that can lead".to_owned(),
         };
         Err(Failure::new(Exit::PRECONDITION, "cannot_lead", message)
-            .with_hint("`raftctl status` shows the members"))
+            .with_hint(hint![command("status"), " shows the members"]))
     }
 
     /// Explains why there is no leader.

@@ -24,7 +24,7 @@ use crate::{
         schedule::{STORAGE_TIMEOUT, log_of, message, period_of, retention, state, timing},
     },
     output::{
-        self, Exit, Failure, Format, Record, Tone, Value,
+        self, Exit, Failure, Format, Hint, Record, Tone, Value, command, hint,
         text::{escape, size},
     },
 };
@@ -250,11 +250,13 @@ async fn accept_loss(name: &str, invocation: &Invocation) -> Result<(), Failure>
             .map(|lost| Record::new().field("lost", lost)),
     )?;
     if let Some(last) = check.missing_last {
-        output.shortfall(&format!(
-            "the last backup is gone, too: {last}; `raftctl backup run {name}` makes a new one"
-        ));
+        output.shortfall(hint![
+            format!("the last backup is gone, too: {last}; "),
+            command(format!("backup run {name}")),
+            " makes a new one"
+        ]);
     } else if check.losses.is_empty() && output.format() == Format::Table {
-        output.note(&format!("the storage of {name} lacks nothing"));
+        output.note(format!("the storage of {name} lacks nothing"));
     }
     Ok(())
 }
@@ -278,11 +280,11 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         .gap_after
         .map(|revision| format!("a part of the log after revision {revision}"));
     for lost in last.iter().chain(&gap).chain(&check.losses) {
-        output.shortfall(&format!("the storage lacks {lost}"));
+        output.shortfall(format!("the storage lacks {lost}"));
     }
 
     let periods = periods.unwrap_or_else(|error| {
-        output.shortfall(&format!("the log was not listed: {error}"));
+        output.shortfall(format!("the log was not listed: {error}"));
         Vec::new()
     });
     // The names of the files show neither a foreign log nor a failing upload.
@@ -290,12 +292,14 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let logs = logs.ok().and_then(Result::ok).unwrap_or_default();
     let log = log_of(&logs, name);
     if let Some(problem) = log.and_then(|log| log.problem.as_ref()) {
-        output.shortfall(problem);
+        output.shortfall(Hint::of_member(problem));
     }
     if files.is_empty() && log.is_some() && output.format() == Format::Table {
-        output.note(&format!(
-            "{name} has no backup yet; `raftctl backup schedule ls` shows its progress"
-        ));
+        output.note(hint![
+            format!("{name} has no backup yet; "),
+            command("backup schedule ls"),
+            " shows its progress"
+        ]);
     }
     if periods.is_empty() {
         return output.table(files.iter().map(file));
@@ -316,7 +320,7 @@ async fn list(name: &str, invocation: &Invocation) -> Result<(), Failure> {
                 false => format!("moment from {from} to {to}"),
             };
             let bytes = size(it.log_bytes);
-            output.note(&format!("any {span} can be restored, with {bytes} of log"));
+            output.note(format!("any {span} can be restored, with {bytes} of log"));
         }
     }
     Ok(())
@@ -373,7 +377,7 @@ async fn ask_in_turn<T>(
             Err(error @ (Error::Unreachable { .. } | Error::ShuttingDown))
                 if members.peek().is_some() =>
             {
-                output.note(&format!("{name} failed: {error}; trying another member"));
+                output.note(format!("{name} failed: {error}; trying another member"));
             }
             answer => return Ok(answer?),
         }
@@ -390,20 +394,25 @@ async fn change(client: &Client, name: &str, change: ScheduleChange) -> Result<S
 /// Lists the schedules after a change. An error says what was `done`.
 async fn list_after(client: &Client, done: &str) -> Result<Vec<ScheduleInfo>, Failure> {
     let schedules = client.read(ListSchedules, Consistency::default()).await;
-    schedules.map_err(|error| Failure::from(error).after(done, "see `raftctl backup schedule ls`"))
+    schedules.map_err(|error| {
+        Failure::from(error).after(done, hint!["see ", command("backup schedule ls")])
+    })
 }
 
-async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<(), Failure> {
+async fn schedule(request: &ScheduleCommand, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
-    let (name, done) = match command {
+    let (name, done) = match request {
         ScheduleCommand::Ls => {
             let schedules = client.read(ListSchedules, Consistency::default()).await?;
             if schedules.is_empty() && output.format() == Format::Table {
-                output.note(
-                    "there is no backup schedule; `raftctl backup schedule set NAME URL --every 1d` creates one, \
-                     and `raftctl snapshot save FILE` saves a backup now",
-                );
+                output.note(hint![
+                    "there is no backup schedule; ",
+                    command("backup schedule set NAME URL --every 1d"),
+                    " creates one, and ",
+                    command("snapshot save FILE"),
+                    " saves a backup now"
+                ]);
             }
             let is_running = |it: &ScheduleInfo| it.schedule.running.is_some();
             let cluster = match schedules.iter().any(is_running) {
@@ -435,7 +444,7 @@ async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<
         }
     };
     let schedules = list_after(&client, &format!("the schedule {name} was {done}")).await?;
-    // The change is done, so the command must not fail for lack of a detail.
+    // The change is done, so the request must not fail for lack of a detail.
     let logs = client.kept_logs().await.unwrap_or_default();
     let info = schedules.iter().find(|info| info.schedule.name == *name);
     let record = match info {
@@ -448,7 +457,7 @@ async fn schedule(command: &ScheduleCommand, invocation: &Invocation) -> Result<
     let next = match next {
         Some(_) if is_requested && log_of(&logs, name).is_some() => "  next backup now".to_owned(),
         Some(next) => format!("  next backup {}", date_in_seconds(next)),
-        None if is_paused && matches!(command, ScheduleCommand::Set(_)) => "  paused".to_owned(),
+        None if is_paused && matches!(request, ScheduleCommand::Set(_)) => "  paused".to_owned(),
         None => String::new(),
     };
     output.done_as(&record, format!("{done} {}{next}", escape(name)))
@@ -461,7 +470,7 @@ async fn set(client: &Client, args: &SetArgs, invocation: &Invocation) -> Result
     let Some(keep_log) = args.keep_log else {
         change(client, name, ScheduleChange::Set(args.settings())).await?;
         if had_log {
-            output.shortfall(&format!(
+            output.shortfall(format!(
                 "{name} no longer keeps the log; to continue it, set the schedule again with --keep-log"
             ));
         }
@@ -477,7 +486,7 @@ async fn set(client: &Client, args: &SetArgs, invocation: &Invocation) -> Result
     // The user may lack the right to see them.
     let caches = client.caches(Consistency::default()).await;
     if let Some(cache) = caches.unwrap_or_default().first() {
-        output.caution(&format!(
+        output.caution(format!(
             "the log also has every write to a cache such as {}; 1,000 small writes per second take about 29 GB a day",
             cache.namespace
         ));
@@ -552,7 +561,7 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         }
         for failure in schedule.failures.iter().filter(|it| it.due >= due) {
             if seen.insert((failure.member, failure.at)) {
-                output.note(&failure.reason);
+                output.note(Hint::of_member(&failure.reason));
                 idle = Instant::now();
             }
         }
@@ -562,7 +571,11 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         }
         if idle.elapsed() > IDLE_TIMEOUT {
             let message = format!("no member could make the backup {name}");
-            let hint = "the members try again in 15 minutes; `raftctl backup schedule ls` shows the result";
+            let hint = hint![
+                "the members try again in 15 minutes; ",
+                command("backup schedule ls"),
+                " shows the result"
+            ];
             return Err(Failure::new(Exit::ERROR, "storage_failed", message).with_hint(hint));
         }
     };

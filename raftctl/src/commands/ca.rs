@@ -4,7 +4,7 @@ use common::transport;
 use tokio::time::timeout;
 
 use super::{Invocation, token::authority};
-use crate::output::{Exit, Failure, Format, Record};
+use crate::output::{Exit, Failure, Format, Record, command, hint};
 
 /// The subcommands of `raftctl ca`.
 #[derive(clap::Subcommand, Debug)]
@@ -40,5 +40,5 @@ pub(super) async fn certificate(invocation: &Invocation) -> Result<String, Failu
     }
     let message = "no member sent the CA certificate";
     let failure = Failure::new(Exit::UNREACHABLE, "unreachable", message);
-    Err(failure.with_hint("check the members with `raftctl status`"))
+    Err(failure.with_hint(hint!["check the members with ", command("status")]))
 }

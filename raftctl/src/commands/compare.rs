@@ -6,7 +6,7 @@ use super::Invocation;
 use crate::{
     cluster::{Survey, label},
     output::{
-        Exit, Failure, PROGRESS, Record, Value,
+        Exit, Failure, PROGRESS, Record, Value, command, hint,
         text::{counted, size},
     },
 };
@@ -52,7 +52,7 @@ pub(crate) async fn run(
     if !odd.is_empty() {
         let message = format!("the data of {} differs", odd.join(", "));
         let failure = Failure::new(Exit::ERROR, "data_differs", message);
-        return Err(failure.with_hint("`raftctl health` names the remedy"));
+        return Err(failure.with_hint(hint![command("health"), " names the remedy"]));
     }
     // The error is about one member, although its text may speak of all.
     let lost = |_| incomplete(&[format!("{} no longer answers", label(leader))]);
@@ -90,5 +90,9 @@ fn check_complete(comparison: &Comparison, leader: &str) -> Result<(), Failure> 
 fn incomplete(reasons: &[String]) -> Failure {
     let message = format!("the comparison is incomplete: {}", reasons.join("; "));
     let failure = Failure::new(Exit::ERROR, "incomplete", message);
-    failure.with_hint("try again when `raftctl health` succeeds, and all members are upgraded")
+    failure.with_hint(hint![
+        "try again when ",
+        command("health"),
+        " succeeds, and all members are upgraded"
+    ])
 }

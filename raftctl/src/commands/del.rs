@@ -8,11 +8,9 @@ use common::{
 
 use super::{
     Invocation,
+    advisers::{Advisers, Outcome},
     get::previous,
-    undo::{
-        loss::{self, Deleted},
-        offer,
-    },
+    undo::loss::{self, Deleted},
 };
 use crate::{
     cli::args::{ConditionArgs, bytes},
@@ -85,7 +83,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let client = invocation.connect().await?;
     let namespace = &args.namespace;
     let named = args.named();
-    let lookout = invocation.look_out(&client, namespace, &named).await;
+    let mut advisers = Advisers::new(&client, invocation);
+    advisers.look_out(namespace, &named).await;
+
     let (reply, preview) = match &args.prefix {
         Some(prefix) => delete_prefix(args, prefix, &client, invocation).await?,
         None => {
@@ -102,6 +102,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             (client.write(delete).await?, preview)
         }
     };
+
+    // Explain a delete that has found less than the user may have meant.
     if let (0, Some(typed)) = (reply.deleted, args.prefix.as_ref().or(args.keys.first())) {
         typo::note_pattern(namespace, typed, &invocation.output);
     }
@@ -113,18 +115,22 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("deleted", Value::Count(reply.deleted))
         .field("revision", Value::Id(reply.revision))
         .extend(previous(namespace, &reply.previous, args.prev));
-    invocation.output.done(&record)?;
-    invocation.output.flush()?;
-    let changes = Change::deletes(&named, reply.deleted);
-    invocation.report(lookout, reply.revision, &changes).await;
-    let keys = match &args.prefix {
-        _ if preview.as_ref().is_some_and(loss::is_total) => return Ok(()),
-        Some(prefix) if reply.deleted > 0 => std::slice::from_ref(prefix),
-        None if reply.deleted > 1 => &args.keys[..],
-        _ => return Ok(()),
+
+    // An undo is offered for a prefix or for several keys, unless a warning has said that none would work.
+    let to_revert = match &args.prefix {
+        _ if preview.as_ref().is_some_and(loss::is_total) => Vec::new(),
+        Some(prefix) if reply.deleted > 0 => vec![prefix.clone()],
+        None if reply.deleted > 1 => args.keys.clone(),
+        _ => Vec::new(),
     };
-    offer::revert_keys(namespace, keys, reply.revision, &client, invocation).await;
-    Ok(())
+    let outcome = Outcome {
+        namespace,
+        has_created_namespace: false,
+        changes: Change::deletes(&named, reply.deleted),
+        to_revert,
+    };
+    let confirm = || invocation.output.done(&record);
+    advisers.conclude(reply.revision, &[outcome], confirm).await
 }
 
 async fn delete_prefix(

@@ -112,7 +112,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             types.remark_if_late(output);
             if is_table {
                 let (all, from, to) = (counted(printed, "difference"), page.from, page.to);
-                output.note(&format!("{all} between revisions {from} and {to}"));
+                output.note(format!("{all} between revisions {from} and {to}"));
             }
             return Ok(());
         }

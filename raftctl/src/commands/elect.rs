@@ -13,7 +13,7 @@ use super::{Invocation, program::ProgramArgs};
 use crate::{
     cli::args::{bytes, parse_duration, parse_lease_ttl},
     connection::{follow::Follow, hold::Claim, tenure::Kind},
-    output::{Failure, Output, Table},
+    output::{Failure, Output, Table, command, hint},
     system::signals::Signals,
 };
 
@@ -105,7 +105,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let words = args.words().ok_or_else(|| {
         Failure::usage(
             "an election needs a namespace, a name, and either a value or --observe",
-            "to run a command, write `raftctl elect NS NAME VALUE -- CMD`",
+            hint![
+                "to run a command, write ",
+                command("elect NS NAME VALUE -- CMD")
+            ],
         )
     })?;
 

@@ -96,7 +96,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     {
         if let Err(error) = &reply {
             // The name may be a typo.
-            output.remark(&format!("{error}; using the default"));
+            output.remark(format!("{error}; using the default"));
         }
         folder::check(namespace, key, &client, output).await;
         let record = args.at.record().json("value", default);

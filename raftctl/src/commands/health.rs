@@ -116,7 +116,9 @@ fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
         .extend(summary(cluster))
         .json("problems", problems(cluster));
     let color = output.style().color;
-    output.print_as(&record, || output.advice(&health_text(cluster, color)))?;
+    output.print_as(&record, || {
+        output.with_remedies(&health_text(cluster, color))
+    })?;
     Ok(exit)
 }
 

@@ -24,7 +24,7 @@ use crate::{
         undo::other_name,
     },
     output::{
-        self, Exit, Failure, Format, Record, Table, Tone, Value, diff,
+        self, Exit, Failure, Format, Hint, Record, Table, Tone, Value, command, diff, hint,
         text::{base64, escape, quote, since},
     },
 };
@@ -145,7 +145,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         return Ok(());
     }
     for log in client.kept_logs().await.unwrap_or_default() {
-        invocation.output.note(&format!(
+        invocation.output.note(format!(
             "the backups and the log of the schedule {} keep the erased values for at least {}",
             log.schedule,
             output::text::exact(log.keep)
@@ -233,11 +233,11 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
                 continue;
             }
             Some(next) => output.next_page(&base64(&next)),
-            None if after.is_some_and(|after| after < oldest) => output.remark(&format!(
+            None if after.is_some_and(|after| after < oldest) => output.remark(format!(
                 "the history has only the changes since {since} (revision {oldest})"
             )),
             None if is_empty && after.is_some() => output.note("no such changes since then"),
-            None if is_empty => output.note(&format!(
+            None if is_empty => output.note(format!(
                 "no such changes since {since} (revision {oldest}), where the history begins"
             )),
             None => {}
@@ -300,7 +300,7 @@ async fn purge(
         && page.changes.is_empty()
     {
         let hint = folder::hint(namespace, key, Takes::Key, &invocation.client()).await;
-        let (key, hint) = (quote(key), hint.as_deref().unwrap_or("check its spelling"));
+        let (key, hint) = (quote(key), hint.unwrap_or("check its spelling".into()));
         output::warning(&format!("the history has no change of key {key}; {hint}"));
     }
     let what = match key {
@@ -323,11 +323,11 @@ fn kept(key: Option<&Bytes>) -> &'static str {
 }
 
 /// Returns the command that waits for the files, and erases nothing more.
-fn wait_command(namespace: &str) -> String {
-    format!(
-        "`raftctl history purge {} --wait`",
+fn wait_command(namespace: &str) -> Hint {
+    command(format!(
+        "history purge {} --wait",
         output::shell::word(namespace)
-    )
+    ))
 }
 
 /// A purge of a missing namespace fails even with `--wait`, because its name may be misspelled.
@@ -335,8 +335,11 @@ fn if_deleted(failure: Failure, namespace: &str, wait: bool) -> Failure {
     match failure {
         Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { .. })) if wait => {
             let command = wait_command(namespace);
-            let hint =
-                format!("if you have deleted it, {command} removes it from the members' files");
+            let hint = hint![
+                "if you have deleted it, ",
+                command,
+                " removes it from the members' files"
+            ];
             failure.retold(failure.to_string()).with_hint(hint)
         }
         other => other,
@@ -367,7 +370,7 @@ async fn erase_files(
             (None, _) => return error.into(),
         };
         let (failure, command) = (Failure::from(error), wait_command(namespace));
-        let hint = format!("{done}to wait for the files again, run {command}");
+        let hint = hint![done, "to wait for the files again, run ", command];
         failure.retold(failure.to_string()).with_hint(hint)
     })
 }
@@ -387,18 +390,13 @@ fn report(
     output.done_as(&record, format!("purged  revision {revision}"))?;
     output.flush()?;
     let files = match is_erased {
-        true => {
-            "erased values have left the files of every member, but not earlier backups".to_owned()
-        }
-        false => format!(
-            "old bytes remain in the members' files until you run {}",
+        true => "erased values have left the files of every member, but not earlier backups".into(),
+        false => hint![
+            "old bytes remain in the members' files until you run ",
             wait_command(namespace)
-        ),
+        ],
     };
-    output.note(&format!(
-        "{}; {files}, so rotate a leaked secret",
-        kept(key)
-    ));
+    output.note(hint![kept(key), "; ", files, ", so rotate a leaked secret"]);
     Ok(())
 }
 

@@ -42,7 +42,7 @@ impl IfNotExists {
         tolerate(result, output, |_| self.if_not_exists && exists)?;
         if exists && let Err(failure) = compare().await {
             let cause = failure.cause();
-            output.shortfall(&format!(
+            output.shortfall(format!(
                 "its settings may differ, and cannot be read: {cause}"
             ));
         }
@@ -72,7 +72,7 @@ impl Differences {
     pub(super) fn warn(&self, subject: &str, advice: &str, output: &Output) {
         if !self.descriptions.is_empty() {
             let all = self.descriptions.join(", ");
-            output.shortfall(&format!(
+            output.shortfall(format!(
                 "{subject} exists with other settings: {all}; {advice}"
             ));
         }
@@ -86,7 +86,7 @@ fn tolerate(
 ) -> Result<(), Failure> {
     match result {
         Err(failure) if is_harmless(&failure) => {
-            output.remark(&format!("{}; nothing was changed", failure.cause()));
+            output.remark(format!("{}; nothing was changed", failure.cause()));
             Ok(())
         }
         result => result,

@@ -4,10 +4,12 @@ use std::slice;
 
 use common::types::Lifetime;
 
-use super::Invocation;
+use super::{
+    Invocation,
+    advisers::{Advisers, Outcome},
+};
 use crate::{
     cli::args::{KeyArgs, LifetimeArgs},
-    connection::typo,
     operations::types::lookout::Change,
     output::{Failure, Value},
 };
@@ -46,17 +48,17 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Some(lifetime) => lifetime,
     };
     let increment = client.namespace(namespace).increment(key.clone(), args.by);
-    let lookout = invocation
-        .look_out(&client, namespace, slice::from_ref(key))
-        .await;
+
+    let mut advisers = Advisers::new(&client, invocation);
+    advisers.look_out(namespace, slice::from_ref(key)).await;
     let reply = increment.lifetime(lifetime).await?;
-    if reply.namespace_created {
-        typo::note_created(namespace, &client, &invocation.output).await;
-    }
-    let created = Change::if_created(key, reply.version);
-    invocation
-        .report(lookout, reply.revision, created.as_slice())
-        .await;
+    let outcome = Outcome {
+        namespace,
+        has_created_namespace: reply.namespace_created,
+        changes: Vec::from_iter(Change::if_created(key, reply.version)),
+        ..Outcome::default()
+    };
+
     let record = args.at.record();
     let record = record
         .field("value", reply.value.to_string())
@@ -64,5 +66,6 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("version", reply.version);
     // The value is data: --quiet does not hide it.
     let output = &invocation.output;
-    output.print_as(&record, || format!("OK  {}\n", record.summary()))
+    let confirm = || output.print_as(&record, || format!("OK  {}\n", record.summary()));
+    advisers.conclude(reply.revision, &[outcome], confirm).await
 }

@@ -12,7 +12,7 @@ use common::types::Member;
 use super::{Invocation, token};
 use crate::{
     cluster::{MemberReport, Survey, label},
-    output::{Exit, Failure, Record, shell::option},
+    output::{Exit, Failure, Record, command, hint, shell::option},
 };
 
 /// How long the token of a new node is valid.
@@ -58,7 +58,7 @@ pub(super) async fn run(
         // The cluster refuses the node while any member with that name runs.
         let mut namesakes = cluster.membership().filter(|it| label(&it.member) == name);
         if namesakes.any(MemberReport::is_up) {
-            output.note(&format!(
+            output.note(format!(
                 "{name} is up; stop it before you start the new node"
             ));
         }
@@ -86,7 +86,7 @@ pub(super) async fn run(
         (false, false) => "on the machine of the new member",
     };
     let time = if cluster.is_closed { " within 1 h" } else { "" };
-    output.note(&format!("run this{time} {place}"));
+    output.note(format!("run this{time} {place}"));
     if !is_here {
         output.note(
             "for a node on this machine, --same-machine chooses free ports and a data directory",
@@ -108,8 +108,12 @@ fn contacts<'a>(cluster: &'a Survey, old: Option<&MemberReport>) -> Result<Vec<&
     let addresses = Vec::from_iter(members.map(|it| it.peer_address.as_str()));
     if addresses.is_empty() {
         let message = format!("{} is the only voter", label(leader));
-        return Err(Failure::new(Exit::PRECONDITION, "only_voter", message)
-            .with_hint("add another member first: `raftctl members invite`"));
+        return Err(
+            Failure::new(Exit::PRECONDITION, "only_voter", message).with_hint(hint![
+                "add another member first: ",
+                command("members invite")
+            ]),
+        );
     }
     Ok(addresses)
 }

@@ -152,7 +152,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             }
             if shown < reply.lease.keys {
                 let (shown, all) = (grouped(shown), grouped(reply.lease.keys));
-                output.shortfall(&format!("only the first {shown} of {all} keys are shown"));
+                output.shortfall(format!("only the first {shown} of {all} keys are shown"));
             }
             Ok(())
         }
@@ -198,13 +198,13 @@ async fn keep_alive(
                 return Err(error.into());
             }
             Err(error) if Instant::now() >= expires => {
-                output.note(&format!("lease {} may have expired", info.id));
+                output.note(format!("lease {} may have expired", info.id));
                 return Err(error.into());
             }
             Err(_) if has_failed => {}
             Err(error) => {
                 has_failed = true;
-                output.note(&format!("not kept alive this time: {error}"));
+                output.note(format!("not kept alive this time: {error}"));
             }
         }
     }

@@ -168,7 +168,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         if is_last {
             if let Some(next) = reply.next {
                 if args.limit.is_none() {
-                    output.note(&format!(
+                    output.note(format!(
                         "a terminal shows {TERMINAL_LIMIT} keys; give a prefix for fewer, or --all for all"
                     ));
                 }
@@ -182,7 +182,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 typo::note_pattern(&args.namespace, &list.prefix, output);
             }
             if reply.staleness.is_some() {
-                output.note(&format!(
+                output.note(format!(
                     "stale read: {}",
                     staleness(reply.staleness).summary()
                 ));

@@ -24,7 +24,7 @@ use crate::{
     },
     connection::endpoint::parse_endpoint,
     output::{
-        self, Exit, Failure, PROGRESS, Record, Tone, Value,
+        self, Exit, Failure, Hint, PROGRESS, Record, Tone, Value, command, hint,
         shell::word,
         text::{escape, exact},
     },
@@ -344,7 +344,7 @@ impl Changes<'_> {
         {
             let all = word(after.addresses().join(","));
             output.flush()?;
-            output.note(&format!(
+            output.note(format!(
                 "raftctl knows only {only}; to work while that member is down: export RAFTCTL_ENDPOINTS={all}"
             ));
         }
@@ -502,7 +502,9 @@ impl Changes<'_> {
     /// Shows the effect of a change on the quorum.
     fn show_effect(&self, change: Change<'_>) {
         let effect = Effect::of(change, self.cluster);
-        self.invocation.output.note(&effect.to_string());
+        self.invocation
+            .output
+            .note(Hint::of_member(&effect.to_string()));
     }
 
     /// Asks for confirmation before a member is removed or loses its vote.
@@ -516,10 +518,12 @@ impl Changes<'_> {
         let effect = Effect::of(Change::Remove(seen), self.cluster);
         if effect.after.voters == 0 {
             let message = format!("{name} is the only voter; nothing was changed");
-            let hint = "add another member first: `raftctl members invite`";
+            let hint = hint!["add another member first: ", command("members invite")];
             return Err(Failure::new(Exit::PRECONDITION, "only_voter", message).with_hint(hint));
         }
-        self.invocation.output.note(&effect.to_string());
+        self.invocation
+            .output
+            .note(Hint::of_member(&effect.to_string()));
         let clause = format!("this {verb} {}", described(seen));
         if force {
             let clause = format!("{clause}, even if the cluster loses its quorum");
@@ -618,7 +622,11 @@ impl Changes<'_> {
 
         let after = outcome?;
         if !is_done(&after) {
-            let note = "the change is not complete yet; `raftctl members ls` shows the progress";
+            let note = hint![
+                "the change is not complete yet; ",
+                command("members ls"),
+                " shows the progress"
+            ];
             self.invocation.output.note(note);
         }
         let seen = after.member(id).or_else(|| self.cluster.member(id));
@@ -671,8 +679,11 @@ fn progress_of(id: u64, cluster: &Survey) -> String {
 fn incomplete(waited: Duration, progress: &str) -> Failure {
     let time = exact(waited);
     let message = format!("the change was accepted, but is not complete after {time}: {progress}");
-    Failure::new(Exit::TIMEOUT, "incomplete", message)
-        .with_hint("the cluster completes it; `raftctl members ls` shows the progress")
+    Failure::new(Exit::TIMEOUT, "incomplete", message).with_hint(hint![
+        "the cluster completes it; ",
+        command("members ls"),
+        " shows the progress"
+    ])
 }
 
 /// The failure of a change whose member was removed by another change.
@@ -681,7 +692,7 @@ fn superseded(member: &Member) -> Failure {
     let message =
         format!("another change has removed {name} (id {id}) before this one was complete");
     Failure::new(Exit::TIMEOUT, "incomplete", message)
-        .with_hint("`raftctl members ls` shows the members")
+        .with_hint(hint![command("members ls"), " shows the members"])
 }
 
 /// The failure of a replacement that runs with the local token of the `old` member, which stops in the end.

@@ -1,5 +1,6 @@
 //! The commands, one file each: its arguments and `run`.
 
+mod advisers;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod bloom;
@@ -37,6 +38,7 @@ pub(crate) mod ls;
 pub(crate) mod man;
 pub(crate) mod members;
 pub(crate) mod ns;
+mod plans;
 mod program;
 pub(crate) mod put;
 pub(crate) mod register;

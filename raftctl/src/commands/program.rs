@@ -68,7 +68,7 @@ impl StartupArgs {
                         let (limit, cause) = (exact(limit), Failure::Api(error).cause());
                         invocation
                             .output
-                            .note(&format!("waiting up to {limit} for the cluster: {cause}"));
+                            .note(format!("waiting up to {limit} for the cluster: {cause}"));
                     }
                     sleep(PAUSE).await;
                 }

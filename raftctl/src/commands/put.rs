@@ -12,12 +12,16 @@ use common::{
     types::{Condition, Lifetime, Put, ValueType},
 };
 
-use super::{Invocation, get::previous, undo::loss};
+use super::{
+    Invocation,
+    advisers::{Advisers, Outcome},
+    get::previous,
+    undo::loss,
+};
 use crate::{
     cli::args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
-    connection::typo,
     operations::types::lookout::Change,
-    output::{Failure, Value, text::quote},
+    output::{Failure, Value, command, hint, text::quote},
     system::input,
 };
 
@@ -95,38 +99,50 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         loss::warn_of_overwrite(namespace, key, &client, invocation).await;
     }
     let typed = TypedPut { put, value_type };
-    let look_out = || invocation.look_out(&client, namespace, slice::from_ref(key));
+
     // On the member's machine, a round trip costs little. So the reads wait until the reply shows a need for them.
-    let mut lookout = match invocation.is_local() {
-        true => None,
-        false => look_out().await,
-    };
+    let mut advisers = Advisers::new(&client, invocation);
+    if !invocation.is_local() {
+        advisers.look_out(namespace, slice::from_ref(key)).await;
+    }
     let reply = client.put_typed(typed.clone()).await?;
     if invocation.is_local() && !reply.namespace_created {
-        lookout = look_out().await;
+        advisers.look_out(namespace, slice::from_ref(key)).await;
     }
-    if reply.namespace_created {
-        typo::note_created(namespace, &client, &invocation.output).await;
-        // etcdctl takes `put KEY VALUE`. In a loop, that swallows the rest of the input.
-        let has_value = args.value.is_some() || args.text.is_some() || args.file.is_some();
-        if !has_value && input::is_offered() {
-            let (namespace, key) = (quote(namespace), quote(key));
-            invocation.output.note(&format!(
-                "{namespace} is the namespace and {key} the key, so the value is all of standard input; \
-                 to give a value, use `raftctl put NS KEY VALUE`"
-            ));
-        }
-    }
+
     let record = args.at.record();
     let record = record
         .field("revision", Value::Id(reply.revision))
         .field("version", reply.version)
         .extend(previous(namespace, &reply.previous, args.prev));
-    invocation.output.done(&record)?;
-    invocation.output.flush()?;
-    let change = Change::put(typed, reply.version);
-    invocation.report(lookout, reply.revision, &[change]).await;
-    Ok(())
+    let outcome = Outcome {
+        namespace,
+        has_created_namespace: reply.namespace_created,
+        changes: vec![Change::put(typed, reply.version)],
+        ..Outcome::default()
+    };
+    let confirm = || {
+        if reply.namespace_created {
+            note_swallowed_input(args, invocation);
+        }
+        invocation.output.done(&record)
+    };
+    advisers.conclude(reply.revision, &[outcome], confirm).await
+}
+
+/// Notes that the value came from stdin. etcdctl takes `put KEY VALUE`, and in a loop, that swallows the rest of the input.
+fn note_swallowed_input(args: &Args, invocation: &Invocation) {
+    let has_value = args.value.is_some() || args.text.is_some() || args.file.is_some();
+    if has_value || !input::is_offered() {
+        return;
+    }
+
+    let (namespace, key) = (quote(&args.at.namespace), quote(&args.at.key));
+    invocation.output.note(hint![
+        format!("{namespace} is the namespace and {key} the key, so the value is all of standard input; "),
+        "to give a value, use ",
+        command("put NS KEY VALUE")
+    ]);
 }
 
 async fn read_stdin(invocation: &Invocation) -> Result<Bytes, Failure> {
@@ -163,6 +179,10 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
     }
     Err(Failure::usage(
         "the value is missing",
-        "use `raftctl put NS KEY VALUE` (\"\" is the empty value), --file, or a pipe; NS is a namespace, such as default",
+        hint![
+            "use ",
+            command("put NS KEY VALUE"),
+            " (\"\" is the empty value), --file, or a pipe; NS is a namespace, such as default"
+        ],
     ))
 }

@@ -150,7 +150,7 @@ impl Registration<'_> {
         }
         if reply.version > 1 {
             self.output
-                .note(&format!("replaced the value of key {}", quote(key)));
+                .note(format!("replaced the value of key {}", quote(key)));
         }
         // Otherwise, stdout belongs to the command.
         if self.args.command.is_empty() {
@@ -221,7 +221,7 @@ impl Registration<'_> {
                 Ok(_) => {
                     outage.over();
                     self.output
-                        .note(&format!("key {} was gone, and is stored again", quote(key)));
+                        .note(format!("key {} was gone, and is stored again", quote(key)));
                 }
                 Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
                 Err(error) => outage.note(&error),

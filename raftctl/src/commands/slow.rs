@@ -17,7 +17,7 @@ pub(crate) async fn run(invocation: &Invocation) -> Result<(), Failure> {
     for (name, reply) in invocation.activity(request).await? {
         match reply {
             Ok((_, activity)) => all.extend(activity.slow.into_iter().map(|it| (name.clone(), it))),
-            Err(error) => output.shortfall(&format!("{name} did not respond: {error}")),
+            Err(error) => output.shortfall(format!("{name} did not respond: {error}")),
         }
     }
     all.sort_by_key(|(_, request)| request.at_ms);

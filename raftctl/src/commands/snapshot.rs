@@ -127,7 +127,7 @@ async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
                     )
                     && (!begun || file.is_file()) =>
             {
-                output.note(&format!("{name} failed: {error}; trying another member"));
+                output.note(format!("{name} failed: {error}; trying another member"));
                 if begun {
                     file.restart().await?;
                 }

@@ -66,7 +66,9 @@ fn print(cluster: &Survey, details: bool, output: &Output) -> Result<(), Failure
         .extend(summary(cluster))
         .json("notices", json!(notices))
         .field("members", members.collect::<Vec<_>>());
-    output.print_as(&record, || output.advice(&text(cluster, details, style)))
+    output.print_as(&record, || {
+        output.with_remedies(&text(cluster, details, style))
+    })
 }
 
 /// Returns the status for people: a line about the cluster, a table of members, and findings.
@@ -186,7 +188,7 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
             );
             let head = Tone::Dim.paint(&escape(head), style.color);
             let text = format!("{head}\n{stale}{}", text(cluster, args.details, style));
-            output.raw(picture(&output.advice(&text), style))?;
+            output.raw(picture(&output.with_remedies(&text), style))?;
         }
         output.flush()?;
     }

@@ -12,7 +12,7 @@ use clap::builder::PossibleValuesParser;
 use super::Invocation;
 use crate::{
     cli::args::{INTERVALS, bytes, duration},
-    output::Failure,
+    output::{Failure, command, hint},
     tui::{self, Settings, Theme},
 };
 
@@ -59,7 +59,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if !(io::stdin().is_terminal() && io::stdout().is_terminal()) {
         return Err(Failure::usage(
             "the dashboard needs a terminal",
-            "`raftctl status --watch` works without one",
+            hint![command("status --watch"), " works without one"],
         ));
     }
     let style = invocation.output.style();

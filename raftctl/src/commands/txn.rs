@@ -16,13 +16,10 @@ use common::{
 
 use super::{
     Invocation,
-    undo::{
-        loss::{self, Deleted},
-        offer,
-    },
+    advisers::{Advisers, Outcome},
+    undo::loss::{self, Deleted},
 };
 use crate::{
-    connection::typo,
     operations::types::lookout::Change,
     output::{Exit, Failure, Record, Tone, Value, text::counted},
     system::input,
@@ -93,20 +90,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     })?;
     let client = invocation.connect().await?;
     let txn = &transaction.txn;
-    let mut lookouts = Vec::new();
+
+    let mut advisers = Advisers::new(&client, invocation);
     for (namespace, keys) in written(txn).into_iter().take(CHECKED_NAMESPACES) {
-        let lookout = invocation.look_out(&client, namespace, &keys).await;
-        lookouts.push((namespace, lookout));
+        advisers.look_out(namespace, &keys).await;
     }
     warn_of_losses(txn, &client, invocation).await?;
     let reply = client.write(txn.clone()).await?;
-    for (operation, result) in txn.ran(&reply) {
-        if let (Operation::Put(put), TxnResult::Put(reply)) = (operation, result)
-            && reply.namespace_created
-        {
-            typo::note_created(&put.namespace, &client, output).await;
-        }
-    }
+
     let ran = match (reply.succeeded, transaction.has_else) {
         (true, _) => "then",
         (false, true) => "else",
@@ -119,16 +110,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .field("results", results)
         .with_json(&json::TxnReply::new(txn, &reply));
     if ran != "none" {
-        output.done_as(&record, format!("{ran}  revision {}", reply.revision))?;
-        output.flush()?;
-        for (namespace, lookout) in lookouts {
-            let changes = changes(txn, &reply, namespace);
-            invocation.report(lookout, reply.revision, &changes).await;
-        }
-        for (namespace, keys) in mass_deletes(txn, &reply) {
-            offer::revert_keys(namespace, &keys, reply.revision, &client, invocation).await;
-        }
-        return Ok(());
+        let confirm = || output.done_as(&record, format!("{ran}  revision {}", reply.revision));
+        let outcomes = outcomes(txn, &reply);
+        return advisers.conclude(reply.revision, &outcomes, confirm).await;
     }
     let no = Tone::Warning.paint("NO", output.style().color);
     output.print_as(&record, || {
@@ -202,9 +186,9 @@ async fn warn_of_losses(
     Ok(())
 }
 
-/// Returns the namespaces that lost several keys, with all keys and prefixes that were written in them.
-fn mass_deletes<'a>(txn: &'a Txn, reply: &'a TxnReply) -> Vec<(&'a str, Vec<Bytes>)> {
-    let mut written: BTreeMap<&str, (u64, Vec<Bytes>)> = BTreeMap::new();
+/// Returns what a transaction has done in each namespace. An undo is offered for those that lost several keys.
+fn outcomes<'a>(txn: &'a Txn, reply: &'a TxnReply) -> Vec<Outcome<'a>> {
+    let mut written: BTreeMap<&str, (u64, Outcome<'a>)> = BTreeMap::new();
     for (operation, result) in txn.ran(reply) {
         let (namespace, keys) = match operation {
             Operation::Get(_) => continue,
@@ -212,15 +196,26 @@ fn mass_deletes<'a>(txn: &'a Txn, reply: &'a TxnReply) -> Vec<(&'a str, Vec<Byte
             Operation::Delete(delete) => (&delete.namespace, delete.keys.clone()),
             Operation::DeletePrefix(delete) => (&delete.namespace, vec![delete.prefix.clone()]),
         };
-        let (deleted, all) = written.entry(namespace).or_default();
-        all.extend(keys);
-        if let TxnResult::Deleted(reply) = result {
-            *deleted += reply.deleted;
+
+        let (deleted, outcome) = written.entry(namespace).or_default();
+        outcome.to_revert.extend(keys);
+        match result {
+            TxnResult::Deleted(reply) => *deleted += reply.deleted,
+            TxnResult::Put(reply) => outcome.has_created_namespace |= reply.namespace_created,
+            TxnResult::Get(_) => {}
         }
     }
-    let many = written.into_iter().filter(|(_, (deleted, _))| *deleted > 1);
-    many.map(|(namespace, (_, keys))| (namespace, keys))
-        .collect()
+
+    let mut outcomes = Vec::new();
+    for (namespace, (deleted, mut outcome)) in written {
+        outcome.namespace = namespace;
+        outcome.changes = changes(txn, reply, namespace);
+        if deleted <= 1 {
+            outcome.to_revert.clear();
+        }
+        outcomes.push(outcome);
+    }
+    outcomes
 }
 
 fn result((operation, result): (&Operation, &TxnResult)) -> Record {

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::Invocation;
 use crate::{
     cluster::{MemberReport, NextStep, Survey},
-    output::{Exit, Failure, Record, Table, Value, text::escape},
+    output::{Exit, Failure, Hint, Record, Table, Value, command, hint, text::escape},
 };
 
 /// The subcommands of `raftctl upgrade`.
@@ -43,7 +43,7 @@ fn status(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure> {
     output.print_as(&record, || {
         let table = Table::default().part(&members(), output.style());
         let next = match upgrade.advice() {
-            Some(advice) => format!("next step: {}", escape(output.advice(&advice))),
+            Some(advice) => format!("next step: {}", escape(output.with_remedies(&advice))),
             None => {
                 "no upgrade is in progress; to start one, restart a member with a newer release"
                     .to_owned()
@@ -106,7 +106,7 @@ async fn finish(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure
         .advice()
         .unwrap_or_else(|| "upgrade the members first, one at a time".to_owned());
     let code = ErrorCode::UpgradeBlocked.as_str();
-    Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint))
+    Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(Hint::of_member(&hint)))
 }
 
 /// Replaces the usual advice for an unknown outcome, which warns against a retry.
@@ -115,6 +115,8 @@ fn failure(error: Error) -> Failure {
         return error.into();
     };
     let message = format!("the upgrade may not have finished: {reason}");
-    Failure::new(Exit::TIMEOUT, error.code().as_str(), message)
-        .with_hint("`raftctl upgrade status` shows the next step; this command is safe to repeat")
+    Failure::new(Exit::TIMEOUT, error.code().as_str(), message).with_hint(hint![
+        command("upgrade status"),
+        " shows the next step; this command is safe to repeat"
+    ])
 }

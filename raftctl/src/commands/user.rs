@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     cli::args::{GRANTS, GrantsArgs},
-    output::{Failure, Record, Tone, describe::words, shell::word},
+    output::{Failure, Record, Tone, command, describe::words, hint, shell::word},
 };
 
 /// The subcommands of `raftctl user`.
@@ -102,8 +102,8 @@ async fn add(
     let token = token::create(ca, Some(name), "", expires, invocation).await;
     let token = token.map_err(|failure| {
         let done = format!("user {name} was created without a token");
-        let hint = format!("create one with `raftctl token new {name}`");
-        failure.after(&done, &hint)
+        let hint = hint!["create one with ", command(format!("token new {name}"))];
+        failure.after(&done, hint)
     })?;
     let text = format!("user {name} was created; this token cannot be shown again");
     invocation.output.note(&text);
@@ -123,7 +123,7 @@ async fn compare(name: &str, wanted: &[Grant], invocation: &Invocation) -> Resul
     let (found, wanted) = (typed(found.map_or(&[], |it| &it.grants)), typed(wanted));
     let mut differences = Differences::default();
     differences.compare("grants", found, &wanted);
-    let (program, name) = (&invocation.program, word(name));
+    let (program, name) = (invocation.program(), word(name));
     let advice = format!("to replace them: {program} user set {name} {wanted}");
     differences.warn(&user.to_string(), &advice, &invocation.output);
     Ok(())
@@ -147,7 +147,12 @@ pub(super) async fn set(
     client.write(ChangeAccess::SetGrants(set)).await?;
     let list = client.read(ListAccess, Default::default()).await;
     let list = list.map_err(|error| {
-        let hint = "list them with `raftctl user ls` or `raftctl role ls`";
+        let hint = hint![
+            "list them with ",
+            command("user ls"),
+            " or ",
+            command("role ls")
+        ];
         Failure::from(error).after(&format!("{to} has the new grants"), hint)
     })?;
     let found = list.grantees.iter().find(|one| one.grantee == to);

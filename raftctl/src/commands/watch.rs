@@ -178,7 +178,7 @@ async fn note_missing(name: &str, client: &Client, output: &Output) {
     let described = client.read(describe, Consistency::STALE).await;
     if let Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) = described {
         let guess = typo::guess(name, client).await;
-        output.note(&format!("namespace {name:?} does not exist yet{guess}"));
+        output.note(format!("namespace {name:?} does not exist yet{guess}"));
     }
 }
 
@@ -191,7 +191,7 @@ fn note_position(watch: &Watch, again: Option<&WatchItem>, output: &Output) {
         None => watch.cursor().map(|cursor| cursor.revision),
     };
     match position {
-        Some(revision) => output.note(&format!("resume with --from-rev {revision}")),
+        Some(revision) => output.note(format!("resume with --from-rev {revision}")),
         None if watch.has_begun() => {
             output.note("not all keys were processed; start again with --initial")
         }

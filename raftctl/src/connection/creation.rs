@@ -5,7 +5,7 @@ use common::{
     types::{Moment, Revision},
 };
 
-use crate::output::{Failure, Output, error::history_command, text::since};
+use crate::output::{Failure, Output, error::history_command, hint, text::since};
 
 /// The first namespace of a cluster, and one with a default TTL, get their history up to this many revisions after
 /// their creation.
@@ -73,10 +73,12 @@ impl<'a> Creation<'a> {
 /// Explains an error, if its moment is before the creation of the namespace.
 pub(crate) async fn explain(error: &Error, client: &Client) -> Option<Failure> {
     let creation = Creation::after(error, client).await?;
-    let history = history_command(creation.namespace, "");
-    let mut hint = format!("choose a later moment; `{history}` lists the changes");
+    let history = history_command(creation.namespace);
+    let mut hint = hint!["choose a later moment; ", history, " lists the changes"];
     if let Some(empty) = creation.empty {
-        hint += &format!(", and revision {empty} is the empty namespace before them");
+        hint = hint.and(format!(
+            ", and revision {empty} is the empty namespace before them"
+        ));
     }
     let failure = Failure::Api(error.clone()).with_message(creation.describe());
     Some(failure.with_hint(hint))
@@ -96,6 +98,6 @@ pub(crate) async fn empty_state(
     }
     let creation = Creation::after(error, client).await?;
     let empty = creation.empty?;
-    output.remark(&format!("{}, so it counts as empty", creation.describe()));
+    output.remark(format!("{}, so it counts as empty", creation.describe()));
     Some(Moment::Revision(empty))
 }

@@ -11,7 +11,9 @@ use common::{
     types::{Consistency, List},
 };
 
-use crate::output::{Failure, Output, error::argument, shell::option, text::quote};
+use crate::output::{
+    Failure, Hint, Output, command, error::argument, hint, shell::option, text::quote,
+};
 
 /// A hint must not hold back a command for longer.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -73,24 +75,23 @@ pub(crate) async fn hint(
     key: &Bytes,
     takes: Takes,
     client: &Client,
-) -> Option<String> {
+) -> Option<Hint> {
     let first = tokio::time::timeout(TIMEOUT, first(namespace, key, takes, client));
     let first = first.await.ok()??;
     let next = first.get(key.len())?;
     // The prefix `app` would also select `apple`.
     let prefix = first.get(..key.len() + usize::from(is_separator(next)))?;
     let (name, shown) = (argument(namespace, "NS"), argument(prefix, "PREFIX"));
-    let list = format!("`raftctl ls {name} {shown}` lists them");
+    let list = hint![command(format!("ls {name} {shown}")), " lists them"];
     let select = format!("use{} instead of the key", option("prefix", prefix));
     let advice = match takes {
         Takes::Key => list,
-        Takes::Prefix => format!("{list}; for all of them, {select}"),
-        Takes::PastPrefix => select,
+        Takes::Prefix => hint![list, "; for all of them, ", select],
+        Takes::PastPrefix => select.into(),
     };
     let (key, first) = (quote(key), quote(&first));
-    Some(format!(
-        "{key} is only the prefix of other keys, such as {first}; {advice}"
-    ))
+    let finding = format!("{key} is only the prefix of other keys, such as {first}; ");
+    Some(hint![finding, advice])
 }
 
 /// Returns a key with a prefix. That is the prefix itself, if it exists as a key.
@@ -130,8 +131,8 @@ pub(crate) async fn note(
         && let Some(hint) = hint(namespace, key, takes, client).await
     {
         match is_mistake {
-            true => output.shortfall(&hint),
-            false => output.remark(&hint),
+            true => output.shortfall(hint),
+            false => output.remark(hint),
         }
     }
 }
@@ -142,7 +143,7 @@ pub(crate) async fn check(namespace: &str, key: &Bytes, client: &Client, output:
         && !output.is_quiet()
         && let Some(hint) = hint(namespace, key, Takes::Key, client).await
     {
-        output.remark(&hint);
+        output.remark(hint);
     }
 }
 

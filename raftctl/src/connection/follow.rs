@@ -28,18 +28,17 @@ impl<'a> Outage<'a> {
     pub(crate) fn note(&mut self, error: &Error) {
         if !self.noted {
             self.noted = true;
-            // Errors of writes say that nothing was changed.
-            let reason = error.to_string().replace("; nothing was changed", "");
+            let reason = Failure::from(error.clone()).cause();
             let what = self.what;
             self.output
-                .note(&format!("{what} is interrupted: {reason}; it will resume"));
+                .note(format!("{what} is interrupted: {reason}; it will resume"));
         }
     }
 
     /// Notes the first successful attempt after a failed one.
     pub(crate) fn over(&mut self) {
         if std::mem::take(&mut self.noted) {
-            self.output.note(&format!("{} has resumed", self.what));
+            self.output.note(format!("{} has resumed", self.what));
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     output::{
-        Exit, Failure, Output, Record, Tone, Value,
+        Exit, Failure, Output, Record, Tone, Value, command, hint,
         text::{exact, quote},
     },
     system::{
@@ -111,7 +111,7 @@ impl Claim<'_> {
         let (value, token) = (quote(&holder.value), holder.create_revision);
         let held_by = format!("{} is held by {value} (token {token})", self.title());
         if wait != Some(Duration::ZERO) {
-            self.output.note(&format!("waiting: {held_by}"));
+            self.output.note(format!("waiting: {held_by}"));
         }
         let held = async || contender.held().await;
         let held = self.retry(contender, &mut outage, held);
@@ -164,9 +164,11 @@ impl Claim<'_> {
         let message = format!(
             "{title} was lost: its lease of {ttl} was not renewed in time, or its key was removed by a delete, a revocation or a restore"
         );
-        Failure::new(Exit::ERROR, LOST, message).with_hint(
-            "a longer --ttl outlasts a longer outage; `raftctl status` shows the cluster",
-        )
+        Failure::new(Exit::ERROR, LOST, message).with_hint(hint![
+            "a longer --ttl outlasts a longer outage; ",
+            command("status"),
+            " shows the cluster"
+        ])
     }
 
     /// Returns the token, key and value of the holder, if there is one.

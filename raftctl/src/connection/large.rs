@@ -7,7 +7,7 @@ use common::{Error, client::Namespace, types::Revision};
 use indicatif::ProgressBar;
 use tokio::time::sleep;
 
-use crate::output::{Output, PROGRESS};
+use crate::output::{Output, PROGRESS, command, hint};
 
 /// The pause before the next look at locked keys.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -83,10 +83,16 @@ struct Running<'a> {
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         let name = self.name;
-        self.output.remark(&match self.revision {
+        self.output.remark(match self.revision {
             _ if self.has_ended => return,
-            Some(revision) => format!("interrupted, but the cluster finishes the {name} as revision {revision}"),
-            None => format!("interrupted, but the cluster finishes the {name} if it has begun; see `raftctl history NS`"),
+            Some(revision) => {
+                format!("interrupted, but the cluster finishes the {name} as revision {revision}")
+                    .into()
+            }
+            None => hint![
+                format!("interrupted, but the cluster finishes the {name} if it has begun; see "),
+                command("history NS")
+            ],
         });
     }
 }
@@ -101,7 +107,7 @@ pub(crate) async fn outlast<T>(
         match request().await {
             Err(Error::Locked { revision }) => {
                 if noted.replace(revision) != Some(revision) {
-                    output.remark(&format!(
+                    output.remark(format!(
                         "waiting for the large delete or undo of revision {revision}"
                     ));
                 }

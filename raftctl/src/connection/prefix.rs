@@ -18,7 +18,7 @@ use futures::{Stream, stream};
 use tokio::time::{sleep, timeout};
 
 use super::{follow::Outage, large};
-use crate::output::{Exit, Failure, Output, text::size};
+use crate::output::{Exit, Failure, Output, command, hint, text::size};
 
 /// The maximum memory for the keys.
 pub(crate) const MAX_BYTES: u64 = 256 << 20;
@@ -131,8 +131,11 @@ impl Prefix {
             }
             if bytes > MAX_BYTES {
                 let message = format!("the keys need more than {} of memory", size(MAX_BYTES));
-                let hint =
-                    "choose a longer prefix; `raftctl export NS` without --format has no limit";
+                let hint = hint![
+                    "choose a longer prefix; ",
+                    command("export NS"),
+                    " without --format has no limit"
+                ];
                 return Err(Failure::new(Exit::LIMIT, "too_large", message).with_hint(hint));
             }
             list.page = page.next;

@@ -9,7 +9,7 @@ use common::{
 };
 use similar::get_close_matches;
 
-use crate::output::{Format, Output, error::argument};
+use crate::output::{Format, Output, command, error::argument, hint};
 
 /// How similar two names must be, from 0 to 1.
 const SIMILARITY: f32 = 0.7;
@@ -38,7 +38,7 @@ pub(crate) async fn guess(name: &str, client: &Client) -> String {
 pub(crate) async fn note_created(name: &str, client: &Client, output: &Output) {
     if !output.is_quiet() {
         let guess = guess(name, client).await;
-        output.note(&format!("created namespace {name:?}{guess}"));
+        output.note(format!("created namespace {name:?}{guess}"));
     }
 }
 
@@ -47,13 +47,15 @@ pub(crate) fn note_pattern(namespace: &str, typed: &[u8], output: &Output) {
     if let Some(star) = typed.iter().position(|byte| *byte == b'*')
         && output.format() == Format::Table
     {
-        let mut command = format!("raftctl ls {}", argument(namespace, "NS"));
+        let mut list = format!("ls {}", argument(namespace, "NS"));
         if star > 0 {
-            command += &format!(" {}", argument(&typed[..star], "PREFIX"));
+            list += &format!(" {}", argument(&typed[..star], "PREFIX"));
         }
-        output.note(&format!(
-            "* is not a wildcard; `{command}` lists keys by their prefix"
-        ));
+        output.note(hint![
+            "* is not a wildcard; ",
+            command(list),
+            " lists keys by their prefix"
+        ]);
     }
 }
 

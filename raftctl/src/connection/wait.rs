@@ -39,7 +39,7 @@ pub(crate) async fn for_key(
     let found = async {
         loop {
             match follow.next().await? {
-                WatchItem::Ready => output.note(&format!(
+                WatchItem::Ready => output.note(format!(
                     "waiting up to {} for key {} in namespace {:?}",
                     exact(limit),
                     quote(&get.key),

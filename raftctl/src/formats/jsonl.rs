@@ -29,7 +29,7 @@ use super::{
         record::{Dialect, Object, cause, check_type},
     },
 };
-use crate::output::{Failure, error::reason, text::from_base64};
+use crate::output::{Failure, command, error::reason, hint, text::from_base64};
 
 /// The maximum number of objects in a line. A field of a stream takes 170 bytes, even if it is only `{}`.
 const MAX_OBJECTS: usize = 1_000_000;
@@ -264,7 +264,7 @@ impl<R: BufRead> Reader<R> {
         let Some(element) = element else {
             return Err(self
                 .invalid("the collection before this line lacks elements")
-                .with_hint("`raftctl export NS` writes all elements"));
+                .with_hint(hint![command("export NS"), " writes all elements"]));
         };
         let element = element.parse(parts.so_far().kind);
         parts.push(self.line, element.map_err(|it| self.invalid(it))?, sink)?;

@@ -6,14 +6,14 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     json::export::Settings,
-    protocol::{Rows, TypedPage},
+    protocol::{Rows, WholePage},
     types::{
         BloomBlock, CloseView, Element, Entry, List, Moment, OpenView, ReadBlocks, ReadElements,
         Revision, StreamId, ValueType, ViewId, WatchTarget,
     },
 };
 
-use super::{short::ShortCollections, state};
+use super::state;
 use crate::{
     connection::large,
     formats::jsonl::Writer,
@@ -282,20 +282,19 @@ impl Export<'_> {
             fallback: None,
             output,
         };
-        let mut typed = read_page(client, list(target, None), state).await?;
-        let revision = opened.map_or(typed.page.revision, |opened| opened.revision);
+        let mut whole = read_page(client, list(target, None), state).await?;
+        let revision = opened.map_or(whole.typed.page.revision, |opened| opened.revision);
         let exact = Some(Moment::Revision(revision));
         state.moment = moment.and(exact);
         state.fallback = exact.filter(|_| reading.uses_history);
         receiver.begin(prefix, revision)?;
         let (mut keys, mut expired) = (0, 0);
-        let mut short = ShortCollections::new(client, namespace);
         loop {
-            let included = typed
-                .entries()
-                .enumerate()
-                .filter(|(_, (entry, _))| target.includes(&entry.key));
-            for (at, (entry, value_type)) in included {
+            let entries = whole.typed.entries().zip(&whole.elements);
+            for ((entry, value_type), elements) in entries {
+                if !target.includes(&entry.key) {
+                    continue;
+                }
                 // An import would replace the current value with one that expires at once.
                 if moment.or(state.fallback).is_some() && entry.ttl == Some(Duration::ZERO) {
                     expired += 1;
@@ -306,16 +305,11 @@ impl Export<'_> {
                 }
                 let mut is_whole = true;
                 if !reading.keys_only && entry.collection().is_some() {
-                    if short.lacks(entry) {
-                        let fetched = short.fetch(&typed.page.entries[at..]);
-                        tokio::join!(receiver.flush(), fetched).0?;
-                    }
-
-                    if let Some(elements) = short.take(entry) {
+                    if let Some(elements) = elements {
                         receiver.collection(entry, None)?;
-                        elements
-                            .iter()
-                            .try_for_each(|element| receiver.element(element))?;
+                        for element in elements {
+                            receiver.element(element)?;
+                        }
                     } else {
                         let read = ReadElements::new(namespace, entry.key.clone());
                         is_whole = read_collection(client, entry, read, state, receiver).await?;
@@ -336,7 +330,8 @@ impl Export<'_> {
                 keys += u64::from(is_whole);
                 expired += u64::from(!is_whole);
             }
-            let next = typed
+            let next = whole
+                .typed
                 .page
                 .next
                 .filter(|_| matches!(target, WatchTarget::Prefix(_)));
@@ -348,7 +343,7 @@ impl Export<'_> {
             let next = read_page(client, list(target, next), state);
             let (written, next) = tokio::join!(receiver.flush(), next);
             written?;
-            typed = next?;
+            whole = next?;
             (self.progress)(keys);
         }
         if let Some(view) = view {
@@ -363,13 +358,13 @@ impl Export<'_> {
     }
 }
 
-async fn read_page(client: &Client, list: List, state: State<'_>) -> Result<TypedPage, Error> {
+async fn read_page(client: &Client, list: List, state: State<'_>) -> Result<WholePage, Error> {
     let read = async |view, moment| {
         let list = List {
             view,
             ..list.clone()
         };
-        client.list_typed(list, moment, Default::default()).await
+        client.list_whole(list, moment).await
     };
     state.read(read).await
 }

@@ -2,7 +2,6 @@
 
 pub(crate) mod cover;
 pub(crate) mod export;
-mod short;
 pub(crate) mod state;
 pub(crate) mod stored;
 pub(crate) mod transfer;

@@ -4,7 +4,7 @@ use std::io;
 
 pub(crate) use common::transport::describe_io_error as reason;
 use common::{
-    Error, ErrorCode, Rejection, compat,
+    Error, ErrorCode, Rejection,
     json::{Current, HistoryFailure},
     types::Revision,
 };
@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::JoinError;
 
 use super::{
-    Record,
+    Hint, Record, command, hint, remedy,
     text::{exact, quote, since},
 };
 
@@ -74,7 +74,7 @@ pub(crate) enum Failure {
         /// The stable name for scripts.
         code: &'static str,
         message: String,
-        hint: Option<String>,
+        hint: Option<Hint>,
         is_retryable: bool,
         /// Further fields for JSON.
         details: Box<Record>,
@@ -100,7 +100,7 @@ impl Failure {
     }
 
     /// Adds what to do next.
-    pub(crate) fn with_hint(mut self, text: impl Into<String>) -> Self {
+    pub(crate) fn with_hint(mut self, text: impl Into<Hint>) -> Self {
         if let Self::Other { hint, .. } = &mut self {
             *hint = Some(text.into()).filter(|text| !text.is_empty());
         }
@@ -116,7 +116,7 @@ impl Failure {
     }
 
     /// Creates the failure of a command line that makes no sense.
-    pub(crate) fn usage(message: impl Into<String>, hint: impl Into<String>) -> Self {
+    pub(crate) fn usage(message: impl Into<String>, hint: impl Into<Hint>) -> Self {
         Self::new(Exit::USAGE, "usage", message).with_hint(hint)
     }
 
@@ -138,7 +138,7 @@ impl Failure {
     }
 
     /// Replaces the hint, if the command knows a better one than the error.
-    pub(crate) fn with_other_hint(self, hint: &str) -> Self {
+    pub(crate) fn with_other_hint(self, hint: impl Into<Hint>) -> Self {
         let message = self.to_string();
         self.with_message(message).with_hint(hint)
     }
@@ -169,14 +169,14 @@ impl Failure {
     }
 
     /// Converts the failure of a later request of a command. `done` says what the earlier ones have changed.
-    pub(crate) fn after(self, done: &str, hint: &str) -> Self {
+    pub(crate) fn after(self, done: &str, next: impl Into<Hint>) -> Self {
         if matches!(self, Self::Output(_) | Self::Silent(_)) {
             return self;
         }
         let cause = self.cause();
         let hint = match self.hint() {
-            Some(first) => format!("{first}; then {hint}"),
-            None => hint.to_owned(),
+            Some(first) => hint![first, "; then ", next],
+            None => next.into(),
         };
         let failure = self.retold(format!("{done}, but then: {cause}"));
         match &self {
@@ -239,10 +239,27 @@ impl Failure {
         }
     }
 
-    /// Returns what to do next.
-    pub(crate) fn hint(&self) -> Option<String> {
+    /// Returns what has happened. The error of a member may have a command in it.
+    pub(super) fn message(&self) -> Hint {
+        let message = self.to_string();
         match self {
-            Self::Api(error) => hint(error),
+            // These quote keys, or have a command for an admin, who must not use this user's token.
+            Self::Api(
+                Error::Rejected(_)
+                | Error::ValueNotKept { .. }
+                | Error::UndoConflict { .. }
+                | Error::PreviewOutdated { .. }
+                | Error::Forbidden { .. },
+            ) => message.into(),
+            Self::Api(_) => Hint::of_member(&message),
+            _ => message.into(),
+        }
+    }
+
+    /// Returns what to do next.
+    pub(crate) fn hint(&self) -> Option<Hint> {
+        match self {
+            Self::Api(error) => remedy::of_error(error),
             Self::Other { hint, .. } => hint.clone(),
             Self::Output(_) | Self::Silent(_) => None,
         }
@@ -274,7 +291,7 @@ impl Failure {
         let record = Record::new()
             .json("code", self.code())
             .json("message", self.to_string())
-            .json("hint", self.hint())
+            .json("hint", self.hint().map(|hint| hint.to_string()))
             .json("retryable", json!(retryable));
         match self {
             Self::Api(error) => record.extend(details(error)),
@@ -389,157 +406,15 @@ fn message(error: &Error) -> String {
     }
 }
 
-/// Returns what to do next. A suggested command never destroys data.
-fn hint(error: &Error) -> Option<String> {
-    let name = |namespace| argument(namespace, "NAME");
-    let hint = match error {
-        Error::Rejected(rejection) => match rejection {
-            Rejection::NamespaceNotFound { namespace } => &format!(
-                "`raftctl ns ls` lists the namespaces, `raftctl ns create {}` creates this one",
-                name(namespace)
-            ),
-            Rejection::NamespaceExists { namespace } => {
-                let name = name(namespace);
-                &format!(
-                    "`raftctl ns describe {name}` shows its settings, `raftctl ns set --help` how to change them"
-                )
-            }
-            Rejection::ScheduleNotFound { .. } => {
-                "`raftctl backup schedule ls` lists the schedules"
-            }
-            Rejection::NamespaceNotEmpty { namespace, .. } => {
-                &format!("`raftctl ls {}` lists the keys", name(namespace))
-            }
-            Rejection::ConditionFailed {
-                namespace,
-                key,
-                current: Some(_),
-            } => {
-                let name = arguments(namespace, key);
-                &format!("`raftctl get {name} --meta` shows the current value")
-            }
-            Rejection::QuotaExceeded {
-                namespace, quota, ..
-            } => {
-                let (name, setting) = (name(namespace), quota.setting());
-                let unit = if setting == "max-keys" { "N" } else { "SIZE" };
-                &format!("`raftctl ns set {name} --{setting} {unit}` raises the limit")
-            }
-            Rejection::NotAnInteger { namespace, key } | Rejection::NoFields { namespace, key } => {
-                &format!(
-                    "`raftctl get {}` shows the value",
-                    arguments(namespace, key)
-                )
-            }
-            Rejection::LeaseNotFound { .. } => {
-                "`raftctl lease ls` lists leases, `raftctl lease grant TTL` creates one"
-            }
-            Rejection::SessionExpired { .. } => {
-                "check whether the write was applied before you repeat it"
-            }
-            Rejection::TagReused | Rejection::TagOutOfWindow { .. } => {
-                "use a raftctl of the same release as the members; if the error remains, report a bug"
-            }
-            _ => return None,
-        },
-        Error::NotLeader { .. } | Error::NoLeader { .. } => {
-            "a majority of the voters must be up and reach each other; see `raftctl status`"
-        }
-        Error::OutcomeUnknown { .. } => "check whether the write was applied before you repeat it",
-        Error::Overloaded { retry_after, .. } => &format!("try again in {}", exact(*retry_after)),
-        Error::DeadlineExceeded { .. } => {
-            "`raftctl status` shows the cluster; --timeout allows more time"
-        }
-        Error::ShuttingDown => "try again; another member takes over",
-        Error::Compacted { oldest } => &format!(
-            "--initial starts with the current keys, --from-rev {oldest} with the oldest change \
-                 that is kept"
-        ),
-        Error::BackupNotFound | Error::ViewNotFound => "run the command again",
-        // Nodes on one machine have the same default name.
-        Error::MemberExists { what, name, .. } if what == name => {
-            "start the new node again with another --name; `raftctl members ls` shows the members"
-        }
-        Error::MemberNotFound { .. } | Error::MemberExists { .. } => {
-            "`raftctl members ls` shows the members"
-        }
-        Error::NodeUnavailable { .. } => {
-            "start the new node with `raftnoded --wait` and a new data directory, and check that \
-             the leader can reach its --peer-listen address; a secured cluster also needs the --token of \
-             `raftctl members invite`"
-        }
-        Error::QuorumAtRisk { .. } => {
-            "start the missing members first (`raftctl health` names them), or add new ones"
-        }
-        Error::ChangeInProgress { .. } => {
-            "`raftctl members ls` shows the progress; try again when it is complete"
-        }
-        Error::ReadOnly { reason } => compat::code_of_read_only(reason).remedy(),
-        Error::TooStale { .. } => {
-            "raise --max-age, ask another member with --endpoints, or omit --consistency stale"
-        }
-        Error::TooLarge { setting, .. } if setting.starts_with("--") => {
-            &format!("raise {setting} of raftnoded on every member, or use a smaller value")
-        }
-        Error::OtherCluster { address, first, .. } => &format!(
-            "find out which cluster has your data (`raftctl -e {first} ns ls`, `raftctl -e \
-                 {address} ns ls`), then use only the endpoints of that cluster"
-        ),
-        Error::Unreachable { .. } => {
-            "check that raftnoded is running; --endpoints HOST:PORT,... or RAFTCTL_ENDPOINTS names \
-             other members"
-        }
-        Error::Unauthenticated { .. } => {
-            "`raftctl login HOST:PORT` saves your token, and scripts set RAFTCTL_TOKEN; \
-             `raftctl --local token new USER` on a machine with a member creates a token"
-        }
-        Error::UpgradeRequired { .. } | Error::UpgradeBlocked { .. } => {
-            "`raftctl upgrade status` shows the versions of the members"
-        }
-        Error::NoHistory { namespace } => &format!(
-            "`raftctl ns set {} --history 24h` keeps the changes from now on",
-            name(namespace)
-        ),
-        Error::RevisionUnavailable {
-            is_future: true, ..
-        } => "choose a revision or time within this range",
-        Error::RevisionUnavailable { oldest, .. } => {
-            &format!("--revision {oldest} reads the oldest state; only a backup has older values")
-        }
-        Error::TimeUnknown { namespace, .. } => &format!(
-            "give a revision instead of the time; `{}` lists the changes",
-            history_command(namespace, "")
-        ),
-        Error::ValueNotKept { .. } => {
-            "read a later revision, or only other keys; `raftctl ls NS --keys-only` needs no values"
-        }
-        Error::UndoConflict { namespace, key, .. } => {
-            let (history, key) = (history_command(namespace, " --diff"), argument(key, "KEY"));
-            &format!("`{history} {key}` shows the changes")
-        }
-        Error::PreviewOutdated { .. } => {
-            "stop that writer or narrow the prefix, then preview again"
-        }
-        Error::Locked { .. } => {
-            "it locks its keys until it ends, which can take minutes; with --timeout 10m, this command waits for that"
-        }
-        Error::InProgress { revision } => &format!(
-            "do not repeat it; `raftctl history NS --revision {revision}` lists its changes when it is complete"
-        ),
-        Error::ChangeNotFound { namespace, .. } => {
-            &format!("`{}` lists the changes", history_command(namespace, ""))
-        }
-        Error::Internal { .. } => "the log of the member has details",
-        _ => return None,
-    };
-    Some(hint.to_owned())
+/// Returns the command that lists the history of a namespace, even if a subcommand has its name.
+pub(crate) fn history_command(namespace: &str) -> Hint {
+    command(history_arguments(namespace, ""))
 }
 
-/// Returns the command that lists the history of a namespace, even if a subcommand has its name.
-pub(crate) fn history_command(namespace: &str, options: &str) -> String {
+pub(super) fn history_arguments(namespace: &str, options: &str) -> String {
     let separator = if namespace == "purge" { " --" } else { "" };
     let name = argument(namespace, "NS");
-    format!("raftctl history{options}{separator} {name}")
+    format!("history{options}{separator} {name}")
 }
 
 /// Returns a namespace and a key as arguments of a command.

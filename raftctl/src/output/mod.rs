@@ -5,7 +5,9 @@
 pub(crate) mod describe;
 pub(crate) mod diff;
 pub(crate) mod error;
+mod hint;
 mod record;
+mod remedy;
 pub(crate) mod shell;
 mod tally;
 pub(crate) mod text;
@@ -27,6 +29,7 @@ use rustix::{
 };
 
 pub(crate) use error::{Exit, Failure};
+pub(crate) use hint::{Hint, command, hint};
 pub(crate) use record::{Record, Table, Value};
 pub(crate) use tally::Tally;
 use text::escape_for_terminal;
@@ -102,8 +105,8 @@ pub(crate) struct Output {
     is_terminal: bool,
     quiet: bool,
     verbose: bool,
-    /// The options that have chosen the cluster, each after a space.
-    access: String,
+    /// The start of a command that reaches the same cluster as the same user.
+    program: String,
     out: RefCell<BufWriter<Stdout>>,
 }
 
@@ -122,24 +125,31 @@ impl Output {
             is_terminal: io::stdout().is_terminal(),
             quiet,
             verbose,
-            access: String::new(),
+            program: "raftctl".to_owned(),
             out: RefCell::new(BufWriter::with_capacity(64 * 1024, io::stdout())),
         }
     }
 
-    /// Sets the options that have chosen the cluster. Advice for people repeats them.
-    pub(crate) fn with_access(self, access: String) -> Self {
-        Self { access, ..self }
+    /// Sets the options that have chosen the cluster, each after a space. Advice for people repeats them.
+    pub(crate) fn with_access(mut self, access: &str) -> Self {
+        self.program += access;
+        self
     }
 
-    /// Returns a text whose commands reach the same cluster as this one.
-    pub(crate) fn advice(&self, text: &str) -> String {
-        shell::with_access(text, &self.access)
+    /// Returns the start of a command that reaches the same cluster as the same user.
+    pub(crate) fn program(&self) -> &str {
+        &self.program
+    }
+
+    /// Returns a report with the remedies of problems. Its commands then reach the same cluster as this one.
+    pub(crate) fn with_remedies(&self, report: &str) -> String {
+        Hint::of_member(report).render(&self.program)
     }
 
     /// Returns a line for stderr.
-    fn line(&self, label: &str, text: &str) -> String {
-        format!("{label} {}\n", escape_for_terminal(self.advice(text)))
+    fn line(&self, label: &str, text: &Hint) -> String {
+        let text = escape_for_terminal(text.render(&self.program));
+        format!("{label} {text}\n")
     }
 
     pub(crate) fn format(&self) -> Format {
@@ -251,34 +261,37 @@ impl Output {
     }
 
     /// Prints a note on stderr.
-    pub(crate) fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: impl Into<Hint>) {
         if !self.quiet {
-            to_stderr(&self.line("note:", text));
+            to_stderr(&self.line("note:", &text.into()));
         }
     }
 
     /// Prints a note about a change on stderr. In JSON, it is an object.
-    pub(crate) fn remark(&self, text: &str) {
+    pub(crate) fn remark(&self, text: impl Into<Hint>) {
         if !self.quiet {
-            self.labeled("note", text);
+            self.labeled("note", &text.into());
         }
     }
 
     /// Prints a warning about a change on stderr. In JSON, it is an object. `--quiet` hides it.
-    pub(crate) fn caution(&self, text: &str) {
+    pub(crate) fn caution(&self, text: impl Into<Hint>) {
         if !self.quiet {
             self.shortfall(text);
         }
     }
 
     /// Warns that a command succeeds without doing all that was requested, even with `--quiet`.
-    pub(crate) fn shortfall(&self, text: &str) {
-        self.labeled("warning", text);
+    pub(crate) fn shortfall(&self, text: impl Into<Hint>) {
+        self.labeled("warning", &text.into());
     }
 
-    fn labeled(&self, label: &str, text: &str) {
+    fn labeled(&self, label: &str, text: &Hint) {
         to_stderr(&match self.format {
-            Format::Json => text::escape_json(&format!("{}\n", serde_json::json!({ label: text }))),
+            Format::Json => text::escape_json(&format!(
+                "{}\n",
+                serde_json::json!({ label: text.to_string() })
+            )),
             Format::Table | Format::Plain => self.line(&format!("{label}:"), text),
         });
     }
@@ -333,10 +346,10 @@ impl Output {
         if self.format == Format::Json {
             return print_json_failure(failure);
         }
-        let line = |tone: Tone, word: &str, text: &str| {
+        let line = |tone: Tone, word: &str, text: &Hint| {
             self.line(&tone.paint(word, self.stderr_color), text)
         };
-        let mut text = line(Tone::Bad, "error:", &failure.to_string());
+        let mut text = line(Tone::Bad, "error:", &failure.message());
         if let Some(hint) = failure.hint() {
             text.push_str(&line(Tone::Accent, "hint:", &hint));
         }

@@ -25,26 +25,6 @@ pub(crate) fn option(name: &str, value: impl AsRef<[u8]>) -> String {
     format!(" --{name}{separator}{}", word(value))
 }
 
-/// Adds the options that choose a cluster to each `` `raftctl …` `` of an advice. Without them, the command would
-/// reach another cluster, or none. A command for an admin stays as it is, because the options may name the user's token.
-pub(super) fn with_access(advice: &str, access: &str) -> String {
-    const START: &str = "`raftctl ";
-    let mut parts = advice.split(START);
-    let mut text = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let command = part.split('`').next().unwrap_or_default();
-        let name = command.split(' ').next().unwrap_or_default();
-        let needs_no_cluster = ["help", "login", "context", "completion"].contains(&name)
-            || command.ends_with("--help");
-        // A command that starts with an option has chosen its cluster.
-        match needs_no_cluster || name.starts_with('-') || text.contains("an admin can") {
-            true => text += &format!("{START}{part}"),
-            false => text += &format!("`raftctl{access} {part}"),
-        }
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::Command;
@@ -69,22 +49,5 @@ mod tests {
             assert_eq!(printed.unwrap().stdout, bytes);
         }
         assert_eq!(option("prefix", "-a"), " --prefix=-a");
-    }
-
-    #[test]
-    fn advice_keeps_to_the_chosen_cluster() {
-        assert_eq!(
-            with_access("`raftctl ns ls` or `raftctl status`", " -e a:1"),
-            "`raftctl -e a:1 ns ls` or `raftctl -e a:1 status`"
-        );
-        for unchanged in [
-            "raftctl is too old",
-            "`raftctl -e b:1 ns ls`",
-            "`raftctl login HOST:PORT`",
-            "`raftctl txn --help`",
-            "an admin can add it with `raftctl user set dev --add admin`",
-        ] {
-            assert_eq!(with_access(unchanged, " -e a:1"), unchanged);
-        }
     }
 }

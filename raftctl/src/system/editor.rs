@@ -13,7 +13,7 @@ use bytes::Bytes;
 use common::types::ValueType;
 
 use super::signals;
-use crate::output::{self, Exit, Failure, error::arguments, text::quote};
+use crate::output::{self, Exit, Failure, command, error::arguments, hint, text::quote};
 
 /// The editor if the environment names none.
 const DEFAULT: &str = "vi";
@@ -120,10 +120,12 @@ pub(crate) fn type_lost(old: ValueType) -> String {
 pub(crate) fn not_text(namespace: &str, key: &[u8], revision: u64) -> Failure {
     let message = format!("the value of key {} is not UTF-8 text", quote(key));
     let name = arguments(namespace, key);
-    Failure::new(Exit::ERROR, "not_text", message).with_hint(format!(
-        "save it with `raftctl get {name} > FILE`, edit the file, then `raftctl put {name} --file \
-         FILE --if-revision {revision}`"
-    ))
+    Failure::new(Exit::ERROR, "not_text", message).with_hint(hint![
+        "save it with ",
+        command(format!("get {name} > FILE")),
+        ", edit the file, then ",
+        command(format!("put {name} --file FILE --if-revision {revision}"))
+    ])
 }
 
 /// Returns the command that the user wants to edit with.

@@ -120,6 +120,11 @@ impl Read for Query {
                 typed.page.staleness = staleness;
                 QueryReply::Typed(typed)
             }
+            Query::ListWhole(list) => {
+                let mut whole = state_machine::list_whole(state, &list.0, PAGE_BYTES, now)?;
+                whole.typed.page.staleness = staleness;
+                QueryReply::Whole(whole)
+            }
             Query::Count(count) => QueryReply::Count(CountReply {
                 count: state_machine::count(state, count)?,
                 revision,

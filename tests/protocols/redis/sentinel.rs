@@ -3,7 +3,8 @@
 use std::{
     io::{BufRead, BufReader, Write, read_to_string},
     net::TcpStream,
-    process::{Child, Stdio},
+    path::Path,
+    process::{Child, Command, Stdio},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -272,12 +273,36 @@ async fn each_member_reports_the_role_that_the_sentinels_give_it() {
     }
 }
 
+/// Builds a program with the go-redis of Debian, which has no module file.
+fn built_with_go_redis(name: &str, directory: &Path) -> Command {
+    let source = packages::directory("protocols/redis").join(name);
+    let library = packages::debian("golang-gopkg-redis.v5-dev").join("usr/share/gocode");
+    let built = directory.join("program");
+
+    let go = |verb: &str| {
+        let mut go = Command::new("go");
+        go.envs([("GO111MODULE", "off"), ("CGO_ENABLED", "0")]);
+        go.env("GOPATH", &library).arg(verb);
+        go
+    };
+    assert_eq!(
+        packages::run(Command::new("gofmt").arg("-d").arg(&source)),
+        ""
+    );
+    packages::run(go("vet").arg(&source));
+    packages::run(go("build").arg("-o").arg(&built).arg(&source));
+    Command::new(built)
+}
+
 /// All clients run at once on one host. Each fails if a member reports another role than its Sentinel has named.
 #[tokio::test]
-#[ignore = "test-all: needs Ruby, PHP, Python and Node.js"]
+#[ignore = "test-all: needs Ruby, PHP, Python, Node.js and Go"]
 async fn writers_and_readers_on_one_host_find_their_roles() {
     let predis = packages::debian("php-predis");
-    let mut programs = ["roles.rb", "roles.php", "roles.py", "roles.mjs"].map(program);
+    let directory = tempfile::tempdir().expect("directory");
+    let mut programs = Vec::from(["roles.rb", "roles.php", "roles.py", "roles.mjs"].map(program));
+    programs.push(built_with_go_redis("roles.go", directory.path()));
+
     let mut cluster = Cluster::start(&[]).await;
     for program in &mut programs {
         program

@@ -175,35 +175,6 @@ async fn a_transaction_empties_a_large_buffer_while_its_producer_runs() {
 
 #[tokio::test]
 #[ignore = "test-all: heavy load"]
-async fn a_copy_is_limited_by_the_number_and_by_the_size_of_its_elements() {
-    let cluster = Cluster::single(&["--max-memory", "1000MiB"]).await;
-    let mut client = Client::connect(cluster.address(0));
-
-    // The manual promises 70,000 elements and 32 MiB at scale 1, with 96 bytes more for each.
-    for (count, bytes, fits) in [
-        (70_000, 380, true),
-        (70_000, 420, false),
-        (100_000, 10, false),
-    ] {
-        let members =
-            Vec::from_iter((0..count).map(|number| (number, format!("{number:0bytes$}"))));
-        let adds = members
-            .chunks(1000)
-            .map(|members| command("ZADD board").arg(members).to_owned());
-        client.pipeline(&Vec::from_iter(adds));
-
-        let reply = client.run("COPY board copy");
-        assert_eq!(reply == "1", fits, "{count} of {bytes} bytes: {reply}");
-        assert_eq!(
-            client.run("ZCARD copy"),
-            if fits { count } else { 0 }.to_string()
-        );
-        client.run("DEL board copy");
-    }
-}
-
-#[tokio::test]
-#[ignore = "test-all: heavy load"]
 async fn stalled_readers_of_a_large_list_do_not_end_a_member() {
     const MEMORY: u64 = 4 << 30;
     let mut cluster = Cluster::prepare(1, &[]);

@@ -327,6 +327,8 @@ pub(super) fn data() -> impl Iterator<Item = Row> {
             Some(("GET", "/v1/kv/N?prefix=K", "")), Some("SCAN 0 MATCH K*")),
         row("list with types", Read, |n, k| read(Query::ListTyped(protocol::TypedList(List { namespace: n, prefix: k.into(), ..List::default() }))),
             None, Some("SCAN 0 MATCH K* TYPE string")),
+        row("list with elements", Read, |n, k| read(Query::ListWhole(protocol::WholeList(List { namespace: n, prefix: k.into(), ..List::default() }))),
+            None, None),
         row("get a type", Read, |n, k| read(Query::Steps(ReadSteps(vec![protocol::Step::GetType(Get::new(n, k))]))),
             None, Some("TYPE K")),
         row("browse", Read, |n, k| read(Query::Browse(protocol::Browse { namespace: n, prefix: k.into(), window: protocol::Window::First, folds: true })),

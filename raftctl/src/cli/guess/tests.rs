@@ -48,7 +48,10 @@ fn other_guesses_get_a_tip() {
         ("leader n2", "leader transfer MEMBER"),
         ("ns creat a", "'create'"),
     ] {
-        let hint = usage_failure(&parse(guess).unwrap_err()).hint().unwrap();
+        let hint = usage_failure(&parse(guess).unwrap_err())
+            .hint()
+            .unwrap()
+            .to_string();
         assert!(hint.contains(tip), "{guess}: {hint}");
     }
 }

@@ -37,7 +37,7 @@ use crate::{
         place::Unit,
     },
     output::{
-        Exit, Failure, Output, Record, Value,
+        Exit, Failure, Hint, Output, Record, Value,
         text::{counted, grouped},
     },
     system::signals::Signals,
@@ -121,7 +121,7 @@ impl Verb {
             Self::Copy => "cp",
             Self::Move => "mv",
         };
-        format!("{} {name}", invocation.program)
+        format!("{} {name}", invocation.program())
     }
 
     fn noun(self) -> &'static str {
@@ -264,7 +264,7 @@ async fn announce(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         && let Ok(all) = job.impatient.read(ListNamespaces, Consistency::STALE).await
         && all.iter().any(|it| it.name == other.to.namespace)
     {
-        output.remark(&format!(
+        output.remark(format!(
             "the new name is in namespace {:?}; for the namespace {:?}, use `{}`",
             route.to.namespace,
             other.to.namespace,
@@ -277,7 +277,7 @@ async fn announce(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let (from, to) = (&route.from.namespace, &route.to.namespace);
     let caches = job.impatient.caches(Default::default()).await;
     if caches.is_ok_and(|all| all.iter().any(|it| it.namespace == *to)) {
-        output.shortfall(&format!(
+        output.shortfall(format!(
             "namespace {to:?} is a cache, so it may evict the moved keys"
         ));
     }
@@ -342,7 +342,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
             Some(similar) if similar != job.route.from.namespace => {
                 typo::note_created(namespace, &job.impatient, output).await;
             }
-            _ => output.note(&format!("created namespace {namespace:?}")),
+            _ => output.note(format!("created namespace {namespace:?}")),
         }
     }
     if is_complete {
@@ -360,7 +360,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
             shapes.report(revision, job).await;
         }
         if let Some(count) = evictions.count().await {
-            output.shortfall(&cluster::evictions(namespace, count));
+            output.shortfall(cluster::evictions(namespace, count));
         }
         match job.verb {
             // After an error, even a quiet command says how to revert its part.
@@ -384,7 +384,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         Ok(caught) => {
             if caught.is_some() {
                 let done = done.describe(job.verb);
-                output.note(&format!("interrupted: {done}; {}", resumption(job)));
+                output.note(format!("interrupted: {done}; {}", resumption(job)));
             }
             offers.iter().for_each(|offer| offer.print(output));
             return caught.map_or(Ok(()), |caught| Err(caught.into()));
@@ -474,7 +474,7 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
     };
     let read = source::read(job, &[job.route.source()], true, &Left::default(), take).await;
     if let Some(key) = example {
-        job.output().shortfall(&format!(
+        job.output().shortfall(format!(
             "the source still has {} that other clients have created during the move, such as {}",
             counted(count, "key"),
             excerpt(job.route.old_key(&key))
@@ -518,8 +518,8 @@ fn explain(failure: Failure, done: &Transfer, offers: &[Offer], job: &Job) -> Fa
         false => (failure.exit(), failure.code()),
     };
     let hint = failure.hint().filter(|_| !progress.is_in_doubt());
-    let mut lines = vec![hint.unwrap_or_else(|| resumption(job))];
-    lines.extend(offers.iter().map(|offer| offer.text().to_owned()));
+    let mut lines = vec![hint.unwrap_or_else(|| resumption(job).into())];
+    lines.extend(offers.iter().map(|offer| offer.text().into()));
     let message = format!("{}; {}", failure.cause(), done.describe(job.verb));
-    Failure::new(exit, code, message).with_hint(lines.join("\n"))
+    Failure::new(exit, code, message).with_hint(Hint::lines(lines))
 }

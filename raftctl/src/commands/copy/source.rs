@@ -90,7 +90,7 @@ impl Seen {
     pub(super) fn warn_of_leases(&self, job: &Job) {
         if self.leased > 0 {
             let keys = counted(self.leased, "key");
-            job.output().caution(&format!(
+            job.output().caution(format!(
                 "a copy has no lease, so it expires even if its original is renewed; this applies to {keys}"
             ));
         }

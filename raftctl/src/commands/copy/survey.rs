@@ -115,7 +115,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
     job.bar.finish_and_clear();
     output.flush()?;
     if seen.at_destination > 0 {
-        output.caution(&format!(
+        output.caution(format!(
             "the destination {} is a part of the source, so what it has is left out: {}",
             quote(&route.to.name),
             counted(seen.at_destination, "key")
@@ -188,7 +188,7 @@ impl Survey {
             OnConflict::Skip => "skip",
             OnConflict::Overwrite | OnConflict::Fail => "change",
         };
-        output.note(&format!(
+        output.note(format!(
             "nothing was written: the {} would add {added} and {effect} {}",
             job.verb.noun(),
             grouped(self.existing)
@@ -284,7 +284,7 @@ async fn check_namespaces(job: &Job<'_>) -> Result<(), Failure> {
     let is_key = |key: &Bytes| key.get(name.len()).is_none_or(folder::is_separator);
     match found {
         Err(error) if error.code() == ErrorCode::NamespaceNotFound => {
-            Err(Failure::from(error).with_other_hint(&forms(&job.command())))
+            Err(Failure::from(error).with_other_hint(forms(&job.command())))
         }
         Ok(Some(key)) if is_key(&key) && is_missing(&first(&to.namespace, &to.name, job).await) => {
             let (name, source) = (&to.namespace, &from.namespace);
@@ -292,7 +292,7 @@ async fn check_namespaces(job: &Job<'_>) -> Result<(), Failure> {
             let hint = format!(
                 "{}, after `{} ns create {}`",
                 forms(&job.command()),
-                job.invocation.program,
+                job.invocation.program(),
                 word(name)
             );
             Err(Failure::usage(message, hint))
@@ -332,7 +332,7 @@ async fn check_folder(job: &Job<'_>) -> Result<(), Failure> {
         Ok::<_, Error>(reply.await?.count)
     };
     if let others @ 1.. = count(&from.name).await?.saturating_sub(count(&name).await?) {
-        job.output().shortfall(&format!(
+        job.output().shortfall(format!(
             "the prefix {} also matches {} outside the folder {}",
             quote(&from.name),
             counted(others, "key"),

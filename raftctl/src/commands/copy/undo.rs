@@ -15,7 +15,7 @@ use super::{
     survey::Survey,
 };
 use crate::{
-    commands::undo::offer::{Extent, Offer, Written},
+    commands::undo::offer::{Extent, Offer, Undos, Written},
     connection::folder,
     formats::read::excerpt,
     operations::transfer::{Collections, OnConflict, Progress},
@@ -121,7 +121,12 @@ pub(super) async fn of_move(progress: &Progress, survey: &Survey, job: &Job<'_>)
     }
     let restores = of_side(&route.from, (first, last), extent(progress.written), job).await;
     // Without that undo, the one of the destination would delete the only copy.
-    let Some(Offer::Command(restores)) = restores else {
+    let Some(Offer::Undo(
+        restores @ Undos {
+            is_doubtful: false, ..
+        },
+    )) = restores
+    else {
         let warning = restores.map(|it| Offer::Warning(format!("in the source, {}", it.text())));
         return or_else(warning, opposite);
     };
@@ -130,7 +135,7 @@ pub(super) async fn of_move(progress: &Progress, survey: &Survey, job: &Job<'_>)
         false => extent(progress.written),
     };
     let removes = of_side(&route.to, (first, last), extent, job).await;
-    let mut offers = chain(restores, removes, job);
+    let mut offers = chain(restores, removes);
     offers.extend(warning_of(collections, job));
     offers
 }
@@ -151,29 +156,22 @@ async fn is_linked(first: Revision, job: &Job<'_>) -> bool {
 }
 
 /// Joins the undos of both sides, so that the second runs only if the first has restored the source.
-///
-/// Only the first asks. The Enter after its answer would decline a second question, and leave the keys on both sides.
-fn chain(source: String, destination: Option<Offer>, job: &Job) -> Vec<Offer> {
-    let program = &job.invocation.program;
-    let start = format!(": {program} undo ");
-    let split = |text: &str| {
-        let (clause, arguments) = text.split_once(&start)?;
-        Some((clause.to_owned(), arguments.to_owned()))
+fn chain(mut source: Undos, destination: Option<Offer>) -> Vec<Offer> {
+    let Some(Offer::Undo(destination)) = destination else {
+        source.purpose = format!("in the source, {}", source.purpose);
+        let warning = destination
+            .map(|other| Offer::Warning(format!("in the destination, {}", other.text())));
+        return [Offer::Undo(source)].into_iter().chain(warning).collect();
     };
-    let other = destination.as_ref().map(Offer::text);
-    let Some(((clause, restore), (other_clause, remove))) =
-        split(&source).zip(other.and_then(split))
-    else {
-        let warning = other.map(|text| Offer::Warning(format!("in the destination, {text}")));
-        let restores = Offer::Command(format!("in the source, {source}"));
-        return [restores].into_iter().chain(warning).collect();
-    };
-    let clause = match clause == other_clause {
-        true => clause,
-        false => format!("in the source, {clause}; in the destination, {other_clause}"),
-    };
-    let both = format!("{program} undo {restore} && {program} --yes undo {remove}");
-    vec![Offer::Command(format!("{clause}: {both}"))]
+
+    if source.purpose != destination.purpose {
+        source.purpose = format!(
+            "in the source, {}; in the destination, {}",
+            source.purpose, destination.purpose
+        );
+    }
+    source.steps.extend(destination.steps);
+    vec![Offer::Undo(source)]
 }
 
 /// Returns a prefix that covers both sides within a namespace.
@@ -244,7 +242,7 @@ fn command(name: &str, side: &Side, options: &str, job: &Job) -> String {
         true => option("prefix", &side.name),
         false => operands(&[&side.name]),
     };
-    let (program, namespace) = (&job.invocation.program, word(&side.namespace));
+    let (program, namespace) = (job.invocation.program(), word(&side.namespace));
     format!("{program} {name} {namespace}{options}{keys}")
 }
 
@@ -271,7 +269,7 @@ async fn of_side(
 
 /// Adds the opposite command, unless an undo can be promised.
 fn or_else(offer: Option<Offer>, opposite: Option<String>) -> Vec<Offer> {
-    let is_promised = matches!(offer, Some(Offer::Command(_)));
+    let is_promised = offer.as_ref().is_some_and(Offer::is_promised);
     let opposite = opposite.filter(|_| !is_promised).map(Offer::Command);
     offer.into_iter().chain(opposite).collect()
 }

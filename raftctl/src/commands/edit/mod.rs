@@ -19,17 +19,18 @@ use common::{
 use serde_json::json;
 use similar::TextDiff;
 
-use super::Invocation;
+use super::{
+    Invocation,
+    advisers::{Advisers, Outcome},
+};
 use crate::{
     cli::args::{KeyArgs, bytes},
-    connection::{
-        folder::{self, Takes},
-        typo,
-    },
+    connection::folder::{self, Takes},
     operations::types::{kind::Edited, lookout::Change},
     output::{
-        self, Exit, Failure, Record, Value,
+        self, Exit, Failure, Record, Value, command,
         error::arguments,
+        hint,
         text::{escape, quote},
     },
     system::editor::{Draft, not_text},
@@ -103,7 +104,7 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
         && !output.is_quiet()
         && let Some(hint) = folder::hint(namespace, key, Takes::Prefix, &client).await
     {
-        output.remark(&hint);
+        output.remark(hint);
     }
     let read = async || {
         let get = Get::new(namespace, key.clone());
@@ -141,25 +142,25 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             value_type,
             warning,
         } = Edited::new(&original, old_type, &draft.text);
-        let lookout = invocation
-            .look_out(&client, namespace, slice::from_ref(key))
-            .await;
+        let mut advisers = Advisers::new(&client, invocation);
+        advisers.look_out(namespace, slice::from_ref(key)).await;
         match client.put_typed(TypedPut { put, value_type }).await {
             Ok(reply) => {
                 draft.discard();
                 if let Some(warning) = warning {
                     output::warning(&warning);
                 }
-                let created = Change::if_created(key, reply.version);
-                invocation
-                    .report(lookout, reply.revision, created.as_slice())
-                    .await;
-                if reply.namespace_created {
-                    typo::note_created(namespace, &client, output).await;
-                }
+
                 let (revision, version) = (reply.revision, reply.version);
+                let outcome = Outcome {
+                    namespace,
+                    has_created_namespace: reply.namespace_created,
+                    changes: Vec::from_iter(Change::if_created(key, version)),
+                    ..Outcome::default()
+                };
                 let text = format!("revision {revision}  version {version}");
-                return output.done_as(&record(true, Some((revision, version))), text);
+                let confirm = || output.done_as(&record(true, Some((revision, version))), text);
+                return advisers.conclude(revision, &[outcome], confirm).await;
             }
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
             Err(error) => return Err(error.into()),
@@ -174,10 +175,10 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
                 "someone else changed key {}; nothing was written",
                 quote(key)
             );
-            let hint = format!(
-                "`raftctl edit {}` opens the new value",
-                arguments(namespace, key)
-            );
+            let hint = hint![
+                command(format!("edit {}", arguments(namespace, key))),
+                " opens the new value"
+            ];
             let current = theirs.map(|entry| Current {
                 version: entry.version,
                 revision: entry.revision.into(),

@@ -14,7 +14,7 @@ use super::{
     merge::{Merged, merge},
 };
 use crate::{
-    commands::{import::replace, undo::offer::revert_keys},
+    commands::{plans, undo::offer::revert_keys},
     connection::{folder::check_prefix, prefix::Prefix, typo},
     formats::{Item, read::excerpt},
     operations::transfer::{
@@ -124,7 +124,7 @@ impl Edit<'_> {
     }
 
     async fn read(&self) -> Result<Settings, Failure> {
-        let state = replace::read(&self.source, &self.invocation.output).await?;
+        let state = plans::read(&self.source, &self.invocation.output).await?;
         Ok(Settings::new(self.source.prefix.clone(), state))
     }
 
@@ -164,7 +164,7 @@ impl Edit<'_> {
             return Ok(Outcome::Unchanged);
         }
         let mut is_shown = false;
-        for _ in 0..=replace::ATTEMPTS {
+        for _ in 0..=plans::ATTEMPTS {
             let now = self.read().await?;
             let merged = merge(changes, seen, &now);
             if !merged.conflicts.is_empty() {
@@ -183,14 +183,14 @@ impl Edit<'_> {
                 return Ok(Outcome::Written(clean, revision));
             }
         }
-        Err(replace::outpaced())
+        Err(plans::outpaced())
     }
 
     /// Shows the changes, and has deletes confirmed. Returns whether that was needed.
     async fn show(&self, plan: &Plan<'_>, now: &Settings) -> Result<bool, Failure> {
         let Invocation { output, prompt, .. } = self.invocation;
-        replace::preview(plan, usize::MAX, output);
-        replace::warn_of_types(plan, &now.shown, output);
+        plans::preview(plan, usize::MAX, output);
+        plans::warn_of_types(plan, &now.shown, output);
         // As in an import, even a script must confirm that nothing is left.
         let deletes_all = plan.puts.is_empty() && plan.deletes.len() == now.shown.entries.len();
         let asks = !plan.deletes.is_empty() && (deletes_all || prompt.is_interactive());
@@ -259,7 +259,7 @@ impl Edit<'_> {
         );
         let hint = format!(
             "`{} edit {}{}` opens the new values",
-            self.invocation.program,
+            self.invocation.program(),
             word(&self.source.namespace),
             option("prefix", &self.source.prefix)
         );

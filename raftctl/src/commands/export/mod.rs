@@ -178,7 +178,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
     file.finish().await?;
     if let Some(advice) = path.and_then(advice) {
-        output.caution(&format!("the export has written JSON lines; {advice}"));
+        output.caution(format!("the export has written JSON lines; {advice}"));
     }
     confirm(args, exported.keys, exported.revision, is_file, output)
 }

@@ -16,7 +16,7 @@ use crate::{
     formats::read::excerpt,
     operations::transfer::plan::{Plan, Wanted},
     output::{
-        Exit, Failure, Output, Tally,
+        Exit, Failure, Output, Tally, command, hint,
         shell::{option, word},
         text::counted,
         warning,
@@ -34,8 +34,13 @@ pub(super) async fn check(
     if since > now && now > 0 {
         let message = format!("revision {since} is in the future; the cluster is at {now}");
         let code = ErrorCode::FutureRevision.as_str();
-        return Err(Failure::new(Exit::PRECONDITION, code, message)
-            .with_hint("pass the revision that `raftctl export` has printed for this cluster"));
+        return Err(
+            Failure::new(Exit::PRECONDITION, code, message).with_hint(hint![
+                "pass the revision that ",
+                command("export"),
+                " has printed for this cluster"
+            ]),
+        );
     }
     let mut newer = BTreeMap::new();
     for old in plan.changes().filter_map(|it| it.old) {
@@ -56,11 +61,11 @@ pub(super) async fn check(
             let back = added.iter().flat_map(|it| holders(it.key));
             let back = back.filter_map(|key| removed.get_key_value(key));
             newer.extend(back.map(|(key, revision)| (key.clone(), ("deleted", *revision))));
-            let diff = format!("{} diff {scope} --from {since}", invocation.program);
+            let diff = format!("{} diff {scope} --from {since}", invocation.program());
             hint = format!("`{diff}` shows what has changed; {hint}");
         }
         (Err(error), Some(first)) if newer.is_empty() => {
-            let edit = format!("{} edit {scope}", invocation.program);
+            let edit = format!("{} edit {scope}", invocation.program());
             return Err(unknown(first.key, since, error, &edit));
         }
         (Err(_), _) => {}
@@ -140,7 +145,9 @@ fn unknown(key: &[u8], since: Revision, error: Error, edit: &str) -> Failure {
     let hint = match error {
         Error::NoHistory { .. }
         | Error::RevisionUnavailable { .. }
-        | Error::UpgradeRequired { .. } => Some(format!("`{edit}` adds keys without the history")),
+        | Error::UpgradeRequired { .. } => {
+            Some(format!("`{edit}` adds keys without the history").into())
+        }
         _ => None,
     };
     let (key, failure) = (excerpt(key), Failure::from(error));

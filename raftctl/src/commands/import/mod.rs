@@ -27,7 +27,7 @@ use crate::{
     operations::transfer::{
         Destination, OnConflict, RETRY_TIMEOUT, check::Options, etcd, place::Unit,
     },
-    output::{Exit, Failure, Record, Value},
+    output::{Exit, Failure, Hint, Record, Value, hint},
     system::signals::Signals,
 };
 
@@ -165,7 +165,7 @@ impl Args {
         let skip = "--skip-too-large imports the other keys";
         let hint = failure
             .hint()
-            .map_or(skip.to_owned(), |hint| format!("{hint}; {skip}"));
+            .map_or(skip.into(), |first| hint![first, "; ", skip]);
         failure.with_hint(hint)
     }
 
@@ -282,7 +282,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     match ended {
         Ok(None) => {}
         Ok(Some(caught)) => {
-            output.note(&format!("interrupted: {}; {resume}", import.stored()));
+            output.note(format!("interrupted: {}; {resume}", import.stored()));
             if let Some(offer) = offer.await {
                 offer.print(output);
             }
@@ -300,16 +300,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             let message = format!("{name}, {cause}; {}", import.stored());
             let mut hint = match failure.hint() {
                 Some(hint) if code == "invalid_input" && progress.written > 0 => {
-                    format!("{hint}, then {resume}")
+                    hint![hint, ", then ", resume]
                 }
                 Some(hint) if !progress.is_in_doubt() => hint,
-                _ if !has_written => String::new(),
-                _ => resume.to_owned(),
+                _ if !has_written => Hint::default(),
+                _ => resume.into(),
             };
             if let Some(offer) = offer.await {
-                hint = format!("{hint}\n{}", offer.text());
+                hint = Hint::lines([hint, offer.text().into()]);
             }
-            return Err(Failure::new(exit, code, message).with_hint(hint.trim_start()));
+            return Err(Failure::new(exit, code, message).with_hint(hint));
         }
     }
     let record = Record::new()
@@ -326,10 +326,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     output.done(&record)?;
     output.flush()?;
     if import.has_settings && !import.existing.is_empty() {
-        output.shortfall(&settings::incomplete(&args.namespace, &import.existing));
+        output.shortfall(settings::incomplete(&args.namespace, &import.existing));
     }
     if let Some(count) = evictions.count().await {
-        output.shortfall(&cluster::evictions(&args.namespace, count));
+        output.shortfall(cluster::evictions(&args.namespace, count));
     }
     if let Some(offer) = offer.await {
         offer.print(output);

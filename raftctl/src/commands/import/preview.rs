@@ -1,15 +1,12 @@
 //! `raftctl import --dry-run`: compares a source with the namespace.
 
-use bytes::Bytes;
-use common::{Client, types::Lifetime};
+use common::Client;
 
 use super::{Args, source::Reader};
 use crate::{
-    formats::Item,
+    commands::plans::change,
     operations::transfer::{OnConflict, check::Check},
-    output::{
-        Failure, Output, Record, Table, Tone, Value, describe::summary, text::counted, warning,
-    },
+    output::{Failure, Output, Table, text::counted, warning},
 };
 
 /// Lists the keys that an import would add or change. Then fails if the cluster would refuse one.
@@ -64,7 +61,7 @@ pub(super) async fn run(
         0 => String::new(),
         count => format!("; it would skip {}", counted(count, "key")),
     };
-    output.note(&format!(
+    output.note(format!(
         "nothing was written: the import would add {}, change {changed} and keep {kept}{skipped}",
         counted(added, "key")
     ));
@@ -76,25 +73,4 @@ pub(super) async fn run(
         }
     }
     Ok(())
-}
-
-/// Describes the change of a key.
-pub(super) fn change(key: &Bytes, new: Option<&Item>, exists: bool) -> Record {
-    let (action, tone) = match (new, exists) {
-        (None, _) => ("delete", Tone::Bad),
-        (_, false) => ("add", Tone::Good),
-        (_, true) => ("change", Tone::Warning),
-    };
-    let ttl = match new.map(|it| it.lifetime) {
-        Some(Lifetime::Ttl(ttl)) => Some(Value::Millis(ttl)),
-        _ => None,
-    };
-    let shown = new.and_then(|it| Some(summary(it.collection.as_ref()?.so_far)));
-    let record = Record::new().field("action", action).tone(tone);
-    let record = record.field("key", key).tone(Tone::Accent);
-    let record = record
-        .field("value", new.map(|it| &it.value))
-        .shown(shown)
-        .last();
-    record.field("ttl_ms", ttl)
 }

@@ -2,38 +2,29 @@
 //!
 //! Both are compared in memory. No key is written or deleted if it has changed since it was read.
 
-use common::{Client, Error, ErrorCode, Rejection, types::Revision};
+use common::{Client, types::Revision};
 
 use super::{
     Args, Invocation,
     apply::{Applied, apply},
     guard,
-    preview::change,
     source::Reader,
     write::{Import, patiently},
 };
 use crate::{
-    connection::prefix::{MAX_BYTES, Prefix, State},
-    formats::{Item, read::excerpt, write::tree::Node},
-    operations::{
-        transfer::{
-            check::Check,
-            plan::{self, Difference, Plan, Wanted},
-        },
-        types::kind::Type,
+    commands::plans::{ATTEMPTS, MAX_SHOWN, outpaced, preview, read, record, warn_of_types},
+    connection::prefix::{MAX_BYTES, Prefix},
+    formats::{Item, read::excerpt},
+    operations::transfer::{
+        check::Check,
+        plan::{self, Plan, Wanted},
     },
     output::{
-        Exit, Failure, Output, Record, Table, Tally,
-        text::{counted, escape, quote, size},
+        Exit, Failure, Output, Tally,
+        text::{counted, size},
         warning,
     },
 };
-
-/// How often the changes are planned while other clients write.
-pub(crate) const ATTEMPTS: u32 = 5;
-
-/// The number of changes that an import shows. A dry run shows all.
-const MAX_SHOWN: usize = 100;
 
 /// Shows the changes, and makes them unless this is a dry run.
 pub(super) async fn run(
@@ -84,7 +75,7 @@ pub(super) async fn run(
             );
             let added = counted(added as u64, "key");
             let effect = format!("add {added}, change {changed}, delete {deleted} and keep {kept}");
-            output.note(&format!("nothing was written: the import would {effect}"));
+            output.note(format!("nothing was written: the import would {effect}"));
         }
         if args.dry_run {
             return Ok(());
@@ -143,72 +134,6 @@ async fn collect(reader: &mut Reader, output: &Output) -> Result<Wanted, Failure
         }
     }
     Ok(wanted)
-}
-
-/// Reads the keys. A missing namespace has none.
-pub(crate) async fn read(prefix: &Prefix, output: &Output) -> Result<State, Failure> {
-    match prefix.read(None, output).await {
-        Err(Failure::Api(Error::Rejected(Rejection::NamespaceNotFound { .. }))) => {
-            Ok(State::default())
-        }
-        state => state,
-    }
-}
-
-/// Creates the failure after [`ATTEMPTS`] plans.
-pub(crate) fn outpaced() -> Failure {
-    Failure::new(
-        Exit::PRECONDITION,
-        ErrorCode::ConditionFailed.as_str(),
-        "other clients keep changing the keys",
-    )
-    .with_hint("try again, or choose a longer --prefix")
-}
-
-fn record(Difference { key, old, new }: Difference) -> Record {
-    // Otherwise, a new type would look like no change.
-    let retyped = new.filter(|new| new.is_leaf && old.is_some_and(|old| old.value == new.value));
-    let shown = retyped.map(|new| match Node::of(&new.value, new.value_type) {
-        Node::Text(_) => format!("{} (not a string)", escape(&new.value)),
-        _ => quote(&new.value),
-    });
-    change(key, new, old.is_some())
-        .field("before", old.map(|it| &it.value))
-        .shown(shown)
-        .may_cut()
-}
-
-/// Prints the first changes on stderr, unless the output is quiet.
-pub(crate) fn preview(plan: &Plan, limit: usize, output: &Output) {
-    if output.is_quiet() || plan.is_empty() {
-        return;
-    }
-    let records = Vec::from_iter(plan.changes().take(limit).map(record));
-    output.preview(|style| Table::default().part(&records, style));
-    if let more @ 1.. = plan.changes().count() - records.len() {
-        let more = counted(more as u64, "more change");
-        output.note(&format!("--dry-run would show {more}"));
-    }
-}
-
-/// Warns of the first keys whose type changes. YAML makes that easy: `NO` is a boolean, and `1.10` a number.
-pub(crate) fn warn_of_types(plan: &Plan, state: &State, output: &Output) {
-    let mut changes = plan.puts.iter().filter_map(|(new, _)| {
-        let (old, old_type) = state.get(&new.key)?;
-        let change =
-            Type::of(&old.value, old_type).change_to(Type::of(&new.value, new.value_type))?;
-        Some(format!(
-            "the type of key {} changes {change}",
-            excerpt(&new.key)
-        ))
-    });
-    for text in changes.by_ref().take(MAX_SHOWN) {
-        output.caution(&text);
-    }
-    if let more @ 1.. = changes.count() {
-        let more = counted(more as u64, "more key");
-        output.caution(&format!("the type of {more} changes"));
-    }
 }
 
 fn show(plan: &Plan, args: &Args, output: &Output) -> Result<(), Failure> {

@@ -15,7 +15,7 @@ use super::Invocation;
 use crate::{
     cluster,
     commands::ns::{change::is_over_limits, compare},
-    output::{Exit, Failure, shell::word, text::quote},
+    output::{Exit, Failure, Hint, shell::word, text::quote},
 };
 
 /// A namespace that an import has created, and that lacks its quotas yet.
@@ -94,7 +94,7 @@ async fn exists(
     compare::warn(&space, &settings.creation(name), invocation);
     // Only Redis clients can read this setting.
     if let Some(events) = settings.notify_keyspace_events {
-        invocation.output.remark(&format!(
+        invocation.output.remark(format!(
             "namespace {name:?} keeps its notify-keyspace-events; the export has {events}"
         ));
     }
@@ -129,17 +129,14 @@ impl Created {
             client.request(set).await?;
         }
         let space = client.describe_settings(name, Default::default()).await?;
-        output.remark(&format!(
-            "namespace {name:?} has {}",
-            listed(&self.settings)
-        ));
+        output.remark(format!("namespace {name:?} has {}", listed(&self.settings)));
         if is_over_limits(&space) {
-            output.shortfall(&format!(
+            output.shortfall(format!(
                 "{name} exceeds its limits: only deletes are accepted"
             ));
         }
         if let Some(cache) = space.cache.filter(|cache| cache.evicted > 0) {
-            output.shortfall(&cluster::evictions(name, cache.evicted));
+            output.shortfall(cluster::evictions(name, cache.evicted));
         }
         Ok(())
     }
@@ -149,13 +146,13 @@ impl Created {
         let (name, output) = (&self.space.info.name, &invocation.output);
         let options = compare::differences(&self.space, &self.settings.creation(name)).options;
         if !options.is_empty() {
-            let set = format!("{} ns set {}{options}", invocation.program, word(name));
-            output.shortfall(&format!(
+            let set = format!("{} ns set {}{options}", invocation.program(), word(name));
+            output.shortfall(format!(
                 "namespace {name:?} lacks its quotas; after the last key, set them: {set}"
             ));
         }
         if let Some(events) = self.settings.notify_keyspace_events {
-            output.shortfall(&format!(
+            output.shortfall(format!(
                 "namespace {name:?} may lack its notify-keyspace-events {events}"
             ));
         }
@@ -196,8 +193,11 @@ fn listed(settings: &Settings) -> String {
 
 fn refused(error: Error) -> Failure {
     let failure = Failure::from(error);
-    let hint = failure.hint().map(|it| it + "\n").unwrap_or_default();
+    let hint = failure.hint().unwrap_or_default();
     failure
         .retold(format!("its settings cannot be applied: {failure}"))
-        .with_hint(hint + "an export without --settings has only the keys")
+        .with_hint(Hint::lines([
+            hint,
+            "an export without --settings has only the keys".into(),
+        ]))
 }

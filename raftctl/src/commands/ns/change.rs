@@ -13,13 +13,21 @@ use super::{Invocation, SettingsArgs, history, in_full, policy};
 use crate::{
     cluster::{losses, quota},
     output::{
-        Exit, Failure, Output, Record, Value,
+        Exit, Failure, Output, Record, Value, command, hint,
         shell::word,
         text::{counted, escape, exact, grouped, size},
     },
 };
 
-const UNREAD: &str = "not all settings could be read; `raftctl ns describe NS` shows them";
+/// Notes that a change is complete, but its result is not known in full.
+fn note_unread(output: &Output) {
+    let describe = command("ns describe NS");
+    output.note(hint![
+        "not all settings could be read; ",
+        describe,
+        " shows them"
+    ]);
+}
 
 impl SettingsArgs {
     /// Checks the options, and returns their command.
@@ -32,7 +40,7 @@ impl SettingsArgs {
         self.history.check()?;
         let default = DEFAULT_MAX_VALUE_BYTES as u64;
         if matches!(self.max_value, Some(Change::Set(bytes)) if bytes > default) {
-            output.remark(&format!(
+            output.remark(format!(
                 "a value above {} also needs a larger --max-value-bytes on each member",
                 size(default)
             ));
@@ -104,12 +112,16 @@ pub(super) async fn create(
     output.done_as(&in_full(&space), text)?;
     output.flush()?;
     if !is_complete {
-        output.note(UNREAD);
+        note_unread(output);
     } else if space.history.is_none() && space.cache.is_none() {
         let off = "keeps no history, so its changes cannot be undone";
         output.remark(
-            &if info.settings.default_ttl.is_some() && !change.names_history() {
-                let set = format!("{} ns set {} --history 24h", invocation.program, word(name));
+            if info.settings.default_ttl.is_some() && !change.names_history() {
+                let set = format!(
+                    "{} ns set {} --history 24h",
+                    invocation.program(),
+                    word(name)
+                );
                 format!("a namespace with a default TTL {off}; to keep one: {set}")
             } else {
                 format!("this namespace {off}")
@@ -137,11 +149,11 @@ pub(super) async fn set(
         failure(error, &done, "run the command again")
     })?;
     if !is_complete {
-        output.note(UNREAD);
+        note_unread(output);
         return output.done_as(&in_full(&space), escape(name));
     }
     if is_over_limits(&space) {
-        output.note(&format!(
+        output.note(format!(
             "{name} exceeds its limits: only deletes are accepted"
         ));
     }
@@ -151,9 +163,13 @@ pub(super) async fn set(
 /// Converts an error. If an older cluster has made a part of the change, `done` says so, and `resume` completes it.
 fn failure(error: ConfigureError, done: &str, resume: &str) -> Failure {
     let hint = if error.is_refusal() {
-        "check with `raftctl ns describe NS` which settings it has; the same change would be refused again"
+        hint![
+            "check with ",
+            command("ns describe NS"),
+            " which settings it has; the same change would be refused again"
+        ]
     } else {
-        resume
+        resume.into()
     };
     let failure = Failure::from(error.cause);
     if error.is_partial {
@@ -189,7 +205,7 @@ fn print_preview(
     output.flush()?;
     if is_over_limits(after) {
         let name = change.name();
-        output.remark(&format!(
+        output.remark(format!(
             "{name} would exceed its limits, and accept only deletes"
         ));
     }
@@ -251,7 +267,7 @@ async fn confirm(
             .await;
     }
     if let Some(lost) = lost {
-        output.caution(&format!("in namespace {name:?}, this {lost}"));
+        output.caution(format!("in namespace {name:?}, this {lost}"));
     }
     Ok(())
 }
@@ -295,7 +311,7 @@ mod tests {
                 is_partial: true,
             };
             let hint = failure(error, "done", "repeat it").hint();
-            hint.expect("a hint").ends_with("repeat it")
+            hint.expect("a hint").to_string().ends_with("repeat it")
         };
         assert!(repeats(Error::ShuttingDown));
         assert!(!repeats(Error::UpgradeRequired {

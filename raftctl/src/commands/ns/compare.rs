@@ -18,7 +18,7 @@ use crate::{
 /// Warns of the named settings that the namespace does not have.
 pub(in crate::commands) fn warn(space: &Description, wanted: &Configure, invocation: &Invocation) {
     let (name, differences) = (wanted.name(), differences(space, wanted));
-    let (program, options) = (&invocation.program, &differences.options);
+    let (program, options) = (invocation.program(), &differences.options);
     let advice = format!("to change them: {program} ns set {}{options}", word(name));
     differences.warn(&format!("namespace {name:?}"), &advice, &invocation.output);
 }

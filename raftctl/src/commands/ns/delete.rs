@@ -11,7 +11,7 @@ use super::Invocation;
 use crate::{
     operations::cover::Cover,
     output::{
-        Failure, Record, Value,
+        Failure, Hint, Record, Value,
         shell::word,
         text::{counted, escape},
     },
@@ -33,7 +33,7 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
             Ok(info) => {
                 created = Some(info.create_revision);
                 if info.keys > 0 {
-                    output.caution(&format!(
+                    output.caution(format!(
                         "deleting namespace {name:?} and the {} in it cannot be undone",
                         counted(info.keys, "key")
                     ));
@@ -67,8 +67,8 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
                 cover
             }
         };
-        if let Some(command) = cover.way_back(name, revision, &invocation.program) {
-            output.remark(&match cover.is_found() {
+        if let Some(command) = cover.way_back(name, revision, invocation.program()) {
+            output.remark(match cover.is_found() {
                 true => format!("to bring it back: {command}"),
                 false => format!("to bring it back, try: {command}"),
             });
@@ -95,7 +95,7 @@ async fn confirm(
         space.describe_history()
     );
     let by_prefix = matches!(history, Ok(Some(_))).then(|| {
-        let del = format!("{} del {} --prefix ''", invocation.program, word(name));
+        let del = format!("{} del {} --prefix ''", invocation.program(), word(name));
         format!("an undo can take back a delete of only the keys: {del}")
     });
     if prompt.is_interactive() {
@@ -106,8 +106,9 @@ async fn confirm(
         // A script reads stderr as one error.
         Err(failure) if !prompt.is_interactive() => {
             let backups = (cover != Cover::NoSchedule).then(|| cover.describe(name, None));
-            let lines = [failure.hint(), backups, by_prefix].into_iter().flatten();
-            Err(failure.with_hint(Vec::from_iter(lines).join("\n")))
+            let ways_back = [backups, by_prefix].into_iter().flatten().map(Hint::from);
+            let hint = Hint::lines(failure.hint().into_iter().chain(ways_back));
+            Err(failure.with_hint(hint))
         }
         confirmed => confirmed.map(|()| Some(cover)),
     }

@@ -244,7 +244,7 @@ async fn list(read: &ReadArgs, invocation: &Invocation) -> Result<(), Failure> {
         Err(error) => {
             invocation
                 .output
-                .note(&format!("histories are not shown: {error}"));
+                .note(format!("histories are not shown: {error}"));
             None
         }
     };

@@ -16,7 +16,7 @@ use crate::{
     connection::creation,
     operations::stored::{Folder, is_base},
     output::{
-        Failure,
+        Failure, Hint, command, hint,
         shell::{option, word},
     },
 };
@@ -60,7 +60,7 @@ pub(crate) async fn advise(
             }),
             _,
         ) => (
-            format!("backup schedule {schedule} has that state in its log"),
+            format!("backup schedule {schedule} has that state in its log").into(),
             format!("{} --before {before}", word(url)),
         ),
         (
@@ -73,7 +73,7 @@ pub(crate) async fn advise(
         ) => {
             let date = date_in_seconds(date);
             (
-                format!("the last backup before that is from {date} (revision {revision})"),
+                format!("the last backup before that is from {date} (revision {revision})").into(),
                 word(url),
             )
         }
@@ -82,14 +82,17 @@ pub(crate) async fn advise(
             let found = format!(
                 "only a backup has that state; `raftnoded restore {url} --list` may show such a FILE"
             );
-            (found, "FILE".to_owned())
+            (found.into(), "FILE".to_owned())
         }
         (None, None) => {
-            let found = "only a backup has that state, such as a FILE of `raftctl snapshot save`";
-            (found.to_owned(), "FILE".to_owned())
+            let found = hint![
+                "only a backup has that state, such as a FILE of ",
+                command("snapshot save")
+            ];
+            (found, "FILE".to_owned())
         }
     };
-    let (program, name) = (&invocation.program, word(scope.namespace));
+    let (program, name) = (invocation.program(), word(scope.namespace));
     // A name has at most 64 characters.
     let copy = word(format!("{:.55}-restored", scope.namespace));
     let next = match &scope.target {
@@ -115,10 +118,11 @@ pub(crate) async fn advise(
         }
         _ => String::new(),
     };
-    Failure::Api(error).with_other_hint(&format!(
-        "{found}\nthis copies its keys into a new namespace:\n  \
+    let steps = format!(
+        "this copies its keys into a new namespace:\n  \
          raftnoded extract {source} --namespace {name} | {program} import {copy} --fail-if-empty\n{next}{nearest}"
-    ))
+    );
+    Failure::Api(error).with_other_hint(Hint::lines([found, steps.into()]))
 }
 
 /// A source for the state at a moment. Better sources sort later.

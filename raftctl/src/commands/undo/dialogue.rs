@@ -46,7 +46,7 @@ impl Undo<'_> {
         };
 
         let from = format!("--from {}", effects.undone);
-        let diff = scope.command(&invocation.program, "diff", &from);
+        let diff = scope.command(invocation.program(), "diff", &from);
         let text = |style| match self.changes.moment() {
             Some(_) if changed(effects) == 0 => unchanged(effects),
             Some(_) if self.is_rollback() => report::plan_of_moment(preview, &sample, &diff, style),
@@ -191,8 +191,8 @@ impl Undo<'_> {
                 "--to {} --unless-changed-since {}",
                 effects.undone, effects.revision
             );
-            let command = self.scope.command(&invocation.program, "undo", &options);
-            output.remark(&format!("to do exactly this: {command}"));
+            let command = self.scope.command(invocation.program(), "undo", &options);
+            output.remark(format!("to do exactly this: {command}"));
         }
         self.offer_flush(&plan.preview, client, invocation).await;
         Ok(None)

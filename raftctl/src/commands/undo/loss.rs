@@ -97,7 +97,7 @@ pub(crate) async fn warn(
         } else {
             " completely"
         };
-        invocation.output.caution(&format!(
+        invocation.output.caution(format!(
             "deleting {keys} in namespace {namespace:?} cannot be undone{extent}: {reason}"
         ));
     }
@@ -121,7 +121,7 @@ pub(crate) async fn warn_of_overwrite(
     if let Ok(Ok(preview)) = preview.await
         && preview.not_kept > 0
     {
-        invocation.output.caution(&format!(
+        invocation.output.caution(format!(
             "key {} has a collection or a Bloom filter, and no undo can bring it back once it is replaced",
             quote(key)
         ));

@@ -29,7 +29,7 @@ use crate::{
     },
     operations::undo::{Changes, Plan, changed},
     output::{
-        Failure, Output,
+        Failure, Output, command, hint,
         shell::{option, word},
     },
 };
@@ -128,15 +128,15 @@ impl Args {
             _ if !is_confirmed => return Ok(()),
             (Some(Moment::Revision(0)), _) => (
                 "--yes needs a revision above 0",
-                "`raftctl history NS` lists the revisions",
+                hint![command("history NS"), " lists the revisions"],
             ),
             (Some(_), _) if named.is_some_and(Bytes::is_empty) => (
                 "--yes needs a key or prefix that is not empty",
-                "without a key and --prefix, --to covers the whole namespace",
+                "without a key and --prefix, --to covers the whole namespace".into(),
             ),
             (None, None) if named.is_none_or(Bytes::is_empty) => (
                 "--yes needs a key, a revision, or a prefix that is not empty",
-                "--dry-run shows the latest revision",
+                "--dry-run shows the latest revision".into(),
             ),
             _ => return Ok(()),
         };
@@ -173,7 +173,12 @@ impl<'a> Scope<'a> {
 
     /// Returns a subcommand for these keys, to be pasted into a shell.
     fn command(&self, program: &str, name: &str, options: &str) -> String {
-        let start = format!("{program} {name} {}", word(self.namespace));
+        format!("{program} {}", self.arguments(name, options))
+    }
+
+    /// Returns the same without the program.
+    fn arguments(&self, name: &str, options: &str) -> String {
+        let start = format!("{name} {}", word(self.namespace));
         match &self.target {
             WatchTarget::Key(key) if key.starts_with(b"-") => {
                 format!("{start} {options} -- {}", word(key))
@@ -231,8 +236,8 @@ impl Undo<'_> {
             (Ok(reply), _) => Ok(reply),
             (Err(error @ Error::PreviewOutdated { later, .. }), _) => {
                 let from = format!("--from {}", later.saturating_sub(1));
-                let diff = self.scope.command(&invocation.program, "diff", &from);
-                Err(Failure::Api(error).with_other_hint(&format!(
+                let diff = self.scope.command(invocation.program(), "diff", &from);
+                Err(Failure::Api(error).with_other_hint(format!(
                     "`{diff}` shows what is new; stop that writer or narrow --prefix, then preview again"
                 )))
             }
@@ -247,7 +252,7 @@ impl Undo<'_> {
                     && let Some(hint) =
                         folder::hint(namespace, key, Takes::PastPrefix, &client).await
                 {
-                    return Err(Failure::Api(error).with_other_hint(&hint));
+                    return Err(Failure::Api(error).with_other_hint(hint));
                 }
                 let young = creation::explain(&error, &client).await;
                 Err(young.unwrap_or_else(|| failure(error, self.changes.revision())))
@@ -301,7 +306,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         .report(&reply, previewed.as_ref(), &client, invocation)
         .await?;
     if let Some(count) = evictions.count().await {
-        output.shortfall(&cluster::evictions(&args.namespace, count));
+        output.shortfall(cluster::evictions(&args.namespace, count));
     }
 
     // Offer the next steps.

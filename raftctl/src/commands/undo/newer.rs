@@ -47,7 +47,7 @@ impl Undo<'_> {
         let effects = undo.plan(client, invocation).await?.preview.effects;
         let option = changes.moment().map_or("--revision", |_| "--to");
         let options = format!("{option} {} {}", effects.undone, flag(newer));
-        let command = self.scope.command(&invocation.program, "undo", &options);
+        let command = self.scope.command(invocation.program(), "undo", &options);
         Ok((changed(&effects), command))
     }
 
@@ -103,7 +103,7 @@ impl Undo<'_> {
         invocation: &Invocation,
     ) -> String {
         let (namespace, before) = (self.scope.namespace, undone.saturating_sub(1));
-        let (program, scope) = (&invocation.program, Scope::new(namespace, Some(key), None));
+        let (program, scope) = (invocation.program(), Scope::new(namespace, Some(key), None));
         // After `--`, no namespace is the subcommand `purge`.
         let history = match namespace {
             "purge" => format!("{program} history --diff -- purge {}", word(key)),
@@ -134,7 +134,7 @@ impl Undo<'_> {
         if self.scope.is_key() {
             return String::new();
         }
-        let (program, name) = (&invocation.program, word(self.scope.namespace));
+        let (program, name) = (invocation.program(), word(self.scope.namespace));
         let before = format!("--revision {}", undone.saturating_sub(1));
         let export = self.scope.command(program, "export", &before);
         format!(
@@ -197,8 +197,8 @@ impl Undo<'_> {
             .any(|change| is_other_delete(&change.event))
         {
             let options = format!("--to {} --merge", deleted - 1);
-            let command = all.command(&invocation.program, "undo", &options);
-            invocation.output.remark(&format!(
+            let command = all.command(invocation.program(), "undo", &options);
+            invocation.output.remark(format!(
                 "revision {deleted} has deleted other keys, too; to bring back all that is missing since: {command}"
             ));
         }
@@ -296,7 +296,7 @@ impl Undo<'_> {
         };
         let scope = Scope::new(self.scope.namespace, None, Some(key));
         let export = scope.command(
-            &invocation.program,
+            invocation.program(),
             "export",
             &format!("--revision {before}"),
         );

@@ -133,7 +133,7 @@ pub(super) fn warn_of_counters(namespace: &str, notes: &[UndoNote], invocation: 
 
         // An increment is right even if producers keep counting, and a put would not be.
         let separator = if key.starts_with(b"-") { " --" } else { "" };
-        let (program, by) = (&invocation.program, was.saturating_sub(*now));
+        let (program, by) = (invocation.program(), was.saturating_sub(*now));
         let command = format!(
             "{program} incr {}{separator} {} {by}",
             word(namespace),

@@ -42,23 +42,69 @@ const AS_THEY_ARE: &str =
 
 /// The command that reverts a change, or why there is none.
 pub(crate) enum Offer {
+    Undo(Undos),
+    /// Another command, with its purpose.
     Command(String),
     Warning(String),
     NoHistory,
 }
 
+/// Undos to paste into a shell as one line. Each runs only if the one before has succeeded.
+pub(crate) struct Undos {
+    /// What they achieve.
+    pub(crate) purpose: String,
+    /// The start of a command that reaches the same cluster.
+    pub(crate) program: String,
+    /// The arguments of each command.
+    pub(crate) steps: Vec<String>,
+    /// Whether they may fail. The offer is then a warning.
+    pub(crate) is_doubtful: bool,
+}
+
+impl Undos {
+    fn text(&self) -> String {
+        let mut commands = Vec::new();
+        for arguments in &self.steps {
+            // Only the first command asks. The Enter after its answer would decline a second question.
+            let yes = if commands.is_empty() { "" } else { " --yes" };
+            commands.push(format!("{}{yes} {arguments}", self.program));
+        }
+        format!("{}: {}", self.purpose, commands.join(" && "))
+    }
+}
+
 impl Offer {
-    pub(crate) fn text(&self) -> &str {
+    fn undo(purpose: String, steps: Vec<String>, is_doubtful: bool, program: &str) -> Self {
+        Self::Undo(Undos {
+            purpose,
+            program: program.to_owned(),
+            steps,
+            is_doubtful,
+        })
+    }
+
+    /// Returns whether it has a command that is expected to work.
+    pub(crate) fn is_promised(&self) -> bool {
         match self {
-            Self::Command(text) | Self::Warning(text) => text,
-            Self::NoHistory => "this cannot be undone: the namespace keeps no history",
+            Self::Undo(undos) => !undos.is_doubtful,
+            Self::Command(_) => true,
+            Self::Warning(_) | Self::NoHistory => false,
+        }
+    }
+
+    pub(crate) fn text(&self) -> String {
+        match self {
+            Self::Undo(undos) => undos.text(),
+            Self::Command(text) | Self::Warning(text) => text.clone(),
+            Self::NoHistory => "this cannot be undone: the namespace keeps no history".to_owned(),
         }
     }
 
     pub(crate) fn print(&self, output: &Output) {
-        match self {
-            Self::Warning(text) => output.caution(text),
-            _ => output.remark(self.text()),
+        // A namespace without a history is the user's choice, and no reason for a warning.
+        match self.is_promised() || matches!(self, Self::NoHistory) {
+            true => output.remark(self.text()),
+            false => output.caution(self.text()),
         }
     }
 }
@@ -154,7 +200,10 @@ impl<'a> Written<'a> {
                 (Changes::After(before.into()), options)
             }
         };
-        let command = scope.command(&invocation.program, "undo", &options);
+        let (program, steps) = (
+            invocation.program(),
+            vec![scope.arguments("undo", &options)],
+        );
 
         if let Extent::Several(Some(changes)) | Extent::Moves(Some(changes)) = self.extent
             && changes > MAX_CHECKED
@@ -168,9 +217,8 @@ impl<'a> Written<'a> {
                 Extent::Moves(_) => AS_THEY_ARE,
                 Extent::One | Extent::Several(_) => ANY_CHANGES,
             };
-            return Some(Offer::Command(format!(
-                "to revert this{others}, try: {command}"
-            )));
+            let purpose = format!("to revert this{others}, try");
+            return Some(Offer::undo(purpose, steps, false, program));
         }
         let undo = Undo {
             scope,
@@ -184,7 +232,7 @@ impl<'a> Written<'a> {
                 .by_grant(&undo, &sender, &options, client, invocation)
                 .await
             {
-                Ok((preview, commands)) => judge(&preview, self.extent, &commands),
+                Ok((preview, steps)) => judge(&preview, self.extent, steps, program),
                 Err(Error::RevisionUnavailable { .. }) => Some(Offer::Warning(not_kept)),
                 Err(Error::NoHistory { .. }) => Some(Offer::NoHistory),
                 Err(Error::UpgradeRequired { .. }) => None,
@@ -213,7 +261,7 @@ impl<'a> Written<'a> {
                     self.by_other_names(&undo, &preview, &options, client, invocation);
                 return by_other_names
                     .await
-                    .or_else(|| judge(&preview, self.extent, &command));
+                    .or_else(|| judge(&preview, self.extent, steps, program));
             }
             Err(Error::RevisionUnavailable { .. }) => not_kept,
             Err(Error::NoHistory { .. }) => return Some(Offer::NoHistory),
@@ -233,10 +281,8 @@ impl<'a> Written<'a> {
                     Exit::LIMIT => "an undo would fail now",
                     _ => "cannot check the history",
                 };
-                format!(
-                    "{problem} ({}); to revert this later, try: {command}",
-                    failure.cause()
-                )
+                let purpose = format!("{problem} ({}); to revert this later, try", failure.cause());
+                return Some(Offer::undo(purpose, steps, true, program));
             }
         };
         Some(Offer::Warning(warning))
@@ -287,12 +333,12 @@ impl<'a> Written<'a> {
             return None;
         }
 
-        let command = other.scope.command(&invocation.program, "undo", options);
-        judge(&whole, self.extent, &command)
+        let steps = vec![other.scope.arguments("undo", options)];
+        judge(&whole, self.extent, steps, invocation.program())
     }
 
     /// Splits an undo into one for each of the user's grants that has some of the changes. Returns the sum of their
-    /// previews, and one line that runs them all.
+    /// previews, and the arguments of each.
     async fn by_grant(
         &self,
         whole: &Undo<'_>,
@@ -300,9 +346,9 @@ impl<'a> Written<'a> {
         options: &str,
         client: &Client,
         invocation: &Invocation,
-    ) -> Result<(UndoPreview, String), Error> {
+    ) -> Result<(UndoPreview, Vec<String>), Error> {
         let user = sender.user.as_ref().map(|(name, _)| name);
-        let (mut sum, mut commands) = (UndoPreview::default(), Vec::new());
+        let (mut sum, mut steps) = (UndoPreview::default(), Vec::new());
 
         for prefix in granted_prefixes(&sender.grants, &whole.scope) {
             let part = Undo {
@@ -327,17 +373,11 @@ impl<'a> Written<'a> {
             sum.effects.restored += changed(&preview.effects);
             sum.effects.skipped += preview.effects.skipped;
 
-            // Only the first command asks. The Enter after its answer would decline a second question.
             if changed(&preview.effects) > 0 {
-                let name = if commands.is_empty() {
-                    "undo"
-                } else {
-                    "--yes undo"
-                };
-                commands.push(part.scope.command(&invocation.program, name, options));
+                steps.push(part.scope.arguments("undo", options));
             }
         }
-        Ok((sum, commands.join(" && ")))
+        Ok((sum, steps))
     }
 
     /// Waits while the history is about to drop the first change. A preview would still find it.
@@ -387,8 +427,13 @@ fn granted_prefixes(grants: &[Grant], scope: &Scope<'_>) -> Vec<Bytes> {
     prefixes
 }
 
-/// Returns what can be promised of a command with this preview.
-fn judge(preview: &UndoPreview, extent: Extent, command: &str) -> Option<Offer> {
+/// Returns what can be promised of some undos with this preview.
+fn judge(
+    preview: &UndoPreview,
+    extent: Extent,
+    steps: Vec<String>,
+    program: &str,
+) -> Option<Offer> {
     let except = match (changed(&preview.effects), preview.effects.skipped) {
         (0, 0) => return None,
         (0, _) => {
@@ -410,12 +455,11 @@ fn judge(preview: &UndoPreview, extent: Extent, command: &str) -> Option<Offer> 
         Extent::Moves(own) if own.is_none_or(|own| preview.changes > own) => AS_THEY_ARE.to_owned(),
         _ => String::new(),
     };
-    Some(match preview.is_at_risk {
-        true => Offer::Warning(format!(
-            "{AT_RISK}; to revert this{others}{except}, try at once: {command}"
-        )),
-        false => Offer::Command(format!("to revert this{others}{except}: {command}")),
-    })
+    let purpose = match preview.is_at_risk {
+        true => format!("{AT_RISK}; to revert this{others}{except}, try at once"),
+        false => format!("to revert this{others}{except}"),
+    };
+    Some(Offer::undo(purpose, steps, preview.is_at_risk, program))
 }
 
 /// Offers to revert a revision that changed these keys, or keys with these prefixes.
@@ -507,14 +551,17 @@ mod tests {
     fn an_undo_at_risk_is_not_promised() {
         let mut preview = UndoPreview::default();
         preview.effects.restored = 1;
-        assert!(matches!(
-            judge(&preview, Extent::One, "undo"),
-            Some(Offer::Command(_))
-        ));
+        let offer = |preview: &UndoPreview| {
+            let steps = vec!["undo a".to_owned(), "undo b".to_owned()];
+            judge(preview, Extent::One, steps, "raftctl").unwrap()
+        };
+        assert!(offer(&preview).is_promised());
+        assert_eq!(
+            offer(&preview).text(),
+            "to revert this: raftctl undo a && raftctl --yes undo b"
+        );
+
         preview.is_at_risk = true;
-        assert!(matches!(
-            judge(&preview, Extent::One, "undo"),
-            Some(Offer::Warning(_))
-        ));
+        assert!(!offer(&preview).is_promised());
     }
 }

@@ -15,7 +15,7 @@ use serde::{
 };
 
 use super::{Format, Sink, comments::WithoutComments, guess, invalid};
-use crate::output::Failure;
+use crate::output::{Failure, command, hint};
 
 /// The number of bytes that decide.
 pub(super) const HEAD_BYTES: usize = 64 * 1024;
@@ -67,9 +67,11 @@ pub(super) fn format(
         }
         Ok(Some(Format::Jsonl))
     } else if head.contains(&0) {
-        Err(invalid(1, "the input is not text").with_hint(
-            "unpack it, or save it as UTF-8; `raftctl put NS KEY --file FILE` stores any bytes",
-        ))
+        Err(invalid(1, "the input is not text").with_hint(hint![
+            "unpack it, or save it as UTF-8; ",
+            command("put NS KEY --file FILE"),
+            " stores any bytes"
+        ]))
     } else if is_etcd(&text, sink) {
         Ok(Some(Format::Etcd))
     } else if let Some(format) = path.and_then(|it| by_name(it).or_else(|| ini_by_name(it, &text)))

@@ -6,10 +6,16 @@
 use std::hash::{BuildHasher, RandomState};
 
 use super::{Event, Format, Sink, document, invalid, lines, table};
-use crate::output::{Exit, Failure};
+use crate::output::{Exit, Failure, Hint, command, hint};
 
-const NAME_IT: &str = "if it is json, env, properties, ini, yaml, toml or csv, name that with --format; \
-                       `raftctl put NS KEY --file FILE` stores any other file as one value";
+/// Returns the hint for a text in no known format.
+fn name_it() -> Hint {
+    hint![
+        "if it is json, env, properties, ini, yaml, toml or csv, name that with --format; ",
+        command("put NS KEY --file FILE"),
+        " stores any other file as one value"
+    ]
+}
 
 /// Returns the format of a whole text.
 ///
@@ -58,7 +64,7 @@ fn check_slashes(text: &str) -> Result<(), Failure> {
             line,
             "the format is unknown, and `//` may start a comment",
         )
-        .with_hint(NAME_IT)),
+        .with_hint(name_it())),
         None => Ok(()),
     }
 }
@@ -78,8 +84,8 @@ pub(super) fn unknown(text: &str, errors: &[(Format, Failure)]) -> Failure {
         .rev()
         .filter_map(|(_, failure)| failure.hint());
     let hint = hints
-        .find(|hint| hint.contains("--format"))
-        .unwrap_or_else(|| NAME_IT.to_owned());
+        .find(|hint| hint.suggests("--format"))
+        .unwrap_or_else(name_it);
     Failure::new(Exit::ERROR, "invalid_input", message).with_hint(hint)
 }
 

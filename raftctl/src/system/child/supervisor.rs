@@ -161,7 +161,7 @@ impl<'a> Supervisor<'a> {
     /// Reports a command that takes long to stop, but has no time limit.
     fn note_overdue(&self, child: &Child) {
         if child.deadline.is_none() {
-            self.output.note(&format!(
+            self.output.note(format!(
                 "CMD still runs {} after SIGTERM; a start script must forward that signal, and --grace sets a time limit",
                 exact(self.grace)
             ));

@@ -61,6 +61,39 @@ pub type Scan<'a> = Box<dyn Iterator<Item = Result<Record, EngineError>> + 'a>;
 /// The content of an engine at one moment.
 pub type View = Arc<dyn Reader>;
 
+/// A short range whose number of records is known.
+pub struct Stretch {
+    pub keys: Range<RawKey>,
+    pub records: usize,
+}
+
+/// Takes the index of a [`Stretch`], and the key and the value of one of its records.
+pub type Visitor<'a> = dyn FnMut(usize, &[u8], &[u8]) -> Result<(), EngineError> + 'a;
+
+impl Stretch {
+    fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
+        (
+            Bound::Included(&self.keys.start),
+            Bound::Excluded(&self.keys.end),
+        )
+    }
+
+    /// Passes on the records with a scan of their own.
+    fn visit(
+        &self,
+        reader: &(impl Reader + ?Sized),
+        index: usize,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        let (start, end) = self.bounds();
+        for record in reader.scan(start, end, false).take(self.records) {
+            let (key, value) = record?;
+            visitor(index, &key, &value)?;
+        }
+        Ok(())
+    }
+}
+
 /// Reads of an engine, of a pinned [`View`] of it, or of a [`Batch`] laid over either.
 pub trait Reader: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError>;
@@ -68,6 +101,15 @@ pub trait Reader: Send + Sync {
     /// Returns the records between the bounds, ascending, or descending if `reverse`. Later writes
     /// are not visible.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_>;
+
+    /// Passes on the records of many stretches, in order. An engine may need much less time than for a scan of each,
+    /// above all if the stretches ascend.
+    fn visit(&self, stretches: &[Stretch], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        for (index, stretch) in stretches.iter().enumerate() {
+            stretch.visit(self, index, visitor)?;
+        }
+        Ok(())
+    }
 
     /// Returns true only if there is no record from `first` to `last`. It may return false if that takes long to tell.
     fn is_vacant(&self, _first: &[u8], _last: &[u8]) -> bool {

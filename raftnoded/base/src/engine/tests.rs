@@ -289,6 +289,26 @@ fn check_all(reader: &dyn Reader, model: &Model) {
         assert_eq!(reader.get(key).unwrap().as_deref(), Some(&value[..]));
     }
     assert!(reader.get(b"never written").unwrap().is_none());
+
+    // The stretches do not ascend, and the empty one lies before other records.
+    let ranges: [(&[u8], &[u8]); 4] =
+        [(b"a", b"b"), (b"", b"a"), (b"b", b"c"), (b"c", b"\xff\xff")];
+    let (mut stretches, mut expected) = (Vec::new(), Vec::new());
+    for (index, (start, end)) in ranges.into_iter().enumerate() {
+        let records = model.range(start.to_vec()..end.to_vec());
+        stretches.push(Stretch {
+            keys: start.into()..end.into(),
+            records: records.clone().count(),
+        });
+        expected.extend(records.map(|(key, value)| (index, key.clone(), value.clone())));
+    }
+    let mut visited = Vec::new();
+    let mut visitor = |index, key: &[u8], value: &[u8]| {
+        visited.push((index, key.to_vec(), value.to_vec()));
+        Ok(())
+    };
+    reader.visit(&stretches, &mut visitor).unwrap();
+    assert_eq!(visited, expected);
 }
 
 /// Runs a history on an engine and on an ordered map.

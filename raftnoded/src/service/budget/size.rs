@@ -53,6 +53,10 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         QueryReply::Found(found) => found.entries.len(),
         QueryReply::Entries(page) => page.entries.len(),
         QueryReply::Typed(typed) => typed.page.entries.len(),
+        QueryReply::Whole(page) => {
+            let elements: usize = page.elements.iter().flatten().map(Vec::len).sum();
+            page.typed.page.entries.len() + elements
+        }
         QueryReply::Namespaces(all) => all.len(),
         QueryReply::Caches(all) => all.len(),
         QueryReply::CacheInfos(all) => all.len(),

@@ -2,7 +2,7 @@
 
 use common::{
     Error,
-    protocol::{Browse, TypedList, Window},
+    protocol::{Browse, TypedList, WholeList, Window},
     types::{CloseView, Count, Get, GetMany, GetRevision, List, OpenView, OperationKind},
 };
 
@@ -78,6 +78,16 @@ impl QueryPayload for List {
 }
 
 impl QueryPayload for TypedList {
+    const RULES: QueryRules<Self> = QueryRules {
+        limits: |list| list.0.limits(),
+        rights: |list, user| list.0.rights(user),
+        parts: |list| list.0.parts(),
+        plan: |list| list.0.plan(),
+        activity: |list| list.0.activity(),
+    };
+}
+
+impl QueryPayload for WholeList {
     const RULES: QueryRules<Self> = QueryRules {
         limits: |list| list.0.limits(),
         rights: |list, user| list.0.rights(user),

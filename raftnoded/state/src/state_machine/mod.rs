@@ -155,6 +155,7 @@ pub use reads::past::{
 pub use reads::preview::preview_delete;
 pub use reads::reach::undo_reach;
 pub use reads::usage::{describe, namespaces};
+pub use reads::whole::list_whole;
 pub use refusal::{Refusal, Reply, StoreError, StoredReply};
 pub use snapshot::digest::{Digest, digest, hash, hash_bytes};
 pub use snapshot::{

@@ -93,7 +93,7 @@ pub(super) async fn run(
     }
 
     if let Some(evicted @ 1..) = target.evictions().await {
-        output.shortfall(&format!(
+        output.shortfall(format!(
             "Redis has evicted {} during the export, so it may lack some; raise its maxmemory",
             counted(evicted, "key")
         ));

@@ -9,7 +9,7 @@ pub(super) mod systemd;
 use std::borrow::Cow;
 
 use super::{MARK, Sink, assignments::Assignments, invalid};
-use crate::output::Failure;
+use crate::output::{Failure, Hint, hint};
 
 const BLANKS: [char; 2] = [' ', '\t'];
 
@@ -17,8 +17,15 @@ const UNCLOSED: &str = "the closing quote is missing";
 
 const CONTINUED: &str = "programs disagree on a backslash at the end of a line";
 
-const HINT: &str =
-    "correct the line, or name the rules of the file: --format docker, systemd or properties";
+/// Returns the hint for a line that is invalid, or that programs read differently.
+fn other_rules() -> Hint {
+    let format = Hint::option("--format");
+    hint![
+        "correct the line, or name the rules of the file: ",
+        format,
+        " docker, systemd or properties"
+    ]
+}
 
 pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
     let text = unix_lines(text);
@@ -31,7 +38,7 @@ pub(super) fn read(text: &str, sink: &mut Sink) -> Result<(), Failure> {
             if !first.trim().is_empty() && !first.trim_start().starts_with('#') {
                 let (name, value);
                 (name, value, after) = assignment(rest, &mut escapes_quotes)
-                    .map_err(|message| invalid(line, message).with_hint(HINT))?;
+                    .map_err(|message| invalid(line, message).with_hint(other_rules()))?;
                 if value.has_variable {
                     assignments
                         .sink

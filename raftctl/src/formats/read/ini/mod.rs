@@ -6,15 +6,13 @@
 mod mysql;
 mod php;
 
+use crate::output::{Hint, hint};
 use std::iter::Peekable;
 
 use super::{Sink, invalid, join, lines};
 use crate::{formats::Item, output::Failure};
 
 const BLANKS: [char; 2] = [' ', '\t'];
-
-const CHOOSE: &str = "name the program that reads the file: --format ini-python, ini-php or ini-mysql; \
-                      for another program, check the values with --dry-run";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -107,7 +105,11 @@ fn indent(line: &str) -> usize {
 }
 
 fn disputed(line: u64, what: &str) -> Failure {
-    invalid(line, format!("programs that read INI disagree on {what}")).with_hint(CHOOSE)
+    invalid(line, format!("programs that read INI disagree on {what}")).with_hint(hint![
+        "name the program that reads the file: ",
+        Hint::option("--format"),
+        " ini-python, ini-php or ini-mysql; for another program, check the values with --dry-run"
+    ])
 }
 
 /// Returns the name in the text after `[`.
@@ -137,8 +139,13 @@ fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failur
     };
     let Some((name, value)) = parts.filter(|(name, _)| !name.is_empty() && !name.contains(';'))
     else {
-        return Err(invalid(line, "expected `name = value` or `[section]`")
-            .with_hint("give the name a value; only --format ini-mysql reads a name alone"));
+        return Err(
+            invalid(line, "expected `name = value` or `[section]`").with_hint(hint![
+                "give the name a value; only ",
+                Hint::option("--format"),
+                " ini-mysql reads a name alone"
+            ]),
+        );
     };
     if dialect == Dialect::Common {
         if text[name.len()..].starts_with(':') && value.contains('=') {

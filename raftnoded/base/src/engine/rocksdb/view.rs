@@ -17,7 +17,9 @@ use super::{
     buffer::Buffer,
     handle::{Damage, Handle},
 };
-use crate::engine::{EngineError, RawKey, Reader, Record, Scan, Slice, is_empty_range};
+use crate::engine::{
+    EngineError, RawKey, Reader, Record, Scan, Slice, Stretch, Visitor, is_empty_range,
+};
 
 /// The number of tombstones after which [`Reader::is_vacant`] gives up.
 const MAX_TOMBSTONES: u64 = 100;
@@ -145,6 +147,38 @@ impl Reader for Pinned {
         }
         let stored = self.scan_stored(start, end, reverse);
         self.buffer.scan_over(stored, start, end, reverse)
+    }
+
+    /// Uses one iterator for all stretches, because opening one costs more than reading a few records.
+    fn visit(&self, stretches: &[Stretch], visitor: &mut Visitor<'_>) -> Result<(), EngineError> {
+        if self.usage == Usage::Quick {
+            return Err(EngineError::Interrupted);
+        }
+        let mut rows = self.handle.db.raw_iterator_opt(self.options());
+
+        for (index, stretch) in stretches.iter().enumerate() {
+            // Only a scan sees the writes that RocksDB does not have yet.
+            let (start, end) = stretch.bounds();
+            if self.buffer.touches(start, end) {
+                stretch.visit(self, index, visitor)?;
+                continue;
+            }
+
+            // The iterator never steps beyond the last record, where it might walk over many tombstones.
+            for record in 0..stretch.records {
+                match record {
+                    0 => rows.seek(&stretch.keys.start),
+                    _ => rows.next(),
+                }
+                match rows.item() {
+                    Some((key, value)) if *key < *stretch.keys.end => visitor(index, key, value)?,
+                    _ => break,
+                }
+            }
+            rows.status()
+                .map_err(|error| self.handle.damage.note("scan", error))?;
+        }
+        Ok(())
     }
 
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {

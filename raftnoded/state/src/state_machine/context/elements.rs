@@ -173,32 +173,12 @@ impl<'a> Elements<'a> {
         )
     }
 
-    /// Returns the keys around all ordered records.
-    pub(crate) fn edges(&self) -> (RawKey, RawKey) {
-        let record = &self.record;
-        if record.kind == CollectionKind::List {
-            return (record.ranked(0), record.ranked(record.length));
-        }
-        // A key may be shorter than its edge.
-        let low = record.low.to_be_bytes();
-        let low = &low[..low.len() - record.low.trailing_zeros() as usize / 8];
-        (record.place(ORDERED, low), self.above(record.high))
-    }
-
-    /// Returns the first key whose [`edge`](collection::edge) is higher.
-    fn above(&self, edge: u128) -> RawKey {
-        match edge.checked_add(1) {
-            Some(next) => self.record.place(ORDERED, &next.to_be_bytes()),
-            None => self.record.place(ORDERED + 1, &[]),
-        }
-    }
-
     /// Returns one record for each element, in order.
     pub(crate) fn all(&self, from: End) -> Records<'a> {
         if !self.record.has_order() {
             return self.named_from(&[]);
         }
-        let (start, end) = self.edges();
+        let (start, end) = self.record.edges();
         self.between(start, end, from)
     }
 
@@ -223,7 +203,7 @@ impl<'a> Elements<'a> {
 
     /// Returns the keys around the ordered records of a span. For names, they include more.
     fn bounds(&self, span: &Span) -> (RawKey, RawKey) {
-        let (record, (first, end)) = (&self.record, self.edges());
+        let (record, (first, end)) = (&self.record, self.record.edges());
         let at = |rest: &[u8]| record.place(ORDERED, rest);
         // No score is the highest number.
         let score =
@@ -236,7 +216,7 @@ impl<'a> Elements<'a> {
             Span::Ranks(..) => (None, None),
             Span::Ids(low, high) => (
                 Some(at(&u128::from(*low).to_be_bytes())),
-                Some(self.above((*high).into())),
+                Some(record.above((*high).into())),
             ),
             Span::Scores(low, high) => (
                 value_of(low).map(|it| score(it, u64::from(matches!(low, Bound::Excluded(_))))),

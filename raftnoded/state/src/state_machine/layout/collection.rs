@@ -152,6 +152,25 @@ impl Record {
         self.place(ORDERED, &position.to_be_bytes())
     }
 
+    /// Returns the keys around all ordered records.
+    pub(crate) fn edges(&self) -> (RawKey, RawKey) {
+        if self.kind == CollectionKind::List {
+            return (self.ranked(0), self.ranked(self.length));
+        }
+        // A key may be shorter than its edge.
+        let low = self.low.to_be_bytes();
+        let low = &low[..low.len() - self.low.trailing_zeros() as usize / 8];
+        (self.place(ORDERED, low), self.above(self.high))
+    }
+
+    /// Returns the first key whose [`edge`] is higher.
+    pub(crate) fn above(&self, edge: u128) -> RawKey {
+        match edge.checked_add(1) {
+            Some(next) => self.place(ORDERED, &next.to_be_bytes()),
+            None => self.place(ORDERED + 1, &[]),
+        }
+    }
+
     /// Returns the key of the block of a bitmap that starts at a position.
     pub(crate) fn block(&self, start: u64) -> RawKey {
         self.place(ORDERED, &u128::from(start).to_be_bytes())

@@ -130,20 +130,28 @@ pub fn list_typed(
     max_bytes: usize,
     now: u64,
 ) -> Result<TypedPage, StoreError> {
+    page(
+        list,
+        listed(reader, list)?,
+        max_bytes,
+        revision(reader)?,
+        now,
+    )
+}
+
+/// Returns the keys that remain of a listing, with their values if it wants those.
+pub(super) fn listed<'r>(
+    reader: &'r dyn Reader,
+    list: &List,
+) -> Result<impl Iterator<Item = Result<(Bytes, Found), StoreError>> + use<'r>, StoreError> {
     let id = namespace::require(reader, &list.namespace)?.id;
-    let found = live(reader, id, remaining(list)?, list.reverse)?;
-    let found = found.map(|found| {
-        let (key, found) = found?;
-        Ok((
-            key,
-            if list.keys_only {
-                found
-            } else {
-                bits::joined(reader, found)?
-            },
-        ))
-    });
-    page(list, found, max_bytes, revision(reader)?, now)
+    let keys = live(reader, id, remaining(list)?, list.reverse)?;
+
+    let has_values = !list.keys_only;
+    Ok(keys.map(move |found| match found? {
+        (key, found) if has_values => Ok((key, bits::joined(reader, found)?)),
+        without_value => Ok(without_value),
+    }))
 }
 
 /// Returns the keys of a range that have not expired, with their records.
@@ -191,6 +199,18 @@ pub fn page(
     revision: u64,
     now: u64,
 ) -> Result<TypedPage, StoreError> {
+    page_with_room(list, keys, |_| 0, max_bytes, revision, now)
+}
+
+/// Like [`page`], but `room_for` sees each key, and returns the further bytes that the caller will add for it.
+pub(super) fn page_with_room(
+    list: &List,
+    keys: impl Iterator<Item = Result<(Bytes, Found), StoreError>>,
+    mut room_for: impl FnMut(&Found) -> usize,
+    max_bytes: usize,
+    revision: u64,
+    now: u64,
+) -> Result<TypedPage, StoreError> {
     let mut reply = ListReply {
         entries: Vec::new(),
         next: None,
@@ -201,6 +221,7 @@ pub fn page(
     let size = |entry: &Entry| entry.key.len() + content_size(entry);
     for found in keys {
         let value_type = found.as_ref().ok().and_then(|(_, it)| it.head.value_type);
+        bytes += found.as_ref().map_or(0, |(_, found)| room_for(found));
         let entry = found.map(|(key, found)| match list.keys_only {
             true => found.listed(key, now),
             false => found.entry(key, false, now),

@@ -10,6 +10,7 @@
 //! | [`reach`] | Tells how far back an undo reaches. |
 //! | [`past`] | Reads past states, changes and differences from a history. |
 //! | [`browse`] | Folds keys into folders. |
+//! | [`whole`] | Lists keys with the elements of their short collections. |
 //! | [`kv`] | Gets, lists and counts keys. |
 //! | [`usage`] | Describes namespaces. |
 //! | [`filter`] | Looks up items in Bloom filters. |
@@ -22,3 +23,4 @@ pub(super) mod past;
 pub(super) mod preview;
 pub(super) mod reach;
 pub(super) mod usage;
+pub(super) mod whole;

@@ -57,9 +57,24 @@ pub(super) fn elements(store: &Store, key: &'static str) -> Vec<Element> {
         all.extend(page.elements);
         read.page = page.next;
         if read.page.is_none() {
-            return all;
+            break;
         }
     }
+
+    // A listing has the same elements, if it has any.
+    let list = List {
+        namespace: DEFAULT.to_owned(),
+        ..List::default()
+    };
+    let page = list_whole(&*store.engine().snapshot(), &list, usize::MAX, store.now).unwrap();
+    for (entry, listed) in page.typed.page.entries.iter().zip(page.elements) {
+        if entry.key == key
+            && let Some(listed) = listed
+        {
+            assert_eq!(listed, all);
+        }
+    }
+    all
 }
 
 fn change_list(random: &mut StdRng, list: &mut Vec<Bytes>) -> Step {
@@ -365,4 +380,33 @@ fn an_undo_keeps_an_element_that_has_moved() {
         "{refused:?}"
     );
     assert_eq!(elements(&store, "work"), [Element::Plain("a".into())]);
+}
+
+#[test]
+fn a_listing_has_the_elements_of_short_collections_within_its_size() {
+    for mut store in Store::on_every_engine() {
+        // The ids of the lists descend, and the middle one is not short.
+        store.apply(&[raise(1), create(DEFAULT)]);
+        for (key, size) in [("d", 1000), ("c", 1000), ("b", 70_000), ("a", 1000)] {
+            let push = Mutation::Push {
+                end: End::Back,
+                values: vec![key.into(), vec![0; size].into()],
+                only_existing: false,
+            };
+            store.apply(&[alone(mutate(key, CollectionKind::List, push))]);
+        }
+
+        let mut list = List {
+            namespace: DEFAULT.to_owned(),
+            ..List::default()
+        };
+        let view = store.engine().snapshot();
+        let first = list_whole(&*view, &list, 2500, store.now).unwrap();
+        let whole = |key| Some(elements(&store, key));
+        assert_eq!(first.elements, [whole("a"), None, whole("c")]);
+
+        list.page = first.typed.page.next;
+        let second = list_whole(&*view, &list, 2500, store.now).unwrap();
+        assert_eq!(second.elements, [whole("d")]);
+    }
 }

@@ -73,7 +73,7 @@ pub fn read_elements(
         return Ok(page);
     };
     let (mut start, end) = match record.has_order() {
-        true => elements.edges(),
+        true => record.edges(),
         false => (
             record.place(collection::NAMED, &[]),
             record.place(collection::ORDERED, &[]),
