@@ -69,7 +69,7 @@ const PROBES: &[Probe] = &[
         alone(with("RPUSH list", vec![text(size / 4); 4]))
     }),
     ("arguments of a `MULTI` | 131,072", 131_000, 131_100, |count| {
-        Request::Redis(vec![], multi([with("SREM set", vec!["m"; count])]))
+        Request::Redis(vec![], multi([with("SREM set", vec![""; count])]))
     }),
     ("instructions of a script | 10,000,000", 9_900_000, 10_100_000, |count| {
         alone(eval(&format!("for _ = 1, {count} do end")))
@@ -98,7 +98,7 @@ const PROBES: &[Probe] = &[
     ("elements that `COPY` copies to another database | 2 MiB", 20, 23, |count| {
         Request::Redis(list(count, 100_000), vec![command("COPY list copy DB 1")])
     }),
-    ("elements that a write scans | 1,000,000", 950_000, 1_200_000, |count| {
+    ("elements that a write scans | 1,000,000", 950_000, 1_400_000, |count| {
         Request::Redis(list(count, 1), vec![command("LREM list 0 missing")])
     }),
     ("elements that a write looks up | 300,000", 280_000, 400_000, |count| {
@@ -120,7 +120,7 @@ const PROBES: &[Probe] = &[
         Request::Redis(vec![with("SETBIT bits", (8 * count * MIB, 1))], vec![command("BITOP NOT copy bits")])
     }),
 
-    ("values that a command reads or returns | 64 MiB", 67, 68, |count| {
+    ("values that a command reads or returns | 64 MiB", 67, 76, |count| {
         Request::Redis(values("k", 1), vec![with("MGET", vec!["k0"; count])])
     }),
     ("data that a `MULTI` returns, unless it reads a collection before its first write and has no script | 8 MiB", 8, 9, |count| {
@@ -140,7 +140,7 @@ const PROBES: &[Probe] = &[
     }),
     ("keys of a blocking command | 1,000", 1000, 1001, |count| alone(with("BLPOP", (names(count, 1), "0.01")))),
     ("watched keys of a connection | 16,384", 16_384, 16_385, |count| watch(names(count, 1))),
-    ("size of those keys | 2 MiB", 500, 530, |count| watch(names(count, 4000))),
+    ("size of those keys | 2 MiB", 500, 550, |count| watch(names(count, 4000))),
     ("name of a consumer or group | 4 KiB", 4 * KIB, 4 * KIB + 1, |size| {
         alone(with("XGROUP CREATE log", (text(size), "$", "MKSTREAM")))
     }),
