@@ -417,3 +417,89 @@ async fn a_dry_run_names_all_keys_that_do_not_fit_and_an_option_skips_them() {
         "[a c short z]"
     );
 }
+
+/// Returns the commands that fill a list with this many values of 1,000 bytes.
+fn long_list(key: &str, length: usize) -> Vec<Cmd> {
+    let push = command("RPUSH").arg((key, "v".repeat(1000))).to_owned();
+    vec![push; length]
+}
+
+#[tokio::test]
+async fn a_dry_run_agrees_with_the_import_on_elements_drafts_and_caches() {
+    let (_cluster, raftctl, _) = single().await;
+    let old = Cluster::single(&["--max-value-bytes", "4MiB"]).await;
+    let mut source = Client::connect(old.address(0));
+
+    let url = format!("redis://{}", old.address(0));
+    let both = |namespace: &str| {
+        let import = ["import", namespace, &url, "--on-conflict", "overwrite"];
+        let dry = raftctl.run(&[&import[..], &["--dry-run"]].concat());
+        [dry.code, raftctl.run(&import).code]
+    };
+    let create = |line: &str| {
+        let words = Vec::from_iter(["ns", "create"].into_iter().chain(line.split(' ')));
+        assert_eq!(raftctl.run(&words).code, 0);
+    };
+
+    // The second stream has no value as large as the first one has, but a larger item.
+    let add = |key, sizes: &[usize]| {
+        let fields = Vec::from_iter(sizes.iter().map(|size| ("f", "v".repeat(*size))));
+        command("XADD").arg((key, "*", fields)).to_owned()
+    };
+    source.pipeline(&[add("a", &[700_000]), add("b", &[600_000, 600_000])]);
+    assert_eq!(both("default"), [9, 9]);
+
+    source.pipeline(&[command("FLUSHDB"), add("a", &[30_000; 3])]);
+    create("narrow --max-value 64KiB");
+    assert_eq!(both("narrow"), [9, 9]);
+
+    // The second import needs room for a draft beside the list.
+    source.run("FLUSHDB");
+    source.pipeline(&long_list("jobs", 3000));
+    create("tight --max-bytes 4MiB");
+    assert_eq!([both("tight"), both("tight")], [[0, 0], [9, 9]]);
+
+    source.run("FLUSHDB");
+    let set = |key| command("SET").arg((key, "v".repeat(10_000))).to_owned();
+    source.pipeline(&Vec::from_iter((0..500).map(set)));
+    create("cache --max-bytes 2MiB --evict-policy allkeys-lru");
+    assert_eq!(both("cache"), [0, 0]);
+}
+
+#[tokio::test]
+async fn the_undo_of_a_copy_brings_no_draft_back() {
+    let (cluster, raftctl, _) = single().await;
+    let mut client = Client::connect(cluster.address(0));
+    client.pipeline(&long_list("new", 1500));
+    client.run("RPUSH live a b c");
+
+    let copy = ["cp", "default", "new", "live", "--on-conflict", "overwrite"];
+    assert_eq!(raftctl.run(&copy).code, 0);
+    let undone = raftctl.run(&["undo", "default", "live", "--yes"]);
+    assert_eq!(
+        client.run("KEYS *; LLEN live"),
+        "[live new]; 3",
+        "{undone:?}"
+    );
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn an_export_sends_no_collection_that_it_skips() {
+    let (cluster, raftctl, _) = single().await;
+    let Some((server, _)) = Redis::start(cluster.directory(), &["--maxmemory", "4mb"]).await else {
+        return skip("this machine has no redis-server");
+    };
+    let mut client = Client::connect(cluster.address(0));
+    client.pipeline(&long_list("jobs", 7000));
+    client.run("SET last 1");
+
+    let address = format!("127.0.0.1:{}", server.port);
+    let mut redis = Client::connect(&address);
+    redis.run("RPUSH jobs newer");
+
+    let url = format!("redis://{address}");
+    let run = raftctl.run(&["export", "default", &url, "--on-conflict", "skip"]);
+    assert_eq!(run.code, 0, "{run:?}");
+    assert_eq!(redis.run("LRANGE jobs 0 -1; GET last"), "[newer]; 1");
+}

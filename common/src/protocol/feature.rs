@@ -158,7 +158,7 @@ features! {
         TracedParts,
         /// A reply about a history has its moves, the notes of an undo, and its reach.
         HistoryDetails,
-        /// The roles for the clients of a Sentinel follow from the leader.
+        /// The roles for the clients of a Sentinel follow from the members that work.
         RedisRoles,
         /// A step repeats a large read, and returns only what has changed.
         Rereads,

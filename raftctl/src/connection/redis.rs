@@ -61,23 +61,31 @@ impl Server {
     pub(crate) fn failure(&self, action: &str, error: &RedisError) -> Failure {
         // A pipeline may have the same error a thousand times.
         let all = error.clone().into_server_errors();
-        let mut message = match all.as_deref() {
+        let (kind, cause) = match all.as_deref() {
             Some([(_, first), ..]) => {
-                format!(
-                    "cannot {action}: {} {}",
-                    first.code(),
-                    first.details().unwrap_or_default()
-                )
+                let details = first.details().unwrap_or_default();
+                (first.code(), format!("{} {details}", first.code()))
             }
-            _ => format!("cannot {action}: {error}"),
+            _ => (error.code().unwrap_or(error.category()), error.to_string()),
         };
+
         // A server that does not know a command repeats its arguments.
         let settings = self.client.get_connection_info().redis_settings();
-        if settings.password().is_some_and(|it| message.contains(it)) {
-            message = format!("cannot {action}: {}", error.category());
-        }
-        Failure::new(Exit::ERROR, "invalid_input", message)
-            .with_hint("check the address, and the password in the URL or in REDISCLI_AUTH")
+        let has_password = settings
+            .password()
+            .is_some_and(|password| cause.contains(password));
+        let message = format!(
+            "cannot {action}: {}",
+            if has_password { kind } else { &cause }
+        );
+
+        let hint = match kind {
+            "NOPERM" => {
+                "this Redis user needs that command, and all keys; `ACL LOG` in Redis shows what was refused"
+            }
+            _ => "check the address, and the password in the URL or in REDISCLI_AUTH",
+        };
+        Failure::new(Exit::ERROR, "invalid_input", message).with_hint(hint)
     }
 }
 

@@ -128,6 +128,7 @@ impl Item {
         let (value, length) = (&self.value, self.value.len());
         let key = Self {
             lifetime: self.lifetime,
+            read_at: self.read_at,
             ..Self::new(self.line, self.key.clone(), "")
         };
         let (mut parts, mut all) = (Parts::new(key, CollectionKind::Bitmap, None), Vec::new());

@@ -16,6 +16,8 @@ pub(crate) mod write;
 
 use std::collections::HashSet;
 
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use common::{
     BloomFilter,
@@ -45,6 +47,8 @@ pub(crate) struct Item {
     pub(crate) is_leaf: bool,
     /// A lease is one of etcd.
     pub(crate) lifetime: Lifetime,
+    /// The time from which its TTL counts, if it comes from a running server.
+    pub(crate) read_at: Option<Instant>,
     /// A part of a Bloom filter, which has no value.
     pub(crate) filter: Option<FilterPart>,
     /// A part of a collection, which has no value.
@@ -83,6 +87,7 @@ impl Item {
             value_type: None,
             is_leaf: false,
             lifetime: Lifetime::Default,
+            read_at: None,
             filter: None,
             collection: None,
             is_repeat: false,
@@ -102,6 +107,15 @@ impl Item {
             is_leaf: true,
             ..Self::new(line, key, value)
         }
+    }
+
+    /// Returns the lifetime that is left. A key that has expired on its way does so as it arrives.
+    pub(crate) fn lifetime_now(&self) -> Lifetime {
+        let (Lifetime::Ttl(ttl), Some(read_at)) = (self.lifetime, self.read_at) else {
+            return self.lifetime;
+        };
+        let left = ttl.saturating_sub(read_at.elapsed());
+        Lifetime::Ttl(left.max(Duration::from_millis(1)))
     }
 
     /// Whether no further elements of the key follow.

@@ -1,6 +1,6 @@
 //! Reads keys at one revision, and writes them as JSON lines or passes them to another [`Receiver`].
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use common::{
@@ -50,6 +50,11 @@ pub(crate) struct Exported {
 pub(crate) trait Receiver {
     /// Starts with the revision of the keys.
     fn begin(&mut self, prefix: &[u8], revision: Revision) -> Result<(), Failure>;
+
+    /// Starts a page. The TTLs of its entries count from `read_at`.
+    async fn begin_page(&mut self, _entries: &[Entry], _read_at: Instant) -> Result<(), Failure> {
+        Ok(())
+    }
 
     /// Decides whether a key is read.
     fn wants(&mut self, _: &Entry) -> bool {
@@ -134,6 +139,8 @@ impl Receiver for Lines<'_> {
 #[derive(Clone, Copy)]
 struct State<'a> {
     view: Option<ViewId>,
+    /// When the view was opened. All its TTLs count from then.
+    opened_at: Instant,
     moment: Option<Moment>,
     /// The same state in the history, for an export that cannot restart when its view is lost.
     fallback: Option<Moment>,
@@ -278,11 +285,12 @@ impl Export<'_> {
         let (mut target, mut later) = (&targets[0], targets[1..].iter());
         let mut state = State {
             view,
+            opened_at: Instant::now(),
             moment,
             fallback: None,
             output,
         };
-        let mut whole = read_page(client, list(target, None), state).await?;
+        let (mut whole, mut read_at) = read_page(client, list(target, None), state).await?;
         let revision = opened.map_or(whole.typed.page.revision, |opened| opened.revision);
         let exact = Some(Moment::Revision(revision));
         state.moment = moment.and(exact);
@@ -290,6 +298,9 @@ impl Export<'_> {
         receiver.begin(prefix, revision)?;
         let (mut keys, mut expired) = (0, 0);
         loop {
+            receiver
+                .begin_page(&whole.typed.page.entries, read_at)
+                .await?;
             let entries = whole.typed.entries().zip(&whole.elements);
             for ((entry, value_type), elements) in entries {
                 if !target.includes(&entry.key) {
@@ -343,7 +354,7 @@ impl Export<'_> {
             let next = read_page(client, list(target, next), state);
             let (written, next) = tokio::join!(receiver.flush(), next);
             written?;
-            whole = next?;
+            (whole, read_at) = next?;
             (self.progress)(keys);
         }
         if let Some(view) = view {
@@ -358,13 +369,19 @@ impl Export<'_> {
     }
 }
 
-async fn read_page(client: &Client, list: List, state: State<'_>) -> Result<WholePage, Error> {
+/// Returns a page, and the time from which its TTLs count.
+async fn read_page(
+    client: &Client,
+    list: List,
+    state: State<'_>,
+) -> Result<(WholePage, Instant), Error> {
     let read = async |view, moment| {
         let list = List {
             view,
             ..list.clone()
         };
-        client.list_whole(list, moment).await
+        let page = client.list_whole(list, moment).await?;
+        Ok((page, view.map_or_else(Instant::now, |_| state.opened_at)))
     };
     state.read(read).await
 }

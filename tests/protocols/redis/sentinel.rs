@@ -125,19 +125,29 @@ fn master(sentinel: &mut Client) -> String {
     reply.trim_matches(['[', ']']).to_owned()
 }
 
+/// Returns the indices of three members in the order of their ids. The last working one is the replica.
+async fn by_id(cluster: &Cluster) -> [usize; 3] {
+    let mut members = [(0, 0); 3];
+    for (index, member) in members.iter_mut().enumerate() {
+        *member = (cluster.status(index).await.expect("status").id, index);
+    }
+    members.sort_unstable();
+    members.map(|(_, index)| index)
+}
+
 async fn a_sentinel_outlives_its_master() {
     let mut cluster = Cluster::start(&FAST_ELECTIONS).await;
     let addresses = [0, 1, 2].map(|it| cluster.address(it).replace(':', " "));
     let mut sentinels = [0, 1, 2].map(|it| Client::connect(cluster.address(it)));
-    let leader = cluster.leader().await;
-    let [asked, hung] = [1, 2].map(|step| (leader + step) % 3);
-    wait_for("each follower names the other one", async || {
+    let [asked, hung, _] = by_id(&cluster).await;
+    wait_for("each master names the other one", async || {
+        replica(&mut sentinels[asked])?;
         let named = sentinels.each_mut().map(master);
         (named[asked] == addresses[hung] && named[hung] == addresses[asked]).then_some(())
     })
     .await;
 
-    // The leader is the replica, so the last follower names itself.
+    // The third member is the replica, so the last master names itself.
     let (old, new) = (&addresses[hung], &addresses[asked]);
     let mut subscribers = ["SUBSCRIBE +switch-master", "PSUBSCRIBE [-+]sdown"].map(|subscribe| {
         let mut client = Client::connect(cluster.address(asked));
@@ -231,7 +241,7 @@ fn replica(sentinel: &mut Client) -> Option<String> {
 #[tokio::test]
 async fn each_member_reports_the_role_that_the_sentinels_give_it() {
     let mut cluster = Cluster::start(&[]).await;
-    let mut working = vec![0, 1, 2];
+    let mut working = by_id(&cluster).await.to_vec();
 
     // Without readers, a program that connects to any member finds a master.
     assert!(
@@ -255,21 +265,20 @@ async fn each_member_reports_the_role_that_the_sentinels_give_it() {
         })
         .await;
 
-        // StackExchange.Redis is told of no replica, and finds a master at the leader, too.
-        let leader = cluster.leader().await;
+        // StackExchange.Redis is told of no replica, and finds a master there, too.
+        let last = working.pop().expect("a member");
         let checked = raw_replies(
-            cluster.address(leader),
+            cluster.address(last),
             "SENTINEL MASTERS; INFO server; SENTINEL replicas shop",
         );
         assert!(checked.ends_with("*0\r\n+OK\r\n"), "{checked}");
         let direct = raw_replies(
-            cluster.address(leader),
+            cluster.address(last),
             "CONFIG GET databases; INFO replication",
         );
         assert!(direct.contains("role:master"), "{direct}");
 
-        cluster.member(leader).kill();
-        working.retain(|index| *index != leader);
+        cluster.member(last).kill();
     }
 }
 
@@ -310,11 +319,12 @@ async fn writers_and_readers_on_one_host_find_their_roles() {
             .args((0..3).map(|index| cluster.address(index)));
     }
 
-    let mut working = vec![0, 1, 2];
+    let mut working = by_id(&cluster).await.to_vec();
     for _ in 0..2 {
-        let leader = cluster.leader().await;
-        let replica_address = Some(cluster.address(leader).to_owned());
-        wait_for("each Sentinel knows the leader", async || {
+        cluster.leader().await;
+        let last = *working.last().expect("a member");
+        let replica_address = Some(cluster.address(last).to_owned());
+        wait_for("each Sentinel knows the replica", async || {
             let named = |index: &usize| replica(&mut Client::connect(cluster.address(*index)));
             working
                 .iter()
@@ -329,28 +339,46 @@ async fn writers_and_readers_on_one_host_find_their_roles() {
             }
         });
 
-        cluster.member(leader).kill();
-        working.retain(|index| *index != leader);
+        cluster.member(last).kill();
+        working.pop();
     }
 }
 
 #[tokio::test]
 async fn the_survivors_name_one_master_for_a_client_that_asks_them_all() {
     let mut cluster = Cluster::start(&[]).await;
-    let dead = cluster.follower().await;
+    let [dead, first, second] = by_id(&cluster).await;
     cluster.member(dead).kill();
     let commands = "SENTINEL MASTERS; INFO server; SENTINEL get-master-addr-by-name shop";
-    wait_for("both name the follower", async || {
-        let leader = cluster.leader().await;
-        let follower = 3 - leader - dead;
-        let (_, port) = cluster.address(follower).split_once(':')?;
+    wait_for("both name the same member", async || {
+        let (_, port) = cluster.address(first).split_once(':')?;
         let names_it = |index| {
             let replies = raw_replies(cluster.address(index), commands);
             replies.ends_with(&format!("\n{port}\r\n+OK\r\n"))
         };
-        (names_it(leader) && names_it(follower)).then_some(())
+        (names_it(first) && names_it(second)).then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn an_election_changes_no_master() {
+    let cluster = Cluster::start(&[]).await;
+    let mut sentinels = [0, 1, 2].map(|index| Client::connect(cluster.address(index)));
+    wait_for("each Sentinel names the replica", async || {
+        sentinels
+            .iter_mut()
+            .try_for_each(|sentinel| replica(sentinel).map(drop))
+    })
+    .await;
+
+    let before = sentinels.each_mut().map(master);
+    let raftctl = cluster.raftctl(0);
+    for name in ["n1", "n2", "n3"] {
+        let run = raftctl.run(&["leader", "transfer", "--yes", name]);
+        assert_eq!(run.code, 0, "{run:?}");
+        assert_eq!(sentinels.each_mut().map(master), before);
+    }
 }
 
 /// These are the commands with which StackExchange.Redis begins each kind of connection.

@@ -253,6 +253,7 @@ fn move_key(namespace: String, from: impl Into<String>, to: impl Into<String>) -
     step(protocol::Step::Move(Box::new(protocol::MoveKey {
         from,
         to,
+        is_draft: false,
     })))
 }
 

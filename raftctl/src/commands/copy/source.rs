@@ -2,6 +2,7 @@
 //!
 //! The next page is read while the batches are written, and only a few wait in between.
 
+use std::time::Instant;
 use std::{cell::RefCell, collections::HashSet, future::pending};
 
 use bytes::Bytes;
@@ -121,6 +122,7 @@ pub(super) async fn read(
             ready: Vec::new(),
             sender,
             keys: 0,
+            read_at: None,
             last: None,
             parts: None,
             filter: None,
@@ -153,6 +155,8 @@ struct Source<'a> {
     ready: Vec<Event>,
     sender: Sender<Event>,
     keys: u64,
+    /// The time from which the TTLs of the current page count.
+    read_at: Option<Instant>,
     /// The last key that is done with.
     last: Option<Bytes>,
     /// The collection that is being read.
@@ -194,6 +198,7 @@ impl Source<'_> {
         };
         Item {
             lifetime: lifetime_of(entry),
+            read_at: self.read_at,
             origin: Some(origin),
             ..Item::new(self.keys + 1, self.job.route.new_key(&entry.key), "")
         }
@@ -245,6 +250,11 @@ impl Resumable for Source<'_> {
 
 impl Receiver for Source<'_> {
     fn begin(&mut self, _: &[u8], _: Revision) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    async fn begin_page(&mut self, _: &[Entry], read_at: Instant) -> Result<(), Failure> {
+        self.read_at = Some(read_at);
         Ok(())
     }
 

@@ -33,6 +33,9 @@ fn warning_of(collections: &Collections, job: &Job) -> Option<Offer> {
     }
 
     let namespace = &job.route.to.namespace;
+    if job.args.on_conflict == OnConflict::Overwrite {
+        keys += "; delete none that an undo has brought back";
+    }
     (collections.count > 0).then(|| {
         Offer::Warning(format!(
             "an undo removes no new collection or Bloom filter, so these stay in namespace {namespace:?} until you delete them: {keys}"

@@ -12,17 +12,17 @@ use std::{
 use common::{
     Client, Error, Rejection,
     client::Report,
-    protocol::{ReadSteps, Step, StepResult},
+    protocol::{EvictionPolicy, ReadSteps, Step, StepResult},
     types::{
-        Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES, MAX_KEY_BYTES,
-        NamespaceInfo, Quota, Role, Sender, ValueType, WhoAmI,
+        CollectionKind, Consistency, Element, Get, GetMany, Grant, Lifetime, MAX_DELETE_BYTES,
+        MAX_KEY_BYTES, NamespaceInfo, Quota, Role, Sender, ValueType, WhoAmI,
     },
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 
 use super::{
     Destination, OnConflict,
-    misfits::{Misfits, Rehearsal, largest_value},
+    misfits::{Misfits, Rehearsal, elements, largest_value},
     place::Unit,
     plan::Plan,
 };
@@ -63,6 +63,8 @@ pub(crate) struct Check<'a> {
     sender: Sender,
     /// The namespace with the keys that were checked so far, if it exists and the user may describe it.
     space: Option<NamespaceInfo>,
+    /// The policy of a cache. Its keys count in `space` only if it cannot evict them.
+    eviction: Option<EvictionPolicy>,
     /// Whether the namespace may have keys.
     has_keys: bool,
     /// Whether the result depends on the keys that exist.
@@ -87,15 +89,26 @@ impl<'a> Check<'a> {
 
         // A refused request would leave a line in the audit log.
         let may_describe = sender.may_describe(namespace);
-        let space = match may_describe {
-            true => match client.describe_namespace(namespace).await {
+        let described = match may_describe {
+            true => match client
+                .describe_settings(namespace, Consistency::Linearizable)
+                .await
+            {
                 Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => None,
-                space => Some(space?),
+                described => Some(described?),
             },
             false => None,
         };
+        let (mut space, cache) = described.map(|all| (all.info, all.cache)).unzip();
         let has_keys = !may_describe || space.as_ref().is_some_and(|space| space.keys > 0);
         let has_quota = space.as_ref().is_some_and(has_quota);
+
+        // A cache makes room for new keys.
+        let cache = cache.flatten();
+        if let Some((space, cache)) = space.as_mut().zip(cache.as_ref()) {
+            (space.keys, space.bytes) = (cache.kept_keys, cache.kept_bytes);
+        }
+
         Ok(Self {
             needs_lookup: has_keys
                 && (has_quota
@@ -107,6 +120,7 @@ impl<'a> Check<'a> {
             unit,
             sender,
             space,
+            eviction: cache.map(|cache| cache.policy.unwrap_or_default()),
             seed: RandomState::new(),
             rehearsal: Rehearsal::new(client, options),
             misfits: Misfits::new(unit, options),
@@ -258,7 +272,7 @@ impl<'a> Check<'a> {
 
             match self.misfits.contains(&item.key) {
                 true => self.parts_bytes = 0,
-                false => self.count(item, *stored),
+                false => self.count(item, *stored)?,
             }
         }
 
@@ -332,22 +346,41 @@ impl<'a> Check<'a> {
             .as_ref()
             .filter(|_| !self.is_skipped(item, stored));
         let limit = space.and_then(|space| space.settings.max_value_bytes);
-        self.quota(Quota::Value, largest_value(item) as u64, limit)
+
+        // An element counts as a whole. The blocks of a bitmap and the groups of a stream are no elements.
+        let is_bitmap = item
+            .collection
+            .as_ref()
+            .is_some_and(|part| part.so_far.kind == CollectionKind::Bitmap);
+        let counted = elements(item).filter(|element| !is_bitmap && element.of_group().is_none());
+        let largest = counted.map(Element::size).max();
+        self.quota(
+            Quota::Value,
+            largest.unwrap_or(largest_value(item) as u64),
+            limit,
+        )
     }
 
     /// Adds a key to the size of the namespace.
-    fn count(&mut self, item: &Item, stored: Option<Stored>) {
-        let elements = item.collection.iter().flat_map(|part| &part.elements);
-        self.parts_bytes += elements.map(Element::size).sum::<u64>();
+    fn count(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Failure> {
+        self.parts_bytes += elements(item).map(Element::size).sum::<u64>();
         if !item.ends_key() {
-            return;
+            return Ok(());
         }
 
         let filter = item.filter.as_ref().map_or(0, |part| part.filter.size());
         let size = std::mem::take(&mut self.parts_bytes) + filter + item.value.len() as u64;
         let size = item.origin.map_or(size, |origin| origin.size);
-        if self.is_skipped(item, stored) {
-            return;
+        if self.is_skipped(item, stored) || self.may_be_evicted(item) {
+            return Ok(());
+        }
+
+        let has_draft = item
+            .collection
+            .as_ref()
+            .is_some_and(|part| !part.is_whole());
+        if has_draft && stored.is_some() && self.options.on_conflict == OnConflict::Overwrite {
+            self.require_room_for_draft(item, size)?;
         }
 
         let (keys, added, freed) = match stored {
@@ -361,6 +394,37 @@ impl<'a> Check<'a> {
             space.keys += keys;
             space.bytes = (space.bytes + added).saturating_sub(freed);
         }
+        Ok(())
+    }
+
+    fn may_be_evicted(&self, item: &Item) -> bool {
+        match self.eviction {
+            None => false,
+            Some(EvictionPolicy::Volatile) => item.lifetime != Lifetime::Forever,
+            Some(EvictionPolicy::AllKeys) => true,
+        }
+    }
+
+    /// Fails unless a large collection of this size fits beside the key that it will replace.
+    fn require_room_for_draft(&self, item: &Item, size: u64) -> Result<(), Failure> {
+        let Some(NamespaceInfo {
+            keys,
+            bytes,
+            settings,
+            ..
+        }) = &self.space
+        else {
+            return Ok(());
+        };
+
+        let fits = self.quota(Quota::Keys, keys + 1, settings.max_keys);
+        let fits = fits.and(self.quota(Quota::Bytes, bytes + size, settings.max_bytes));
+        fits.map_err(|error| {
+            let failure = self.unit.refused(std::slice::from_ref(item), error);
+            let message =
+                format!("{failure}; the old collection stays until the new one is complete");
+            failure.with_message(message)
+        })
     }
 
     fn quota(&self, quota: Quota, wanted: u64, limit: Option<u64>) -> Result<(), Error> {

@@ -27,8 +27,12 @@ use crate::{
 struct Sizes {
     is_nameless: bool,
     key: usize,
-    /// The size of the value, or of the largest element.
+    /// The size of the value, or of the largest name or value in an element.
     value: usize,
+    /// The size of the largest element as a whole.
+    element: u64,
+    /// The longest name of a consumer group or of a consumer.
+    group_name: usize,
     ttl: Duration,
 }
 
@@ -38,8 +42,19 @@ impl Sizes {
             is_nameless: self.is_nameless || other.is_nameless,
             key: self.key.max(other.key),
             value: self.value.max(other.value),
+            element: self.element.max(other.element),
+            group_name: self.group_name.max(other.group_name),
             ttl: self.ttl.max(other.ttl),
         }
+    }
+
+    /// Returns by how much each size of the contents exceeds that of another write.
+    fn beyond(self, other: Self) -> (usize, u64, usize) {
+        (
+            self.value.saturating_sub(other.value),
+            self.element.saturating_sub(other.element),
+            self.group_name.saturating_sub(other.group_name),
+        )
     }
 }
 
@@ -83,11 +98,14 @@ impl<'a> Rehearsal<'a> {
                 group.retain(|at| {
                     accepted.is_none_or(|known| known.max(self.sizes(items[*at])) != known)
                 });
-                let Some(stand_in) = self.stand_in(group.iter().map(|at| items[*at])) else {
+                let Some(stand_in) = self.stand_in(group.iter().map(|at| items[*at]), accepted)
+                else {
                     continue;
                 };
 
                 match self.try_write(stand_in.clone()).await {
+                    // Other collections of the group may be larger in another respect.
+                    Ok(()) if has_elements => groups.push(group),
                     Ok(()) => {}
                     Err(error) if !is_too_large(&error) && error.code() != ErrorCode::Invalid => {
                         return Err(unit.refused(&[stand_in], error));
@@ -106,7 +124,12 @@ impl<'a> Rehearsal<'a> {
     fn sizes(&self, item: &Item) -> Sizes {
         // The blocks of a bitmap always fit.
         let is_split = self.splits_binary && item.is_long_binary();
+        let rows = elements(item).filter_map(Element::of_group);
+        let group_names = rows.flat_map(|row| row.names()).map(|name| name.len());
+
         Sizes {
+            element: elements(item).map(Element::size).max().unwrap_or(0),
+            group_name: group_names.max().unwrap_or(0),
             is_nameless: item.key.is_empty(),
             key: item.key.len(),
             value: if is_split { 0 } else { largest_value(item) },
@@ -117,8 +140,13 @@ impl<'a> Rehearsal<'a> {
         }
     }
 
-    /// Returns one item that is as large in each respect as any of these. It has no lease, which a write would grant.
-    fn stand_in<'i>(&self, items: impl Iterator<Item = &'i Item> + Clone) -> Option<Item> {
+    /// Returns one item with the longest key and TTL of these, and the contents that are furthest beyond the accepted ones.
+    /// It has no lease, which a write would grant.
+    fn stand_in<'i>(
+        &self,
+        items: impl Iterator<Item = &'i Item> + Clone,
+        accepted: Option<Sizes>,
+    ) -> Option<Item> {
         let sizes = items
             .clone()
             .map(|item| self.sizes(item))
@@ -126,7 +154,8 @@ impl<'a> Rehearsal<'a> {
         let longest = items
             .clone()
             .max_by_key(|item| (item.key.is_empty(), item.key.len()))?;
-        let largest = items.max_by_key(|item| self.sizes(item).value)?;
+        let largest =
+            items.max_by_key(|item| self.sizes(item).beyond(accepted.unwrap_or_default()))?;
 
         let mut item = Item::new(largest.line, longest.key.clone(), Bytes::new());
         match &largest.collection {
@@ -253,6 +282,12 @@ pub(super) fn largest_value(item: &Item) -> usize {
         _ => 0,
     };
 
-    let elements = item.collection.iter().flat_map(|part| &part.elements);
-    elements.map(of_element).max().unwrap_or(item.value_size())
+    elements(item)
+        .map(of_element)
+        .max()
+        .unwrap_or(item.value_size())
+}
+
+pub(super) fn elements(item: &Item) -> impl Iterator<Item = &Element> {
+    item.collection.iter().flat_map(|part| &part.elements)
 }

@@ -220,7 +220,7 @@ impl<C: Cluster> Writer<'_, C> {
             ..change.item.clone()
         };
         if !self.destination.is_etcd {
-            item.lifetime = Lifetime::Ttl(DRAFT_TTL);
+            (item.lifetime, item.read_at) = (Lifetime::Ttl(DRAFT_TTL), None);
         }
 
         if let Some(part) = &item.filter {
@@ -246,10 +246,16 @@ impl<C: Cluster> Writer<'_, C> {
     /// Gives a complete draft the name of its key.
     async fn publish(&mut self, change: &Change, draft: &Draft) -> Result<Attempt, Error> {
         let changes = slice::from_ref(change);
-        let transaction = self.builder().publish(change, draft);
-        if let Attempt::Settled(outcome) = self.commit(transaction, changes).await? {
-            self.unfinished = None;
-            return Ok(Attempt::Settled(outcome));
+        loop {
+            let transaction = self.builder().publish(change, draft);
+            match self.commit(transaction, changes).await? {
+                Attempt::Repeat => {}
+                Attempt::Settled(outcome) => {
+                    self.unfinished = None;
+                    return Ok(Attempt::Settled(outcome));
+                }
+                Attempt::Contested | Attempt::Split => break,
+            }
         }
 
         // A cache may have evicted the draft.
@@ -272,7 +278,7 @@ impl<C: Cluster> Writer<'_, C> {
             key: item.key.clone(),
             filter: Box::new(part.filter.clone()),
             blocks: part.blocks.clone(),
-            lifetime: item.lifetime,
+            lifetime: item.lifetime_now(),
             condition,
         }
     }

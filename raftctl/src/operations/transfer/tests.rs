@@ -515,3 +515,30 @@ async fn a_rehearsal_gets_the_error_of_the_real_write_and_stores_nothing() {
     }
     assert!(cluster.keys.borrow().is_empty() && !writer.has_written());
 }
+
+#[test]
+fn a_ttl_runs_while_its_key_is_on_its_way() {
+    use std::time::{Duration, Instant};
+
+    use common::types::Lifetime;
+
+    let sent_ttl = |ttl| {
+        let item = Item {
+            lifetime: Lifetime::Ttl(Duration::from_secs(ttl)),
+            read_at: Some(Instant::now() - Duration::from_secs(10)),
+            ..Item::new(1, "k", "v")
+        };
+        let builder = super::transaction::Builder {
+            destination: &Destination::new("new"),
+            level: Feature::LATEST.level(),
+        };
+        let transaction = builder.whole(&[Change::write(item, OnConflict::Overwrite)]);
+        match &transaction.steps[..] {
+            [Step::Put(put)] => put.lifetime,
+            other => panic!("{other:?}"),
+        }
+    };
+
+    assert!(matches!(sent_ttl(1000), Lifetime::Ttl(left) if (900..=990).contains(&left.as_secs())));
+    assert_eq!(sent_ttl(5), Lifetime::Ttl(Duration::from_millis(1)));
+}

@@ -92,9 +92,18 @@ impl Builder<'_> {
         let mut steps = Vec::from_iter(read_source(change));
         steps.extend(self.deletes(std::slice::from_ref(change)));
         if !self.destination.is_etcd {
-            steps.push(self.touch(&draft.name, change.item.lifetime));
+            steps.push(self.touch(&draft.name, change.item.lifetime_now()));
         }
-        steps.push(self.rename(&self.name(&draft.name), &change.item.key));
+
+        // An undo of a plain rename would give the key the name of its draft again.
+        let (from, to) = (self.name(&draft.name), self.name(&change.item.key));
+        let is_draft = true;
+        steps.push(
+            match Feature::Moves.at_level(self.level) && !self.destination.is_etcd {
+                true => Step::Move(Box::new(MoveKey { from, to, is_draft })),
+                false => self.rename(&from, &to.key),
+            },
+        );
         Transaction { compare, steps }
     }
 
@@ -116,7 +125,7 @@ impl Builder<'_> {
         written: Revision,
     ) -> Option<Transaction> {
         let actual = lifetime_of(original);
-        let is_right = match (item.lifetime, actual) {
+        let is_right = match (item.lifetime_now(), actual) {
             (Lifetime::Ttl(read), Lifetime::Ttl(ttl)) => read.abs_diff(ttl) <= TTL_TOLERANCE,
             (read, actual) => read == actual,
         };
@@ -159,7 +168,7 @@ impl Builder<'_> {
 
     fn put(self, item: &Item, condition: Option<Condition>) -> Step {
         let put = Put {
-            lifetime: item.lifetime,
+            lifetime: item.lifetime_now(),
             condition,
             ..Put::new(
                 &self.destination.namespace,
@@ -182,7 +191,7 @@ impl Builder<'_> {
                 elements: part.elements.clone(),
                 is_first,
                 last_id: part.last_id,
-                lifetime: item.lifetime,
+                lifetime: item.lifetime_now(),
             },
         }))
     }
@@ -190,7 +199,11 @@ impl Builder<'_> {
     fn rename(self, from: &KeyName, to: &Bytes) -> Step {
         if from.namespace != self.destination.namespace {
             let (from, to) = (from.clone(), self.name(to));
-            return Step::Move(Box::new(MoveKey { from, to }));
+            return Step::Move(Box::new(MoveKey {
+                from,
+                to,
+                is_draft: false,
+            }));
         }
         Step::Rename(Rename {
             namespace: from.namespace.clone(),

@@ -2,17 +2,18 @@
 //!
 //! Every member accepts writes, and its reads are linearizable. But a client that has asked a Sentinel for a master or
 //! for a replica checks that role with INFO or ROLE, and a new connection does not tell which one it expects. So each
-//! member has one role, on which all agree because they agree on the leader:
+//! member has one role, on which all agree because they see the same members work:
 //!
 //! | member | role |
 //! | --- | --- |
-//! | a follower | master |
-//! | the leader, while a follower works | replica |
-//! | the leader otherwise | master |
+//! | the working voter with the highest id, unless it is the only one | replica |
+//! | each other working voter | master |
 //!
-//! A program that connects without a Sentinel may expect a master at any member. So the leader calls itself a replica
-//! only once some Sentinel has been asked for one. No Sentinel names it as a master before that either, so the first
-//! reader cannot surprise a writer.
+//! The leader plays no part in this. If the named master changes, go-redis closes its busy connections and repeats their
+//! commands, so an election must change no role.
+//!
+//! A program that connects without a Sentinel may expect a master at any member. So the replica is a master, too, until
+//! some Sentinel has been asked for a replica.
 
 use common::{protocol::Feature, types::NodeId};
 
@@ -24,7 +25,7 @@ struct Seen {
     id: NodeId,
     is_voter: bool,
     is_fit: bool,
-    /// Whether it runs a release before 0.6. Its Sentinel may name the leader as a master, and is its own replica.
+    /// Whether it runs a release before 0.6. Its Sentinel may name any member as a master, and is its own replica.
     is_old: bool,
     /// Whether its Sentinel has been asked for a replica.
     has_readers: bool,
@@ -33,11 +34,9 @@ struct Seen {
 /// The members that a Sentinel may name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Roles {
-    /// The masters, ordered by id.
+    /// The masters, ordered by id. They include the replica while it has no readers.
     pub(super) masters: Vec<NodeId>,
     pub(super) replica: Option<NodeId>,
-    /// Whether the replica reports that role.
-    pub(super) has_readers: bool,
 }
 
 impl Roles {
@@ -55,34 +54,31 @@ impl Roles {
         };
 
         let others = Vec::from_iter(others.iter().map(Seen::of));
-        Self::decide(own, &others, welcome.leader.map(|leader| leader.id))
+        Self::decide(own, &others)
     }
 
-    fn decide(own: Seen, others: &[Seen], leader: Option<NodeId>) -> Self {
+    fn decide(own: Seen, others: &[Seen]) -> Self {
         let all = || others.iter().chain([&own]);
         let working = all().filter(|member| member.is_voter && member.is_fit);
-        let (leading, mut masters): (Vec<_>, Vec<_>) = working
-            .map(|member| member.id)
-            .partition(|id| Some(*id) == leader);
+        let mut masters = Vec::from_iter(working.map(|member| member.id));
         masters.sort_unstable();
 
-        let mut replica = None;
-        if masters.is_empty() {
-            masters.extend(leading.first().copied().or(own.is_fit.then_some(own.id)));
-        } else if !all().any(|member| member.is_old) {
-            replica = leading.first().copied();
+        // A learner serves clients if no voter does.
+        if masters.is_empty() && own.is_fit {
+            masters.push(own.id);
         }
 
-        Self {
-            masters,
-            replica,
-            has_readers: all().any(|member| member.has_readers),
+        let has_replica = masters.len() > 1 && !all().any(|member| member.is_old);
+        let replica = masters.last().copied().filter(|_| has_replica);
+        if has_replica && all().any(|member| member.has_readers) {
+            masters.pop();
         }
+        Self { masters, replica }
     }
 
     /// Returns the master that a member reports, if it calls itself a replica.
     pub(super) fn master_of(&self, member: NodeId) -> Option<NodeId> {
-        let is_replica = self.has_readers && self.replica == Some(member);
+        let is_replica = self.replica == Some(member) && !self.masters.contains(&member);
         self.masters.first().copied().filter(|_| is_replica)
     }
 }
@@ -119,40 +115,37 @@ mod tests {
         (1..=count).map(voter).collect()
     }
 
-    fn seen_by(own: &Seen, all: &[Seen], leader: NodeId) -> Roles {
+    fn seen_by(own: &Seen, all: &[Seen]) -> Roles {
         let others = Vec::from_iter(all.iter().copied().filter(|other| other.id != own.id));
-        Roles::decide(*own, &others, Some(leader))
+        Roles::decide(*own, &others)
     }
 
     #[test]
     fn each_named_member_reports_that_role_and_two_members_have_both() {
-        for (fit, leader) in (1..32).flat_map(|fit| (1..=5).map(move |leader| (fit, leader))) {
+        for fit in 1..32 {
             let all = voters(5, fit);
-            let working = Vec::from_iter(all.iter().filter(|member| member.is_fit));
-            let is_replica = |id| seen_by(&all[id as usize - 1], &all, leader).master_of(id);
+            let is_replica = |id| seen_by(&all[id as usize - 1], &all).master_of(id);
 
             for sentinel in &all {
-                let named = seen_by(sentinel, &all, leader);
+                let named = seen_by(sentinel, &all);
                 assert!(!named.masters.is_empty());
                 assert!(named.masters.iter().all(|id| is_replica(*id).is_none()));
                 assert!(named.replica.is_none_or(|id| is_replica(id).is_some()));
-
-                let has_two = working.len() > 1 && all[leader as usize - 1].is_fit;
-                assert_eq!(named.replica.is_some(), has_two);
+                assert_eq!(named.replica.is_some(), fit.count_ones() > 1);
             }
         }
     }
 
     #[test]
-    fn the_leader_is_a_master_without_readers_or_beside_an_old_member() {
+    fn the_replica_is_a_master_without_readers_or_beside_an_old_member() {
         let mut all = voters(3, 0b111);
-        assert_eq!(seen_by(&all[1], &all, 2).master_of(2), Some(1));
+        assert_eq!(seen_by(&all[2], &all).master_of(3), Some(1));
 
-        all[2].is_old = true;
-        assert_eq!(seen_by(&all[1], &all, 2).replica, None);
+        all[1].is_old = true;
+        assert_eq!(seen_by(&all[2], &all).replica, None);
 
-        (all[2].is_old, all[0].has_readers) = (false, false);
-        let roles = seen_by(&all[1], &all, 2);
-        assert_eq!((roles.master_of(2), roles.masters), (None, vec![1, 3]));
+        (all[1].is_old, all[0].has_readers) = (false, false);
+        let roles = seen_by(&all[2], &all);
+        assert_eq!((roles.master_of(3), roles.masters), (None, vec![1, 2, 3]));
     }
 }

@@ -184,12 +184,14 @@ impl Sentinel {
             return layout.address(*candidates.first()?, session);
         }
 
-        // Prefer another member, then the last answer, then the member with the fewest groups, and then the next id.
+        // Prefer another member, and then the last answer. A first reader would take the replica away, so avoid that one.
+        // Among the rest, take the member with the fewest groups, and then the next id.
         let (group, mut masters) = (group_of(session), self.masters.lock());
         let best = candidates.iter().copied().min_by_key(|&id| {
             let groups = masters.iter().filter(|named| **named == Some(id)).count();
             let is_new = masters[group] != Some(id);
-            (id == own, is_new, groups, id.wrapping_sub(own))
+            let is_replica = layout.roles.replica == Some(id);
+            (id == own, is_new, is_replica, groups, id.wrapping_sub(own))
         })?;
 
         masters[group] = Some(best);
@@ -206,7 +208,11 @@ impl Sentinel {
 
         let layout = Layout::of(&session.gateway.service);
         let replica = layout.address(layout.roles.replica?, session)?;
-        Some((replica, self.master(session)?))
+
+        // The client's master may be the replica itself, until this first reader is noted.
+        let first = || layout.address(*layout.roles.masters.first()?, session);
+        let master = self.master(session).filter(|master| *master != replica);
+        Some((replica, master.or_else(first)?))
     }
 
     fn add_name(&self, user: &Option<String>, name: &[u8]) {
@@ -314,11 +320,12 @@ impl Connection<'_> {
     pub(super) async fn update_role(&self) {
         let service = &self.server.gateway.service;
         let welcome = service.welcome();
-        let is_leader = welcome
-            .leader
-            .is_some_and(|leader| leader.id == welcome.node_id);
 
-        if is_leader && self.session.role.may_expect_replica() {
+        // The voter with the lowest id is never the replica.
+        let mut voters = welcome.members.iter().filter(|member| member.voter);
+        let may_be_replica = voters.any(|voter| voter.id < welcome.node_id);
+
+        if may_be_replica && self.session.role.may_expect_replica() {
             let _ = service.census().survey(|_| true).await;
         }
     }

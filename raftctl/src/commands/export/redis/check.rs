@@ -15,7 +15,7 @@ use crate::{
 /// A key of the export, and whether Redis has it.
 pub(super) struct Found {
     pub(super) key: Bytes,
-    pub(super) revision: Revision,
+    pub(super) create_revision: Revision,
     /// When it expires.
     pub(super) end: Option<Instant>,
     pub(super) is_in_redis: bool,
@@ -75,7 +75,7 @@ impl Receiver for Check<'_> {
         // A Bloom filter is not exported.
         self.keys.extend(entry.bloom.is_none().then(|| Found {
             key: entry.key.clone(),
-            revision: entry.revision,
+            create_revision: entry.create_revision,
             end: entry.ttl.map(|ttl| self.read_at + ttl),
             is_in_redis: false,
         }));

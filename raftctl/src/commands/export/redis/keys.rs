@@ -49,8 +49,8 @@ pub(super) struct Keys<'a> {
     last: Option<Bytes>,
     /// The time from which the TTLs count.
     read_at: Instant,
-    /// Whether the keys come from the history, where TTLs count from the read of each page.
-    is_past: bool,
+    /// The collections of the current page that Redis has, and that must stay.
+    existing: HashSet<Bytes>,
     warnings: Tally,
     /// The last warning. A stream may repeat it for each of its pending items.
     last_warning: String,
@@ -60,12 +60,7 @@ pub(super) struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    pub(super) fn new(
-        target: &'a Target,
-        bar: &'a ProgressBar,
-        output: &'a Output,
-        is_past: bool,
-    ) -> Self {
+    pub(super) fn new(target: &'a Target, bar: &'a ProgressBar, output: &'a Output) -> Self {
         Self {
             target,
             bar,
@@ -76,7 +71,7 @@ impl<'a> Keys<'a> {
             lost: HashSet::new(),
             last: None,
             read_at: Instant::now(),
-            is_past,
+            existing: HashSet::new(),
             warnings: Tally::default(),
             last_warning: String::new(),
             stored: 0,
@@ -209,7 +204,23 @@ impl Resumable for Keys<'_> {
 
 impl Receiver for Keys<'_> {
     fn begin(&mut self, _: &[u8], revision: Revision) -> Result<(), Failure> {
-        (self.revision, self.read_at) = (revision, Instant::now());
+        self.revision = revision;
+        Ok(())
+    }
+
+    async fn begin_page(&mut self, entries: &[Entry], read_at: Instant) -> Result<(), Failure> {
+        self.read_at = read_at;
+        if self.target.on_conflict != OnConflict::Skip || !self.target.has_keys {
+            return Ok(());
+        }
+
+        // The draft of a collection that is skipped in the end would only take room, and might evict the key itself.
+        let collections = entries.iter().filter(|entry| entry.collection().is_some());
+        let names = Vec::from_iter(collections.map(|entry| &entry.key));
+        let answers = self.target.has(names.iter().copied()).await?;
+
+        let found = names.into_iter().zip(answers).filter(|(_, exists)| *exists);
+        self.existing = found.map(|(name, _)| name.clone()).collect();
         Ok(())
     }
 
@@ -222,6 +233,10 @@ impl Receiver for Keys<'_> {
                 &entry.key,
                 "is skipped: Redis cannot take a Bloom filter of raftnode",
             );
+            (self.skipped, self.last) = (self.skipped + 1, Some(entry.key.clone()));
+            return false;
+        }
+        if self.existing.contains(&entry.key) {
             (self.skipped, self.last) = (self.skipped + 1, Some(entry.key.clone()));
             return false;
         }
@@ -300,9 +315,6 @@ impl Receiver for Keys<'_> {
         let batch = &self.batch;
         if batch.keys.len() + batch.drafts.pipeline.len() >= BATCH || batch.bytes >= BATCH_BYTES {
             self.send().await?;
-        }
-        if self.is_past && self.draft.is_none() {
-            self.read_at = Instant::now();
         }
         Ok(())
     }

@@ -23,7 +23,7 @@ use crate::{
     connection::redis::Server,
     operations::export::{Export, Reading},
     output::{
-        Exit, Failure, Record, Value,
+        Exit, Failure, Record, Value, hint,
         text::{counted, grouped},
     },
     system::signals::Signals,
@@ -54,7 +54,7 @@ pub(super) async fn run(
         output,
         progress: &|_| {},
     };
-    let mut keys = Keys::new(&target, &bar, output, export.moment.is_some());
+    let mut keys = Keys::new(&target, &bar, output);
     let work = async {
         if on_conflict == OnConflict::Fail && target.has_keys {
             let mut refuse = |found: Found| match found.is_in_redis {
@@ -102,10 +102,16 @@ pub(super) async fn run(
         0 => failure,
         _ => {
             let message = format!("{}; exported {}", failure.cause(), counted(stored, "key"));
-            let hint = match on_conflict {
+            let resume = match on_conflict {
                 OnConflict::Overwrite => "run the same command again to export the rest",
                 OnConflict::Skip | OnConflict::Fail => "export the rest with --on-conflict skip",
             };
+
+            // The cause must go first, unless it is a key in the way.
+            let remedy = failure
+                .hint()
+                .filter(|_| failure.exit() != Exit::PRECONDITION);
+            let hint = remedy.map_or(resume.into(), |remedy| hint![remedy, "; then ", resume]);
             failure.retold(message).with_hint(hint)
         }
     })?;
@@ -131,7 +137,7 @@ async fn name_missing(
     let exported = keys.revision;
     let mut name = |found: Found| {
         let has_expired = found.end.is_some_and(|end| end <= Instant::now());
-        let was_stored = found.revision <= exported && !keys.lost.contains(&found.key);
+        let was_stored = found.create_revision <= exported && !keys.lost.contains(&found.key);
         if was_stored && !has_expired && !found.is_in_redis {
             keys.remark(
                 &found.key,

@@ -16,6 +16,9 @@ use crate::{
     output::{Exit, Failure},
 };
 
+/// Redis deletes a key at once if its TTL passes within `PEXPIRE`. The rename of a draft would then fail.
+const MIN_DRAFT_TTL_MS: u64 = 100;
+
 /// A key that is ready to be stored.
 pub(super) struct Key {
     pub(super) name: Bytes,
@@ -94,6 +97,11 @@ impl Target {
             let failure = |error| server.failure(&format!("use {}", server.name), &error);
             let mut redis = server.connect().map_err(failure)?;
             let keys: u64 = cmd("DBSIZE").query(&mut redis).map_err(failure)?;
+
+            // If Redis refused only the start of a transaction, it would run the commands in it one by one.
+            cmd("MULTI").exec(&mut redis).map_err(failure)?;
+            cmd("EXEC").exec(&mut redis).map_err(failure)?;
+
             let fields = info(&mut redis, "default");
             if fields.get("cluster_enabled").is_some_and(|it| it == "1") {
                 return Err(Failure::usage(
@@ -234,7 +242,9 @@ impl Target {
             };
 
             if let Some(ttl) = ttl {
-                commands.cmd("PEXPIRE").arg((draft, ttl));
+                commands
+                    .cmd("PEXPIRE")
+                    .arg((draft, ttl.max(MIN_DRAFT_TTL_MS)));
             }
             deciding.push(commands.len());
             match overwrites {

@@ -9,7 +9,7 @@ mod field_ttls;
 mod groups;
 mod survey;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use common::types::{CollectionKind, Element, Lifetime, MAX_TTL, ValueType};
 use redis::{Connection, RedisError, RedisResult, Value, cmd, from_redis_value, pipe};
@@ -89,6 +89,7 @@ impl Reader<'_, '_> {
             let (next, mut keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.redis)?;
             keys.retain(|key| seen.replace(key, 0).is_none());
             let fetched = fetch(&mut self.redis, &keys)?;
+            let read_at = Instant::now();
             let hashes = keys
                 .iter()
                 .zip(&fetched)
@@ -98,7 +99,7 @@ impl Reader<'_, '_> {
                 });
             self.field_ttls.check(&mut self.redis, hashes, self.sink)?;
             for (key, fetched) in keys.into_iter().zip(fetched) {
-                self.key(key, fetched)?;
+                self.key(key, fetched, read_at)?;
             }
             cursor = next;
             if cursor == 0 {
@@ -107,7 +108,7 @@ impl Reader<'_, '_> {
         }
     }
 
-    fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched) -> Result<(), Stop> {
+    fn key(&mut self, key: Vec<u8>, (content, ttl): Fetched, read_at: Instant) -> Result<(), Stop> {
         let content = match content {
             _ if key.is_empty() => Err("a key needs a name".to_owned()),
             _ if ttl == 0 || ttl < -1 => Err(GONE.to_owned()),
@@ -129,6 +130,7 @@ impl Reader<'_, '_> {
         self.number += 1;
         let item = Item {
             lifetime: ttl.map_or(Lifetime::Forever, |ttl| Lifetime::Ttl(ttl.min(MAX_TTL))),
+            read_at: Some(read_at),
             ..Item::new(self.number, key, "")
         };
         match content {
@@ -191,8 +193,9 @@ impl Reader<'_, '_> {
                 Some((id, false)) => last_id = id,
                 None => {
                     let key = excerpt(&key);
-                    let text =
-                        format!("stream {key} loses any consumer groups, because XINFO has failed");
+                    let text = format!(
+                        "stream {key} loses its last id and any consumer groups, because XINFO has failed"
+                    );
                     self.sink.warn_of("groups", text);
                 }
             }

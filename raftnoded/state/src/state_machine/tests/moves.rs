@@ -24,7 +24,11 @@ pub(super) fn name(text: &str) -> KeyName {
 pub(super) fn mv(from: &str, to: &str) -> Step {
     let (from, to) = (name(from), name(to));
     if from.namespace != to.namespace {
-        return Step::Move(Box::new(MoveKey { from, to }));
+        return Step::Move(Box::new(MoveKey {
+            from,
+            to,
+            is_draft: false,
+        }));
     }
     Step::Rename(Rename {
         namespace: from.namespace,
