@@ -1,6 +1,6 @@
 //! The programs accept every command that their messages and their help name.
 //!
-//! A command is in backticks, or follows a colon or a pipe. Its placeholders get values, and the real program parses it.
+//! A command is in backticks or in a `Hint`, or follows a colon or a pipe. Its placeholders get values, and the real program parses it.
 //! A bare name, such as `raftctl export`, may lack its arguments. Other tests run the examples of the help, and the
 //! commands that are built from data.
 
@@ -26,10 +26,11 @@ const PLACES: [&str; 8] = [
 ];
 
 /// Placeholders and their values. Other words in capitals are valid as they are.
-const VALUES: [(&str, &str); 11] = [
+const VALUES: [(&str, &str); 12] = [
     ("HOST:PORT", "127.0.0.1:1"),
     ("{address}", "127.0.0.1:1"),
     ("{first}", "127.0.0.1:1"),
+    ("{history}", "history NS"),
     ("{target}", "--local"),
     ("{local}", "--local"),
     ("--{setting} {unit}", "--max-keys 1"),
@@ -74,13 +75,26 @@ fn literals(source: &str) -> Vec<String> {
             rest = next;
         } else if let Some(inside) = rest.strip_prefix('"') {
             let (text, next) = unescape(inside);
-            found.push(text);
+            found.push(
+                match is_command_of_hint(&source[..source.len() - rest.len()]) {
+                    true => format!("`raftctl {text}`"),
+                    false => text,
+                },
+            );
             rest = next;
         } else {
             rest = &rest[first.len_utf8()..];
         }
     }
     found
+}
+
+/// Returns whether the literal after this source is the argument of `output::command`.
+fn is_command_of_hint(before: &str) -> bool {
+    let before = before.trim_end();
+    let call = before.strip_suffix("format!(").unwrap_or(before).trim_end();
+    let start = call.strip_suffix("command(");
+    start.is_some_and(|start| start.ends_with([' ', '[', '(']))
 }
 
 /// Returns the text up to the closing quote, and the source after it.
@@ -192,9 +206,12 @@ fn every_command_in_a_message_or_the_help_is_valid() {
 fn a_wrong_command_is_found() {
     let source = r#"// `raftctl a`
         f('"', "see `raftctl get \
-            {name}`, or: raftnoded init\nthen raftctl ends");"#;
+            {name}`, or: raftnoded init\nthen raftctl ends", command("ns ls"));"#;
     let found = Vec::from_iter(literals(source).iter().flat_map(|it| commands(it)));
-    assert_eq!(found, ["raftctl get {name}", "raftnoded init"]);
+    assert_eq!(
+        found,
+        ["raftctl get {name}", "raftnoded init", "raftctl ns ls"]
+    );
     let home = tempfile::tempdir().expect("temporary directory");
     for wrong in [
         "raftctl members enroll",

@@ -467,20 +467,20 @@ async fn a_dry_run_agrees_with_the_import_on_elements_drafts_and_caches() {
 }
 
 #[tokio::test]
-async fn the_undo_of_a_copy_brings_no_draft_back() {
+async fn the_offered_undo_of_a_copy_leaves_no_draft() {
     let (cluster, raftctl, _) = single().await;
     let mut client = Client::connect(cluster.address(0));
     client.pipeline(&long_list("new", 1500));
     client.run("RPUSH live a b c");
 
     let copy = ["cp", "default", "new", "live", "--on-conflict", "overwrite"];
-    assert_eq!(raftctl.run(&copy).code, 0);
-    let undone = raftctl.run(&["undo", "default", "live", "--yes"]);
-    assert_eq!(
-        client.run("KEYS *; LLEN live"),
-        "[live new]; 3",
-        "{undone:?}"
-    );
+    let said = raftctl.run(&copy).stderr;
+    let (_, commands) = said.trim_end().split_once(": raftctl ").expect("an offer");
+    for command in commands.split(" && raftctl --yes ") {
+        let words = Vec::from_iter(["--yes"].into_iter().chain(command.split(' ')));
+        assert_eq!(raftctl.run(&words).code, 0, "{said}");
+    }
+    assert_eq!(client.run("KEYS *; LLEN live"), "[live new]; 3", "{said}");
 }
 
 #[tokio::test]

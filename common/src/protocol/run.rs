@@ -23,9 +23,6 @@ pub struct Run {
 pub struct MoveKey {
     pub from: KeyName,
     pub to: KeyName,
-    /// Whether the old name was only the draft in which a client has built the key. The history then notes no move, so no
-    /// undo brings that name back.
-    pub is_draft: bool,
 }
 
 /// Adds to a decimal number. The key keeps its expiry.

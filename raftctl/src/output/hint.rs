@@ -48,15 +48,16 @@ impl Hint {
     /// Takes advice that can only be a string: a member's error, or the remedy of a problem. Members of every release
     /// put their commands between backticks.
     pub(crate) fn of_member(text: &str) -> Self {
+        const START: &str = "`raftctl ";
         let mut hint = Self::default();
         let mut rest = text;
 
-        while let Some((prose, marked)) = rest.split_once("`raftctl ")
+        while let Some((prose, marked)) = rest.split_once(START)
             && let Some((arguments, after)) = marked.split_once('`')
         {
             // A command that starts with an option has chosen its cluster.
             hint = match arguments.starts_with('-') {
-                true => hint![hint, prose, format!("`raftctl {arguments}`")],
+                true => hint![hint, prose, START, arguments, "`"],
                 false => hint![hint, prose, command(arguments)],
             };
             rest = after;

@@ -253,7 +253,6 @@ fn move_key(namespace: String, from: impl Into<String>, to: impl Into<String>) -
     step(protocol::Step::Move(Box::new(protocol::MoveKey {
         from,
         to,
-        is_draft: false,
     })))
 }
 

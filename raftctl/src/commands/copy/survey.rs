@@ -65,6 +65,7 @@ pub(super) async fn run(job: &Job<'_>) -> Result<Survey, Failure> {
         replace: false,
         dry_run: job.args.dry_run,
         skips_too_large: false,
+        allows_eviction: false,
         splits_binary: false,
     };
     let mut check = Check::start(client, options, Unit::Key).await?;

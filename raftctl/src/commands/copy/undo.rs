@@ -55,7 +55,18 @@ pub(super) async fn of_copy(progress: &Progress, survey: &Survey, job: &Job<'_>)
         return vec![Offer::Command(opposite)];
     }
     let last = last_revision(progress, job).await;
-    let offer = of_side(&job.route.to, (written.first, last), written.extent, job).await;
+    let mut offer = of_side(&job.route.to, (written.first, last), written.extent, job).await;
+
+    // The history has the end of a draft as a move. So the undo of that key gives the copy the name of its draft again.
+    if let (Some(Offer::Undo(undos)), Some(draft)) = (&mut offer, &progress.last_draft)
+        && !job.route.is_prefix
+    {
+        let namespace = word(&job.route.to.namespace);
+        undos
+            .steps
+            .push(format!("del {namespace}{}", operands(&[draft])));
+    }
+
     let mut offers = or_else(offer, survey.is_vacant.then_some(opposite));
     offers.extend(warning_of(collections, job).filter(|_| job.route.is_prefix));
     offers

@@ -153,6 +153,7 @@ impl Args {
             dry_run: self.dry_run,
             skips_too_large: self.skip_too_large,
             splits_binary: unit == Unit::Key,
+            allows_eviction: false,
         }
     }
 

@@ -5,7 +5,10 @@ use common::Client;
 use super::{Args, source::Reader};
 use crate::{
     commands::plans::change,
-    operations::transfer::{OnConflict, check::Check},
+    operations::transfer::{
+        OnConflict,
+        check::{Check, Options},
+    },
     output::{Failure, Output, Table, text::counted, warning},
 };
 
@@ -18,8 +21,13 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let mut next = reader.next(output).await?;
     let destination = args.destination(reader);
-    let mut check =
-        Check::start(client, args.options(&destination, reader.unit), reader.unit).await?;
+
+    // The import of a source that cannot be read twice has no check that would stop it before a cache evicts keys.
+    let options = Options {
+        allows_eviction: !reader.can_restart(),
+        ..args.options(&destination, reader.unit)
+    };
+    let mut check = Check::start(client, options, reader.unit).await?;
 
     let (mut table, mut checked) = (Table::default(), Ok(()));
     let (mut added, mut changed, mut kept) = (0, 0, 0);

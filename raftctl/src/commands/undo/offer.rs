@@ -49,7 +49,7 @@ pub(crate) enum Offer {
     NoHistory,
 }
 
-/// Undos to paste into a shell as one line. Each runs only if the one before has succeeded.
+/// Commands that revert a change, to paste into a shell as one line. Each runs only if the one before has succeeded.
 pub(crate) struct Undos {
     /// What they achieve.
     pub(crate) purpose: String,

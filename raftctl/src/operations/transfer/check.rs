@@ -44,6 +44,8 @@ pub(crate) struct Options<'a> {
     /// See [`Rules`](super::Rules) for these two.
     pub(crate) skips_too_large: bool,
     pub(crate) splits_binary: bool,
+    /// Whether a cache may evict keys to make room. Otherwise the check refuses more than it holds.
+    pub(crate) allows_eviction: bool,
 }
 
 /// A key that the namespace has.
@@ -63,7 +65,7 @@ pub(crate) struct Check<'a> {
     sender: Sender,
     /// The namespace with the keys that were checked so far, if it exists and the user may describe it.
     space: Option<NamespaceInfo>,
-    /// The policy of a cache. Its keys count in `space` only if it cannot evict them.
+    /// The policy of a cache that may evict. Its keys count in `space` only if it cannot evict them.
     eviction: Option<EvictionPolicy>,
     /// Whether the namespace may have keys.
     has_keys: bool,
@@ -103,8 +105,7 @@ impl<'a> Check<'a> {
         let has_keys = !may_describe || space.as_ref().is_some_and(|space| space.keys > 0);
         let has_quota = space.as_ref().is_some_and(has_quota);
 
-        // A cache makes room for new keys.
-        let cache = cache.flatten();
+        let cache = cache.flatten().filter(|_| options.allows_eviction);
         if let Some((space, cache)) = space.as_mut().zip(cache.as_ref()) {
             (space.keys, space.bytes) = (cache.kept_keys, cache.kept_bytes);
         }

@@ -246,16 +246,11 @@ impl<C: Cluster> Writer<'_, C> {
     /// Gives a complete draft the name of its key.
     async fn publish(&mut self, change: &Change, draft: &Draft) -> Result<Attempt, Error> {
         let changes = slice::from_ref(change);
-        loop {
-            let transaction = self.builder().publish(change, draft);
-            match self.commit(transaction, changes).await? {
-                Attempt::Repeat => {}
-                Attempt::Settled(outcome) => {
-                    self.unfinished = None;
-                    return Ok(Attempt::Settled(outcome));
-                }
-                Attempt::Contested | Attempt::Split => break,
-            }
+        let transaction = self.builder().publish(change, draft);
+        if let Attempt::Settled(outcome) = self.commit(transaction, changes).await? {
+            self.unfinished = None;
+            self.progress.last_draft = Some(draft.name.clone());
+            return Ok(Attempt::Settled(outcome));
         }
 
         // A cache may have evicted the draft.

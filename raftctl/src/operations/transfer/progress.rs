@@ -18,6 +18,8 @@ pub(crate) struct Progress {
     pub(crate) revisions: Option<(Revision, Revision)>,
     /// The first revision that has written a draft.
     pub(crate) first_draft: Option<Revision>,
+    /// The name that the last large collection had as a draft.
+    pub(crate) last_draft: Option<Bytes>,
     pub(crate) created_namespace: bool,
     /// All lines of the source up to this one have their outcome.
     pub(crate) line: u64,

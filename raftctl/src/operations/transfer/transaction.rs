@@ -94,16 +94,7 @@ impl Builder<'_> {
         if !self.destination.is_etcd {
             steps.push(self.touch(&draft.name, change.item.lifetime_now()));
         }
-
-        // An undo of a plain rename would give the key the name of its draft again.
-        let (from, to) = (self.name(&draft.name), self.name(&change.item.key));
-        let is_draft = true;
-        steps.push(
-            match Feature::Moves.at_level(self.level) && !self.destination.is_etcd {
-                true => Step::Move(Box::new(MoveKey { from, to, is_draft })),
-                false => self.rename(&from, &to.key),
-            },
-        );
+        steps.push(self.rename(&self.name(&draft.name), &change.item.key));
         Transaction { compare, steps }
     }
 
@@ -199,11 +190,7 @@ impl Builder<'_> {
     fn rename(self, from: &KeyName, to: &Bytes) -> Step {
         if from.namespace != self.destination.namespace {
             let (from, to) = (from.clone(), self.name(to));
-            return Step::Move(Box::new(MoveKey {
-                from,
-                to,
-                is_draft: false,
-            }));
+            return Step::Move(Box::new(MoveKey { from, to }));
         }
         Step::Rename(Rename {
             namespace: from.namespace.clone(),

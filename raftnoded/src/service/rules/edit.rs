@@ -132,18 +132,18 @@ impl CommandPayload for Rename {
 impl CommandPayload for Box<MoveKey> {
     const RULES: CommandRules<Self> = CommandRules {
         limits: |step, _| {
-            let MoveKey { from, to, .. } = &**step;
+            let MoveKey { from, to } = &**step;
             check_key(&from.namespace, &from.key)?;
             check_key(&to.namespace, &to.key)?;
             Ok(from.key.len() + to.key.len())
         },
         rights: |step, user| {
-            let MoveKey { from, to, .. } = &**step;
+            let MoveKey { from, to } = &**step;
             user.write(&from.namespace, &from.key)?;
             user.write(&to.namespace, &to.key)
         },
         cost: |step, uses| {
-            let MoveKey { from, to, .. } = &**step;
+            let MoveKey { from, to } = &**step;
             uses(DataUse::Rewrites(&from.namespace, &from.key, 0));
             Cost::adds(to.key.len()).with_class(Class::Work)
         },

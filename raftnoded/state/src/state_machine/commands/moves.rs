@@ -47,7 +47,7 @@ pub(crate) fn rename(store: &mut Store<'_>, rename: &Rename) -> Result<RenameRep
 }
 
 pub(crate) fn move_key(store: &mut Store<'_>, step: &MoveKey) -> Result<PutReply, StoreError> {
-    let MoveKey { from, to, is_draft } = step;
+    let MoveKey { from, to } = step;
     let space = namespace::require(&store.batch, &from.namespace)?;
     let source = lookup::find_live(store, Key::Entry(space.id, &from.key))?;
     entry::check(
@@ -67,13 +67,6 @@ pub(crate) fn move_key(store: &mut Store<'_>, step: &MoveKey) -> Result<PutReply
     // An etcd namespace may have larger values than others.
     if source.parts_id().is_none() && from.namespace != to.namespace {
         put::check_size(source.size(), 0, store.policy.max_value_bytes)?;
-    }
-
-    if *is_draft {
-        return store.atomically(|store| {
-            write::remove_key(store, &from.namespace, &from.key, Fate::Spared)?;
-            put::moved(store, &to.namespace, &to.key, &source)
-        });
     }
     move_entry(
         store,

@@ -203,8 +203,6 @@ fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static 
             ValueChange::IncrementField { .. } => &["hincrby"],
             ValueChange::Merge(_) | ValueChange::MergeKeys(_) => &["pfadd"],
         },
-        Step::Move(step) if step.is_draft && is_deleted => &["rename_from"],
-        Step::Move(step) if step.is_draft => &["rename_to"],
         Step::Move(_) if is_deleted => &[],
         Step::Put(_) | Step::PutTyped(_) | Step::AddItems(_) | Step::Move(_) => &[SET],
         Step::Delete(_)

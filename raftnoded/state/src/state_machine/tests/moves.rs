@@ -24,11 +24,7 @@ pub(super) fn name(text: &str) -> KeyName {
 pub(super) fn mv(from: &str, to: &str) -> Step {
     let (from, to) = (name(from), name(to));
     if from.namespace != to.namespace {
-        return Step::Move(Box::new(MoveKey {
-            from,
-            to,
-            is_draft: false,
-        }));
+        return Step::Move(Box::new(MoveKey { from, to }));
     }
     Step::Rename(Rename {
         namespace: from.namespace,
