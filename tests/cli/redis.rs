@@ -503,3 +503,22 @@ async fn an_export_sends_no_collection_that_it_skips() {
     assert_eq!(run.code, 0, "{run:?}");
     assert_eq!(redis.run("LRANGE jobs 0 -1; GET last"), "[newer]; 1");
 }
+
+#[tokio::test]
+#[ignore = "test-all: needs redis-server"]
+async fn an_import_does_not_make_a_cache_evict_its_keys() {
+    let (cluster, raftctl, _) = single().await;
+    let settings = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"];
+    let Some((server, _)) = Redis::start(cluster.directory(), &settings).await else {
+        return skip("this machine has no redis-server");
+    };
+    let address = format!("127.0.0.1:{}", server.port);
+    let mut redis = Client::connect(&address);
+    for key in 0..200 {
+        redis.pipeline(&[command("SET").arg((key, "v".repeat(50_000))).to_owned()]);
+    }
+
+    let run = raftctl.run(&["import", "default", &format!("redis://{address}")]);
+    let imported = Client::connect(cluster.address(0)).run("DBSIZE");
+    assert_eq!([redis.run("DBSIZE"), imported], ["200", "200"], "{run:?}");
+}

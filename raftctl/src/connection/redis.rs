@@ -97,3 +97,8 @@ pub(crate) fn info(redis: &mut Connection, section: &str) -> BTreeMap<String, St
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect()
 }
+
+/// Returns the number of keys that the server has evicted since its start, if it tells that.
+pub(crate) fn evicted(redis: &mut Connection) -> Option<u64> {
+    info(redis, "stats").get("evicted_keys")?.parse().ok()
+}

@@ -303,6 +303,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 Some(hint) if code == "invalid_input" && progress.written > 0 => {
                     hint![hint, ", then ", resume]
                 }
+                // The same command would now stop at the keys that are stored.
+                Some(hint)
+                    if exit == Exit::LIMIT
+                        && progress.written > 0
+                        && args.rule() == OnConflict::Fail =>
+                {
+                    hint![hint, "; then ", resume]
+                }
                 Some(hint) if !progress.is_in_doubt() => hint,
                 _ if !has_written => Hint::default(),
                 _ => resume.into(),

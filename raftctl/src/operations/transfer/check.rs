@@ -372,8 +372,18 @@ impl<'a> Check<'a> {
         let filter = item.filter.as_ref().map_or(0, |part| part.filter.size());
         let size = std::mem::take(&mut self.parts_bytes) + filter + item.value.len() as u64;
         let size = item.origin.map_or(size, |origin| origin.size);
-        if self.is_skipped(item, stored) || self.may_be_evicted(item) {
+        if self.is_skipped(item, stored) {
             return Ok(());
+        }
+
+        // A cache makes room for any key that is not larger than itself.
+        if self.may_be_evicted(item) {
+            let limit = self
+                .space
+                .as_ref()
+                .and_then(|space| space.settings.max_bytes);
+            let fits = self.quota(Quota::Bytes, size, limit);
+            return fits.map_err(|error| self.unit.refused(std::slice::from_ref(item), error));
         }
 
         let has_draft = item

@@ -381,13 +381,13 @@ impl Storm {
     /// Returns the status of each founder that answers at once.
     async fn statuses(&self) -> Vec<Option<MemberStatus>> {
         // Until a closed cluster has a leader, each member has its own token.
-        let ask = async |address: String| {
+        async fn ask(address: String) -> Option<MemberStatus> {
             let client = client_of(&address);
             client
                 .status_of(&address, Duration::from_millis(50))
                 .await
                 .ok()
-        };
+        }
         join_all(self.founders().into_iter().map(ask)).await
     }
 

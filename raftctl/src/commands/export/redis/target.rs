@@ -6,12 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use redis::{Cmd, Connection, Pipeline, RedisResult, Value, cmd, pipe};
+use redis::{Cmd, Connection, Pipeline, RedisError, RedisResult, Value, cmd, pipe};
 use tokio::task::spawn_blocking;
 
 use super::OnConflict;
 use crate::{
-    connection::redis::{Server, info},
+    connection::redis::{Server, evicted, info},
     formats::read::excerpt,
     output::{Exit, Failure},
 };
@@ -63,9 +63,9 @@ pub(super) enum Stored {
 }
 
 pub(super) struct Target {
-    server: Server,
-    /// Only one thread uses it at a time.
-    redis: Arc<Mutex<Connection>>,
+    server: Arc<Server>,
+    /// Only one thread uses it at a time. It is dropped after a request without a reply, which may still arrive.
+    redis: Arc<Mutex<Option<Connection>>>,
     pub(super) on_conflict: OnConflict,
     pub(super) has_keys: bool,
     /// Whether a consumer group knows how many items it has read, as from Redis 7 on.
@@ -81,10 +81,6 @@ pub(super) fn exists(key: &[u8]) -> Failure {
     let message = format!("key {} exists in Redis", excerpt(key));
     Failure::new(Exit::PRECONDITION, "exists", message)
         .with_hint("--on-conflict skip keeps existing keys, --on-conflict overwrite replaces them")
-}
-
-fn evicted(redis: &mut Connection) -> Option<u64> {
-    info(redis, "stats").get("evicted_keys")?.parse().ok()
 }
 
 impl Target {
@@ -114,11 +110,11 @@ impl Target {
                 .and_then(|it| it.split('.').next()?.parse().ok());
             Ok(Self {
                 evicted: evicted(&mut redis),
-                redis: Arc::new(Mutex::new(redis)),
+                redis: Arc::new(Mutex::new(Some(redis))),
                 has_keys: keys > 0,
                 has_info: !fields.is_empty(),
                 counts_reads: version.is_some_and(|major: u32| major >= 7),
-                server,
+                server: Arc::new(server),
                 on_conflict,
             })
         };
@@ -129,16 +125,32 @@ impl Target {
         &self,
         request: impl FnOnce(&mut Connection) -> RedisResult<T> + Send + 'static,
     ) -> Result<T, Failure> {
-        let redis = Arc::clone(&self.redis);
-        let call = move || request(&mut redis.lock().unwrap_or_else(PoisonError::into_inner));
+        let (slot, server) = (Arc::clone(&self.redis), Arc::clone(&self.server));
+        let call = move || {
+            let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut redis = slot.take().map_or_else(|| server.connect(), Ok)?;
+
+            let reply = request(&mut redis);
+            if !reply.as_ref().is_err_and(RedisError::is_io_error) {
+                *slot = Some(redis);
+            }
+            reply
+        };
+
         spawn_blocking(call).await?.map_err(|error| {
-            let failure = self
-                .server
-                .failure(&format!("write to {}", self.server.name), &error);
-            failure.with_hint(
-                "Redis must be a primary with room for the keys, and let this user write",
-            )
+            let hint = match error.is_io_error() {
+                true => "Redis has not replied, so it may have further keys; check that it runs",
+                false => "Redis must be a primary with room for the keys, and let this user write",
+            };
+            let action = format!("write to {}", self.server.name);
+            self.server.failure(&action, &error).with_hint(hint)
         })
+    }
+
+    /// Returns whether the last request has got a reply.
+    fn has_replied(&self) -> bool {
+        let slot = self.redis.lock().unwrap_or_else(PoisonError::into_inner);
+        slot.is_some()
     }
 
     /// Sends commands, and returns their replies.
@@ -199,8 +211,10 @@ impl Target {
             return Ok(vec![Stored::Evicted]);
         }
 
-        // The rename of a draft that is gone fails. Any other error leaves the draft.
+        // The rename of a draft that is gone fails. Any other refusal leaves the draft.
         match self.commit(keys).await {
+            // Without a reply, the draft may be gone because the rename has worked.
+            Err(failure) if !self.has_replied() => Err(failure),
             Err(_)
                 if self
                     .has([draft].into_iter())

@@ -5,6 +5,7 @@
 
 mod collection;
 mod commands;
+mod eviction;
 mod field_ttls;
 mod groups;
 mod survey;
@@ -18,6 +19,7 @@ use self::{
     collection::{
         MAX_JSON_BYTES, Pages, read_short, stream_info, to_json, whole_hash, whole_short,
     },
+    eviction::Eviction,
     field_ttls::FieldTtls,
 };
 use super::{Sink, excerpt, seen::Seen};
@@ -51,6 +53,7 @@ pub(crate) fn read(server: &Server, is_dry_run: bool, sink: &mut Sink) -> Result
     }
     survey::warn_of_the_rest(&mut redis, server.database(), sink);
     let mut reader = Reader {
+        eviction: Eviction::of(&mut redis),
         field_ttls: FieldTtls::new(&mut redis),
         redis,
         sink,
@@ -74,6 +77,7 @@ enum Stop {
 struct Reader<'a, 's> {
     redis: Connection,
     sink: &'a mut Sink<'s>,
+    eviction: Eviction,
     field_ttls: FieldTtls,
     /// The number of keys that were passed on.
     number: u64,
@@ -88,7 +92,7 @@ impl Reader<'_, '_> {
             scan.arg(cursor).arg("COUNT").arg(PAGE);
             let (next, mut keys): (u64, Vec<Vec<u8>>) = scan.query(&mut self.redis)?;
             keys.retain(|key| seen.replace(key, 0).is_none());
-            let fetched = fetch(&mut self.redis, &keys)?;
+            let fetched = fetch(&mut self.redis, &keys, &self.eviction)?;
             let read_at = Instant::now();
             let hashes = keys
                 .iter()
@@ -103,6 +107,7 @@ impl Reader<'_, '_> {
             }
             cursor = next;
             if cursor == 0 {
+                self.eviction.warn(&mut self.redis, self.sink);
                 return Ok(());
             }
         }
@@ -269,7 +274,11 @@ enum Content {
 /// The content of a key or the reason to skip it, and the reply to `PTTL`.
 type Fetched = (Result<Content, String>, i64);
 
-fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetched>> {
+fn fetch(
+    connection: &mut Connection,
+    keys: &[Vec<u8>],
+    eviction: &Eviction,
+) -> RedisResult<Vec<Fetched>> {
     if keys.is_empty() {
         return Ok(Vec::new());
     }
@@ -278,8 +287,26 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
         types.cmd("TYPE").arg(key);
     }
     let types: Vec<String> = types.query(connection)?;
+
+    let mut fetched = Vec::new();
+    for portion in eviction.portions(connection, keys, &types)? {
+        fetched.extend(fetch_contents(
+            connection,
+            &keys[portion.clone()],
+            &types[portion],
+        )?);
+    }
+    Ok(fetched)
+}
+
+/// Reads some keys of these types with one request.
+fn fetch_contents(
+    connection: &mut Connection,
+    keys: &[Vec<u8>],
+    types: &[String],
+) -> RedisResult<Vec<Fetched>> {
     let mut reads = pipe();
-    for (key, kind) in keys.iter().zip(&types) {
+    for (key, kind) in keys.iter().zip(types) {
         match (kind.as_str(), CollectionKind::from_name(kind)) {
             ("string", _) => _ = reads.cmd("GET").arg(key),
             // Most hashes fit into one page, and need no further request.
@@ -291,7 +318,7 @@ fn fetch(connection: &mut Connection, keys: &[Vec<u8>]) -> RedisResult<Vec<Fetch
     }
     let mut replies = reads.query::<Vec<Value>>(connection)?.into_iter();
     let mut fetched = Vec::new();
-    for kind in &types {
+    for kind in types {
         let reply = replies.next().unwrap_or(Value::Nil);
         let ttl = from_redis_value(replies.next().unwrap_or(Value::Nil))?;
         let value = match (kind.as_str(), reply) {
