@@ -471,16 +471,31 @@ async fn the_offered_undo_of_a_copy_leaves_no_draft() {
     let (cluster, raftctl, _) = single().await;
     let mut client = Client::connect(cluster.address(0));
     client.pipeline(&long_list("new", 1500));
-    client.run("RPUSH live a b c");
+    client.run("RPUSH live a b c; RPUSH short x");
 
-    let copy = ["cp", "default", "new", "live", "--on-conflict", "overwrite"];
-    let said = raftctl.run(&copy).stderr;
-    let (_, commands) = said.trim_end().split_once(": raftctl ").expect("an offer");
-    for command in commands.split(" && raftctl --yes ") {
-        let words = Vec::from_iter(["--yes"].into_iter().chain(command.split(' ')));
-        assert_eq!(raftctl.run(&words).code, 0, "{said}");
+    for source in ["new", "short"] {
+        let copy = [
+            "cp",
+            "default",
+            source,
+            "live",
+            "--on-conflict",
+            "overwrite",
+        ];
+        let said = raftctl.run(&copy).stderr;
+        let (_, commands) = said.trim_end().split_once("to revert this").expect(&said);
+        let (_, commands) = commands.split_once(": raftctl ").expect(&said);
+
+        for command in commands.split(" && raftctl --yes ") {
+            let words = Vec::from_iter(["--yes"].into_iter().chain(command.split(' ')));
+            assert_eq!(raftctl.run(&words).code, 0, "{said}");
+        }
+        assert_eq!(
+            client.run("KEYS *; LLEN live"),
+            "[live new short]; 3",
+            "{said}"
+        );
     }
-    assert_eq!(client.run("KEYS *; LLEN live"), "[live new]; 3", "{said}");
 }
 
 #[tokio::test]

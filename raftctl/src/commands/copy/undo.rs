@@ -55,7 +55,7 @@ pub(super) async fn of_copy(progress: &Progress, survey: &Survey, job: &Job<'_>)
         return vec![Offer::Command(opposite)];
     }
     let last = last_revision(progress, job).await;
-    let mut offer = of_side(&job.route.to, (written.first, last), written.extent, job).await;
+    let mut offer = offer_for(&written, &job.route.to, last, job).await;
 
     // The history has the end of a draft as a move. So the undo of that key gives the copy the name of its draft again.
     if let (Some(Offer::Undo(undos)), Some(draft)) = (&mut offer, &progress.last_draft)
@@ -128,6 +128,7 @@ pub(super) async fn of_move(progress: &Progress, survey: &Survey, job: &Job<'_>)
             keys: slice::from_ref(&route.from.name),
             first,
             extent: extent(2 * progress.written),
+            sole: None,
         };
         let both = WatchTarget::Prefix(common_folder(route));
         let offer = written.guarded_offer(both, last, &job.impatient, job.invocation);
@@ -271,7 +272,17 @@ async fn of_side(
         keys: slice::from_ref(&side.name),
         first,
         extent,
+        sole: None,
     };
+    offer_for(&written, side, last, job).await
+}
+
+async fn offer_for(
+    written: &Written<'_>,
+    side: &Side,
+    last: Revision,
+    job: &Job<'_>,
+) -> Option<Offer> {
     let target = match job.route.is_prefix {
         true => WatchTarget::Prefix(side.name.clone()),
         false => WatchTarget::Key(side.name.clone()),

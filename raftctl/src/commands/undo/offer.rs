@@ -117,6 +117,8 @@ pub(crate) struct Written<'a> {
     /// Its first revision.
     pub(crate) first: Revision,
     pub(crate) extent: Extent,
+    /// The revision that has changed all keys, if the command has written collections and there is only one.
+    pub(crate) sole: Option<Revision>,
 }
 
 /// The revisions of a command.
@@ -147,6 +149,8 @@ impl<'a> Written<'a> {
             // A rollback must not stop between a draft and its key, or it would give the key the name of the draft.
             first: progress.first_draft.map_or(first, |draft| draft.min(first)),
             extent,
+            sole: (first == last && extent != Extent::One && !progress.is_in_doubt())
+                .then_some(last),
         })
     }
 
@@ -171,6 +175,33 @@ impl<'a> Written<'a> {
     }
 
     async fn check(
+        &self,
+        scope: Scope<'_>,
+        last: Option<Revision>,
+        client: &Client,
+        invocation: &Invocation,
+    ) -> Option<Offer> {
+        let offer = self
+            .check_extent(scope.clone(), last, client, invocation)
+            .await;
+        let Some(sole) = self
+            .sole
+            .filter(|_| matches!(offer, Some(Offer::Warning(_))))
+        else {
+            return offer;
+        };
+
+        // A rollback removes no collection. The undo of one revision does, to bring back what that has overwritten.
+        let as_one = Written {
+            first: sole,
+            extent: Extent::One,
+            ..*self
+        };
+        let other = as_one.check_extent(scope, last, client, invocation).await;
+        other.filter(Offer::is_promised).or(offer)
+    }
+
+    async fn check_extent(
         &self,
         scope: Scope<'_>,
         last: Option<Revision>,
@@ -493,6 +524,7 @@ pub(super) async fn revert(
         keys: &[permitted],
         first: revision,
         extent: Extent::One,
+        sole: None,
     };
     match written.check(scope, None, client, invocation).await {
         None | Some(Offer::NoHistory) => {}

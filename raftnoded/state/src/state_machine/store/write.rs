@@ -99,6 +99,12 @@ pub(crate) fn put(
         Some(life) => life,
         None => self::life(store, put.lifetime, before, &space.settings)?,
     };
+    let keeps_expiry = matches!(
+        (content, life),
+        (Content::Value(_), Life::Until(_) | Life::Date(_))
+    ) && !matches!(put.lifetime, Lifetime::Ttl(_))
+        && live.is_some_and(|found| found.head.life == life)
+        && store.has(Feature::TracedParts);
     let is_plain = matches!(
         (content, life),
         (Content::Value(_), Life::Forever | Life::EtcdLease { .. })
@@ -218,7 +224,11 @@ pub(crate) fn put(
             (EventKind::Change, stored, replaced)
         }
     };
+    let recorded = store.recorder.lengths();
     announce(store, owner, kind, encoded, [Some(new), old])?;
+    if keeps_expiry {
+        store.recorder.note_kept_expiry(recorded);
+    }
     Ok(PutReply {
         revision: store.index,
         version: head.version,

@@ -247,6 +247,14 @@ impl Planner<'_> {
         let is_newer =
             role == Role::Outdated || was_refilled || (self.only_adds() && current.is_some());
 
+        // A key that was renewed since the change would have that expiry without the change, too.
+        let renewed = current.filter(|current| {
+            change.head.keeps_expiry
+                && current.head.revision == change.head.revision
+                && current.head.life.lease().is_none()
+        });
+        let life = life.or(renewed.map(|current| current.head.life));
+
         let before = match change.old {
             None => Before::Missing,
             Some(_) if change.head.is_expiry() && life.is_none() => Before::Expired,

@@ -48,6 +48,9 @@ const ARRIVAL: u8 = 16;
 /// A change that [gives parts](Head::gives_parts) to the history adds this.
 const GIVES_PARTS: u8 = 32;
 
+/// A change that [keeps the expiry](Head::keeps_expiry) of its key adds this.
+const KEEPS_EXPIRY: u8 = 64;
+
 /// The stored fields of a [`Head`], in their order.
 type StoredHead = (u64, u64, u64, u8, u64, usize, usize);
 
@@ -100,6 +103,9 @@ pub(crate) struct Head {
     /// Whether it has deleted or overwritten a collection that an undo may want back. The mark stays when the history
     /// drops the elements, and tells such a delete from a queue that has drained.
     pub gives_parts: bool,
+    /// Whether it has replaced a value that expires, and left that expiry alone. A history records no later change of only
+    /// the TTL. The mark tells an undo that any other expiry comes from such a change.
+    pub keeps_expiry: bool,
 }
 
 impl Head {
@@ -117,12 +123,13 @@ impl Head {
         const FITS: &str = "numbers, strings and bytes always fit in a vector";
 
         let side = link.map_or(0, |link| if link.is_arrival { ARRIVAL } else { DEPARTURE });
-        let mark = if self.gives_parts { GIVES_PARTS } else { 0 };
+        let parts = if self.gives_parts { GIVES_PARTS } else { 0 };
+        let expiry = if self.keeps_expiry { KEEPS_EXPIRY } else { 0 };
         let stored: StoredHead = (
             self.revision,
             self.date,
             self.user,
-            self.kind as u8 | side | mark,
+            self.kind as u8 | side | parts | expiry,
             self.old_revision,
             self.old_length,
             self.key_length,
@@ -144,7 +151,10 @@ type StoredChange<'a> = (Head, &'a [u8], Option<Link<'a>>);
 fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
     let (fields, rest): (StoredHead, _) = postcard::take_from_bytes(stored).ok()?;
     let (revision, date, user, number, old_revision, old_length, key_length) = fields;
-    let (side, mark) = (number & (DEPARTURE | ARRIVAL), number & GIVES_PARTS);
+    let (side, mark) = (
+        number & (DEPARTURE | ARRIVAL),
+        number & (GIVES_PARTS | KEEPS_EXPIRY),
+    );
     let head = Head {
         revision,
         date,
@@ -153,7 +163,8 @@ fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
         old_revision,
         old_length,
         key_length,
-        gives_parts: mark != 0,
+        gives_parts: mark & GIVES_PARTS != 0,
+        keeps_expiry: mark & KEEPS_EXPIRY != 0,
     };
 
     let (key, rest) = rest.split_at_checked(key_length)?;

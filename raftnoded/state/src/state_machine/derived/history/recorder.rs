@@ -35,6 +35,7 @@ pub(super) struct Waiting {
     place: RawKey,
     pub old: Option<Slice>,
     gives_parts: bool,
+    keeps_expiry: bool,
     /// The fields of its [`Link`].
     link: Option<Box<(bool, KeyName, Stamp)>>,
 }
@@ -65,6 +66,7 @@ impl Waiting {
             old_length: old.map_or(0, <[u8]>::len),
             key_length: self.key().len(),
             gives_parts: self.gives_parts,
+            keeps_expiry: self.keeps_expiry,
         })
     }
 }
@@ -271,6 +273,7 @@ impl Recorder {
             place: place.clone(),
             old: old.cloned(),
             gives_parts: old.is_some_and(|old| self.has_taken(old)) && cx.has(Feature::TracedParts),
+            keeps_expiry: false,
             link: None,
         };
         if cx.locks.holder_of(place).is_some() {
@@ -303,6 +306,19 @@ impl Recorder {
                 let other = KeyName::new(link.namespace, link.key.to_vec());
                 change.link = Some(Box::new((link.is_arrival, other, link.entry)));
                 self.bytes += (link.namespace.len() + link.key.len()) as u64;
+            }
+        }
+    }
+
+    /// Notes that the last change has [kept the expiry](Head::keeps_expiry) of its key, if it was recorded after the
+    /// [`lengths`](Self::lengths) were taken.
+    pub(crate) fn note_kept_expiry(&mut self, lengths: [usize; 2]) {
+        for (changes, length) in [&mut self.waiting, &mut self.locked]
+            .into_iter()
+            .zip(lengths)
+        {
+            if let Some(change) = changes[length..].last_mut() {
+                change.keeps_expiry = true;
             }
         }
     }
