@@ -61,7 +61,8 @@ fn files(path: &Path) -> Vec<PathBuf> {
 /// Returns the string literals of a Rust file, up to its tests.
 fn literals(source: &str) -> Vec<String> {
     let tests = source.find("#[cfg(test)]\nmod tests {");
-    let mut rest = &source[..tests.unwrap_or(source.len())];
+    let source = &source[..tests.unwrap_or(source.len())];
+    let mut rest = source;
     let mut found = Vec::new();
     while let Some(first) = rest.chars().next() {
         let after = |start: &str, end: &str| rest.strip_prefix(start)?.split_once(end);

@@ -1,6 +1,11 @@
 //! The move from Redis, and the way back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Read, Write},
+    net::{TcpListener, TcpStream},
+    thread,
+};
 
 use ::redis::{Cmd, Connection, Value, cmd};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
@@ -536,4 +541,42 @@ async fn an_import_does_not_make_a_cache_evict_its_keys() {
     let run = raftctl.run(&["import", "default", &format!("redis://{address}")]);
     let imported = Client::connect(cluster.address(0)).run("DBSIZE");
     assert_eq!([redis.run("DBSIZE"), imported], ["200", "200"], "{run:?}");
+}
+
+/// A relay deletes the list after the import has read some pages of it.
+#[tokio::test]
+async fn a_collection_that_vanishes_while_it_is_read_is_skipped() {
+    let (cluster, raftctl, _) = single().await;
+    let old = Cluster::single(&[]).await;
+    let mut source = Client::connect(old.address(0));
+    source.pipeline(&long_list("jobs", 2000));
+    source.run("SET other 1");
+
+    let relay = TcpListener::bind("127.0.0.1:0").expect("port");
+    let url = format!("redis://{}", relay.local_addr().expect("address"));
+    let mut server = TcpStream::connect(old.address(0)).expect("connection");
+    thread::spawn(move || {
+        let (mut client, _) = relay.accept()?;
+        let (mut replies, mut back) = (server.try_clone()?, client.try_clone()?);
+        thread::spawn(move || io::copy(&mut replies, &mut back));
+
+        let (mut request, mut pages) = ([0; 4096], 0);
+        while let length @ 1.. = client.read(&mut request)? {
+            pages += String::from_utf8_lossy(&request[..length])
+                .matches("LRANGE")
+                .count();
+            if pages == 4 {
+                source.run("DEL jobs");
+            }
+            server.write_all(&request[..length])?;
+        }
+        io::Result::Ok(())
+    });
+
+    let run = raftctl.run(&["import", "default", &url]);
+    assert!(
+        run.code == 0 && run.stderr.contains("skipped \"jobs\""),
+        "{run:?}"
+    );
+    assert_eq!(Client::connect(cluster.address(0)).run("KEYS *"), "[other]");
 }

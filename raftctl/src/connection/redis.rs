@@ -83,6 +83,9 @@ impl Server {
             "NOPERM" => {
                 "this Redis user needs that command, and all keys; `ACL LOG` in Redis shows what was refused"
             }
+            _ if error.is_connection_dropped() && !error.is_connection_refusal() => {
+                "the server has closed the connection; check that it is a running Redis, and its `timeout` for idle clients"
+            }
             _ => "check the address, and the password in the URL or in REDISCLI_AUTH",
         };
         Failure::new(Exit::ERROR, "invalid_input", message).with_hint(hint)

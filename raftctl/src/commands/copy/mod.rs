@@ -115,13 +115,14 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
-    /// Returns the start of a command line for the same cluster.
-    fn command(self, invocation: &Invocation) -> String {
+    /// Returns the start of a command line for the same cluster. The correction of a dry run is a dry run, too.
+    fn command(self, args: &Args, invocation: &Invocation) -> String {
         let name = match self {
             Self::Copy => "cp",
             Self::Move => "mv",
         };
-        format!("{} {name}", invocation.program())
+        let dry_run = if args.dry_run { " --dry-run" } else { "" };
+        format!("{} {name}{dry_run}", invocation.program())
     }
 
     fn noun(self) -> &'static str {
@@ -170,7 +171,7 @@ impl Job<'_> {
     }
 
     fn command(&self) -> String {
-        self.verb.command(self.invocation)
+        self.verb.command(self.args, self.invocation)
     }
 
     fn is_move(&self) -> bool {
@@ -220,7 +221,7 @@ impl Transfer<'_> {
 }
 
 pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let (output, command) = (&invocation.output, verb.command(invocation));
+    let (output, command) = (&invocation.output, verb.command(args, invocation));
     let route = Route::parse(&command, &args.namespace, args.prefix.as_ref(), &args.names)?;
     let client = invocation
         .connect_with(|config| {

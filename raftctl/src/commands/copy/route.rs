@@ -64,7 +64,7 @@ impl Route {
     }
 
     /// Refuses names that are almost certainly a mistake.
-    fn check(&self, command: &str) -> Result<(), Failure> {
+    pub(super) fn check(&self, command: &str) -> Result<(), Failure> {
         let (from, to) = (&self.from.name, &self.to.name);
         if self.from == self.to {
             let message = "the source and the destination are the same";

@@ -77,10 +77,13 @@ pub(super) async fn of_move(progress: &Progress, survey: &Survey, job: &Job<'_>)
     let Some((first, _)) = progress.revisions else {
         return Vec::new();
     };
-    let back = route.reversed().command(&job.command());
-    let opposite = survey
-        .is_vacant
-        .then(|| format!("to move the keys back: {back}"));
+
+    // The opposite move may look like a mistake, which the command would refuse.
+    let (back, command) = (route.reversed(), job.command());
+    let is_possible = survey.is_vacant && back.check(&command).is_ok();
+    let opposite =
+        is_possible.then(|| format!("to move the keys back: {}", back.command(&command)));
+
     let last = last_revision(progress, job).await;
     let is_one = !progress.is_in_doubt() && progress.revision() == Some(first);
     let extent = |changes| match is_one {

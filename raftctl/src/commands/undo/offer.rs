@@ -143,14 +143,16 @@ impl<'a> Written<'a> {
             false => Extent::Several(is_counted.then_some(progress.written + progress.deleted)),
         };
 
+        // The undo of the revision that has renamed a draft would only give it that name again.
+        let is_sole = first == last && progress.first_draft.is_none() && !progress.is_in_doubt();
+
         Some(Self {
             namespace,
             keys: progress.touched.bounds.as_ref()?,
             // A rollback must not stop between a draft and its key, or it would give the key the name of the draft.
             first: progress.first_draft.map_or(first, |draft| draft.min(first)),
             extent,
-            sole: (first == last && extent != Extent::One && !progress.is_in_doubt())
-                .then_some(last),
+            sole: (!is_counted && is_sole).then_some(last),
         })
     }
 

@@ -364,6 +364,10 @@ impl<'a> Check<'a> {
 
     /// Adds a key to the size of the namespace.
     fn count(&mut self, item: &Item, stored: Option<Stored>) -> Result<(), Failure> {
+        // A collection before this key may have ended early.
+        if item.collection.as_ref().is_none_or(|part| part.is_first) {
+            self.parts_bytes = 0;
+        }
         self.parts_bytes += elements(item).map(Element::size).sum::<u64>();
         if !item.ends_key() {
             return Ok(());

@@ -26,12 +26,22 @@ pub(super) struct Pages<'a> {
     pub(super) kind: CollectionKind,
     /// The index, cursor or id of the next page.
     next: Option<u128>,
+    /// The number of elements that the next request asks for.
+    count: u64,
+    /// The size that a page should have at most.
+    max_bytes: Option<u64>,
 }
 
 impl<'a> Pages<'a> {
-    pub(super) fn new(key: &'a [u8], kind: CollectionKind) -> Self {
-        let next = Some(0);
-        Self { key, kind, next }
+    pub(super) fn new(key: &'a [u8], kind: CollectionKind, max_bytes: Option<u64>) -> Self {
+        Self {
+            key,
+            kind,
+            next: Some(0),
+            // Only a first element tells how many fit.
+            count: if max_bytes.is_some() { 1 } else { PAGE },
+            max_bytes,
+        }
     }
 
     /// Returns the next page, or `None` at the end. A scan may return an element twice.
@@ -49,20 +59,26 @@ impl<'a> Pages<'a> {
             }
             _ => scored(self.scan(redis, "ZSCAN", at as u64)?)?,
         };
+
+        if let Some((max_bytes, largest)) =
+            self.max_bytes.zip(elements.iter().map(Element::size).max())
+        {
+            self.count = (max_bytes / largest).clamp(1, PAGE);
+        }
         Ok(Some(elements))
     }
 
     fn list(&mut self, redis: &mut Connection, at: u64) -> RedisResult<Vec<Element>> {
         let mut range = cmd("LRANGE");
-        range.arg(self.key).arg(at).arg(at + PAGE - 1);
+        range.arg(self.key).arg(at).arg(at + self.count - 1);
         let values: Vec<Vec<u8>> = range.query(redis)?;
-        self.next = (values.len() as u64 == PAGE).then(|| (at + PAGE).into());
+        self.next = (values.len() as u64 == self.count).then(|| (at + self.count).into());
         Ok(plain(values))
     }
 
     fn scan(&mut self, redis: &mut Connection, name: &str, at: u64) -> RedisResult<Vec<Vec<u8>>> {
         let mut scan = cmd(name);
-        scan.arg(self.key).arg(at).arg("COUNT").arg(PAGE);
+        scan.arg(self.key).arg(at).arg("COUNT").arg(self.count);
         let (next, words): (u64, Vec<Vec<u8>>) = scan.query(redis)?;
         self.next = (next != 0).then(|| next.into());
         Ok(words)
@@ -71,7 +87,7 @@ impl<'a> Pages<'a> {
     fn stream(&mut self, redis: &mut Connection, at: StreamId) -> RedisResult<Vec<Element>> {
         let mut range = cmd("XRANGE");
         range.arg(self.key).arg(at.to_string()).arg("+");
-        let replies: Vec<Value> = range.arg("COUNT").arg(PAGE).query(redis)?;
+        let replies: Vec<Value> = range.arg("COUNT").arg(self.count).query(redis)?;
         let (mut items, mut next) = (Vec::new(), None);
         for reply in replies {
             let (id, words): (String, Vec<Vec<u8>>) = from_redis_value(reply)?;
@@ -79,7 +95,9 @@ impl<'a> Pages<'a> {
             next = id.next();
             items.push(Element::Item(id, pairs(words).collect()));
         }
-        self.next = next.filter(|_| items.len() as u64 == PAGE).map(u128::from);
+        self.next = next
+            .filter(|_| items.len() as u64 == self.count)
+            .map(u128::from);
         Ok(items)
     }
 }

@@ -36,6 +36,11 @@ impl Eviction {
         }
     }
 
+    /// Returns the size that a reply should not exceed, if there is one.
+    pub(super) fn max_reply_bytes(&self) -> Option<u64> {
+        self.is_possible.then_some(PORTION_BYTES)
+    }
+
     /// Splits keys of these types into the groups that one request may read.
     pub(super) fn portions(
         &self,

@@ -205,11 +205,14 @@ impl Reader<'_, '_> {
                 }
             }
         }
-        let mut pages = Pages::new(&key, kind);
+        let mut pages = Pages::new(&key, kind, self.eviction.max_reply_bytes());
         let (mut first, mut bytes) = (Vec::new(), 0);
         while kind == CollectionKind::Hash && bytes <= MAX_JSON_BYTES {
             let Some(page) = self.next_page(&mut pages)? else {
-                return self.hash(item, first);
+                return match self.is_gone(&key)? {
+                    true => Ok(()),
+                    false => self.hash(item, first),
+                };
             };
             let length = |field: &Element| match field {
                 Element::Field(name, value) => name.len() + value.len(),
@@ -228,6 +231,11 @@ impl Reader<'_, '_> {
             page = self.next_page(&mut pages)?;
         }
 
+        // Without its last part, the writer drops the earlier ones.
+        if self.is_gone(&key)? {
+            return Ok(());
+        }
+
         if reply_bytes > READABLE_BYTES {
             let text = format!(
                 "key {} has more than 32 MiB, which a small member does not return at once; a program must read it in parts",
@@ -240,6 +248,19 @@ impl Reader<'_, '_> {
             parts.push(line, row.into(), self.sink)?;
         }
         self.finish(&key, parts)
+    }
+
+    /// Skips a collection if it has vanished while it was read. Its pages have then ended early.
+    fn is_gone(&mut self, key: &[u8]) -> RedisResult<bool> {
+        let kind: String = cmd("TYPE").arg(key).query(&mut self.redis)?;
+        let is_gone = kind == "none";
+        if is_gone {
+            self.sink.skip(
+                key,
+                "it has expired, or was evicted or deleted, while it was read",
+            );
+        }
+        Ok(is_gone)
     }
 
     fn next_page(&mut self, pages: &mut Pages) -> RedisResult<Option<Vec<Element>>> {

@@ -212,13 +212,21 @@ fn a_key_that_was_renewed_after_its_move_comes_back_with_its_new_ttl() {
 
 #[test]
 fn an_undo_keeps_a_later_ttl_unless_its_change_has_set_one() {
-    for (lifetime, left) in [(Lifetime::Keep, 1_000_000), (Lifetime::Ttl(ms(50)), 10)] {
+    for (lifetime, left) in [
+        (Lifetime::Keep, 1_000_000),
+        (Lifetime::Ttl(ms(50_000)), 10_000),
+    ] {
         for mut store in stores() {
             let change = Step::Put(Put {
                 lifetime,
                 ..Put::new(SPACE, "a", "2")
             });
-            store.steps([set("a", "1"), touch("a", 10), change, touch("a", 1_000_000)]);
+            store.steps([
+                set("a", "1"),
+                touch("a", 10_000),
+                change,
+                touch("a", 1_000_000),
+            ]);
             store.undo_all(&of_key("a", Reverted::Latest));
 
             let mut found = get_many(&**store.engine(), &[Get::new(SPACE, "a")], 0, 0).unwrap();
