@@ -92,7 +92,7 @@ impl Hint {
         for part in &self.0 {
             match part {
                 Part::Prose(prose) => text += prose,
-                Part::Command(arguments) => text += &format!("`{program} {arguments}`"),
+                Part::Command(arguments) => text.extend(["`", program, " ", arguments, "`"]),
                 Part::Option(name) => text += name,
             }
         }
