@@ -9,16 +9,21 @@ use bytes::Bytes;
 use common::types::Lifetime;
 
 use super::document::{Changes, Settings};
-use crate::{formats::Item, operations::transfer::lifetime_of};
+use crate::{
+    formats::{Item, read::excerpt},
+    operations::transfer::lifetime_of,
+};
 
 /// The keys below a path: the rest of each, with its whole key and its value.
 type Tree<'a> = BTreeMap<Option<&'a [u8]>, (&'a Bytes, &'a Bytes)>;
 
 /// Adds the TTLs of moved elements to some changes. That may need the write of a key whose value stays.
-pub(super) fn follow_elements(mut changes: Changes, now: &Settings) -> Changes {
+///
+/// Also returns a warning if a new value may be an old one that has lost its TTL.
+pub(super) fn follow_elements(mut changes: Changes, now: &Settings) -> (Changes, Option<String>) {
     let entries = &now.shown.entries;
     if entries.iter().all(|entry| entry.ttl.is_none()) {
-        return changes;
+        return (changes, None);
     }
 
     // Find the key that each value had before the edit.
@@ -35,6 +40,20 @@ pub(super) fn follow_elements(mut changes: Changes, now: &Settings) -> Changes {
 
     let mut origins = BTreeMap::new();
     trace(&old, &new, &mut origins);
+
+    // A renamed key, or an element that was both edited and moved, looks like a delete beside a new value.
+    let followed = BTreeSet::from_iter(origins.values().copied());
+    let removed = entries
+        .iter()
+        .find(|entry| entry.ttl.is_some() && !followed.contains(&entry.key));
+    let added = new.values().find(|(key, _)| !origins.contains_key(key));
+    let warning = removed.zip(added).map(|(removed, (added, _))| {
+        format!(
+            "the value of key {} counts as new, so it does not get the TTL that key {} had",
+            excerpt(added),
+            excerpt(&removed.key)
+        )
+    });
 
     let mut writes = Vec::new();
     for (key, value) in new.into_values() {
@@ -61,7 +80,7 @@ pub(super) fn follow_elements(mut changes: Changes, now: &Settings) -> Changes {
             .into_iter()
             .map(|item| (item.key.clone(), Some(item))),
     );
-    changes
+    (changes, warning)
 }
 
 fn rest_of(key: &Bytes, start: usize) -> &[u8] {
@@ -149,16 +168,10 @@ fn pair_elements(old: &[&Tree<'_>], new: &[&Tree<'_>]) -> Vec<(usize, usize)> {
         }
     }
 
-    // The others were edited. If their number has changed, too, only the place tells which is which.
+    // The others were edited. If their number has changed, too, nothing tells which is which, so they count as new.
     let left = BTreeSet::from_iter(left.into_values().flatten());
-    match left.len() == unmatched.len() {
-        true => pairs.extend(left.into_iter().zip(unmatched)),
-        false => pairs.extend(
-            unmatched
-                .into_iter()
-                .filter(|at| left.contains(at))
-                .map(|at| (at, at)),
-        ),
+    if left.len() == unmatched.len() {
+        pairs.extend(left.into_iter().zip(unmatched));
     }
     pairs
 }

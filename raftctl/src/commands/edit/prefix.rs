@@ -170,10 +170,13 @@ impl Edit<'_> {
             if !merged.conflicts.is_empty() {
                 return Ok(Outcome::Conflict(merged, now));
             }
-            let clean = lifetimes::follow_elements(merged.clean, &now);
+            let (clean, lost_ttl) = lifetimes::follow_elements(merged.clean, &now);
             let plan = plan(&clean, &now);
             if plan.is_empty() {
                 return Ok(Outcome::Unchanged);
+            }
+            if let Some(warning) = lost_ttl.filter(|_| !is_shown) {
+                self.invocation.output.shortfall(warning);
             }
             if !std::mem::replace(&mut is_shown, true) && self.show(&plan, &now).await? {
                 // The answer may have taken long.

@@ -157,13 +157,16 @@ fn a_ttl_moves_with_its_element() {
         ("a: [y, x, z]", "0=10 1=none"),
         ("a: [x, edited, z]", ""),
         ("a: [x, z]", "1=none"),
+        ("a: [x, new]", "1=default"),
     ] {
         let mut now = settings("a/0=x a/1=y a/2=z");
         now.shown.entries[1].ttl = Some(Duration::from_secs(10));
         let document = Document::new(now).unwrap();
         let (changes, _) = document.changes(text.as_bytes()).unwrap();
 
-        let changes = follow_elements(changes, &document.settings);
+        let (changes, warning) = follow_elements(changes, &document.settings);
+        assert_eq!(warning.is_some(), text.contains("new"), "{text}");
+
         let lifetimes = changes.values().flatten().filter_map(|item| {
             let lifetime = match item.lifetime {
                 Lifetime::Ttl(ttl) => ttl.as_secs().to_string(),
