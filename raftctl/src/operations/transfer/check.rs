@@ -348,13 +348,17 @@ impl<'a> Check<'a> {
             .filter(|_| !self.is_skipped(item, stored));
         let limit = space.and_then(|space| space.settings.max_value_bytes);
 
-        // An element counts as a whole. The blocks of a bitmap and the groups of a stream are no elements.
+        // An element counts as a whole, and so does a bitmap. The groups of a stream are no elements.
         let is_bitmap = item
             .collection
             .as_ref()
             .is_some_and(|part| part.so_far.kind == CollectionKind::Bitmap);
-        let counted = elements(item).filter(|element| !is_bitmap && element.of_group().is_none());
-        let largest = counted.map(Element::size).max();
+        let size = |element: &Element| match element.block().filter(|_| is_bitmap) {
+            Some((start, bytes)) => start + bytes.len() as u64,
+            None => element.size(),
+        };
+        let counted = elements(item).filter(|element| element.of_group().is_none());
+        let largest = counted.map(size).max();
         self.quota(
             Quota::Value,
             largest.unwrap_or(largest_value(item) as u64),
