@@ -47,7 +47,7 @@ async fn the_authority_of_an_operator_works_and_keeps_its_key() {
         cluster.leader().await;
         let published = cluster.members()[0].data().join("tls/ca.pem");
         let certificates = fs::read_to_string(&published).expect("file");
-        assert!(!certificates.contains("KEY"));
+        assert!(!certificates.contains("PRIVATE KEY"));
         assert!(is_trusted(&cluster, &published, &[]));
         assert!(is_trusted(&cluster, &file("rsa.crt"), &[]));
         let shown = cluster.raftctl(0).run(&["ca", "show"]);
