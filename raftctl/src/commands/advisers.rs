@@ -25,7 +25,7 @@ pub(super) struct Advisers<'a> {
     lookouts: BTreeMap<&'a str, Lookout>,
 }
 
-/// What a write has done in one namespace.
+/// The result of a write in one namespace.
 #[derive(Default)]
 pub(super) struct Outcome<'a> {
     pub(super) namespace: &'a str,

@@ -65,7 +65,7 @@ impl Hint {
         hint.and(rest)
     }
 
-    /// Puts each hint on a line of its own.
+    /// Puts each hint on a separate line.
     pub(crate) fn lines(lines: impl IntoIterator<Item = Self>) -> Self {
         let lines = lines.into_iter().filter(|line| !line.is_empty());
         let joined = lines.reduce(|all, line| hint![all, "\n", line]);

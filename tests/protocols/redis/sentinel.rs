@@ -265,7 +265,7 @@ async fn each_member_reports_the_role_that_the_sentinels_give_it() {
         })
         .await;
 
-        // StackExchange.Redis is told of no replica, and finds a master there, too.
+        // StackExchange.Redis gets an empty list of replicas, and sees the replica as a master.
         let last = working.pop().expect("a member");
         let checked = raw_replies(
             cluster.address(last),
