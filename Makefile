@@ -233,7 +233,7 @@ bench-dashboard: setup-rocksdb ## Measure what a dashboard costs, and how it cop
 	$(BENCHMARK) benchmarks::dashboard::
 	cargo test --locked --release --no-default-features -p raftctl -- --ignored --nocapture --test-threads 1 tui::tests::figures
 
-bench-large: setup-rocksdb ## Measure import, cp, memory, restart and the comparison of members with up to 10,000,000 keys (BENCH_ONLY=speed, copy, redis, small or comparison, BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")
+bench-large: setup-rocksdb ## Measure import, cp, memory, restart and the comparison of members with up to 10,000,000 keys (BENCH_ONLY=speed, growth, copy, redis, small or comparison, BENCH_SUBJECTS=rocksdb, BENCH_KEYS="10000 1000000")
 	@$(BUILD_RELEASE)
 	$(BENCHMARK) benchmarks::large::$(BENCH_ONLY)
 

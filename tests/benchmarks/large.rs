@@ -3,19 +3,22 @@
 use std::{
     fs,
     io::{BufWriter, Write},
-    process::{Child, Stdio},
+    ops::Range,
+    process::{Child, ChildStdin, Stdio},
     time::{Duration, Instant},
 };
 
 use common::types::{Consistency, Get};
 
 use super::{
-    await_idle, list, mix, quartiles, resident_mib,
+    await_idle, list, mix, processor_time, quartiles, resident_mib,
     setup::{NAMESPACE, Raftnode},
+    written_bytes,
 };
 use crate::harness::{
     cluster::{Cluster, wait_for},
     redis_server::Redis,
+    variable,
 };
 
 /// Default clusters. `BENCH_SUBJECTS` overrides them; see [`Raftnode::start`].
@@ -77,6 +80,50 @@ impl Values {
     }
 }
 
+/// A running `raftctl import`.
+struct Import {
+    child: Child,
+    input: BufWriter<ChildStdin>,
+}
+
+impl Import {
+    fn start(subject: &Raftnode) -> Self {
+        let mut child = subject
+            .raftctl(subject.cluster.address(0))
+            .command()
+            .args(["import", NAMESPACE, "-", "-o", "plain"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .spawn()
+            .expect("raftctl starts");
+        let input = BufWriter::with_capacity(1 << 16, child.stdin.take().expect("pipe"));
+        Self { child, input }
+    }
+
+    /// Sends the keys with these numbers. Returns the seconds until raftctl has read them.
+    fn send(&mut self, numbers: Range<u64>, key: fn(u64) -> String, values: &Values) -> f64 {
+        let (began, mut line) = (Instant::now(), Vec::new());
+        for number in numbers {
+            line.clear();
+            line.extend_from_slice(b"{\"key\":\"");
+            line.extend_from_slice(key(number).as_bytes());
+            line.extend_from_slice(b"\",\"value\":\"");
+            values.write(number, &mut line);
+            line.extend_from_slice(b"\"}\n");
+            self.input.write_all(&line).expect("raftctl reads");
+        }
+
+        self.input.flush().expect("raftctl reads");
+        began.elapsed().as_secs_f64()
+    }
+
+    fn finish(mut self) {
+        drop(self.input);
+        let status = self.child.wait().expect("raftctl ends");
+        assert!(status.success(), "{status}");
+    }
+}
+
 /// Imports keys with `raftctl import`. Returns the average and the slowest speed in keys per second.
 pub(super) fn import(
     subject: &Raftnode,
@@ -84,36 +131,17 @@ pub(super) fn import(
     key: fn(u64) -> String,
     values: &Values,
 ) -> (f64, f64) {
-    let mut child = subject
-        .raftctl(subject.cluster.address(0))
-        .command()
-        .args(["import", NAMESPACE, "-", "-o", "plain"])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .spawn()
-        .expect("raftctl starts");
-    let mut input = BufWriter::with_capacity(1 << 16, child.stdin.take().expect("pipe"));
-    let began = Instant::now();
-    let mut interval = began;
+    let (mut import, began) = (Import::start(subject), Instant::now());
     let mut slowest = f64::INFINITY;
-    let mut line = Vec::new();
-    for number in 0..keys {
-        line.clear();
-        line.extend_from_slice(b"{\"key\":\"");
-        line.extend_from_slice(key(number).as_bytes());
-        line.extend_from_slice(b"\",\"value\":\"");
-        values.write(number, &mut line);
-        line.extend_from_slice(b"\"}\n");
-        input.write_all(&line).expect("raftctl reads");
-        if (number + 1) % INTERVAL == 0 {
-            slowest = slowest.min(INTERVAL as f64 / interval.elapsed().as_secs_f64());
-            interval = Instant::now();
+    for first in (0..keys).step_by(INTERVAL as usize) {
+        let end = keys.min(first + INTERVAL);
+        let seconds = import.send(first..end, key, values);
+        if end - first == INTERVAL {
+            slowest = slowest.min(INTERVAL as f64 / seconds);
         }
     }
-    input.flush().expect("raftctl reads");
-    drop(input);
-    let status = child.wait().expect("raftctl ends");
-    assert!(status.success(), "{status}");
+    import.finish();
+
     let speed = keys as f64 / began.elapsed().as_secs_f64();
     (speed, slowest.min(speed))
 }
@@ -156,6 +184,54 @@ async fn speed_memory_and_restart_by_number_of_keys() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a benchmark: run `make bench-large BENCH_ONLY=growth`"]
+async fn growth_of_one_member() {
+    const STEP: u64 = 1_000_000;
+
+    let values = Values::parse(&list("BENCH_VALUES", "random:256")[0]);
+    let keys: u64 = variable("BENCH_KEYS", 10 * STEP);
+    let names = list("BENCH_SUBJECTS", SUBJECTS);
+    let mut subjects = Vec::new();
+    for name in &names {
+        subjects.push(Raftnode::start(&format!("{name},members=1")).await);
+    }
+
+    println!(
+        "\n| million | server | seconds | times the first | CPU seconds | bytes written per byte | MiB |"
+    );
+    println!("|{}", " --- |".repeat(7));
+
+    let mut imports = Vec::from_iter(subjects.iter().map(Import::start));
+    let mut first_seconds = vec![None; subjects.len()];
+    for step in 0..keys / STEP {
+        for (index, subject) in subjects.iter().enumerate() {
+            let process = subject.cluster.members()[0].process_id();
+            let (time_before, written_before) = (processor_time(process), written_bytes(process));
+            let numbers = step * STEP..(step + 1) * STEP;
+            let seconds = imports[index].send(numbers, random_key, &values);
+
+            // The other subjects need the cores. A single one gets no pause in which it could catch up.
+            if subjects.len() > 1 {
+                await_idle(&[process]).await;
+            }
+
+            let ratio = seconds / *first_seconds[index].get_or_insert(seconds);
+            let time = (processor_time(process) - time_before).as_secs_f64();
+            let written = written_bytes(process) - written_before;
+            let per_byte = written as f64 / (STEP * values.length as u64) as f64;
+            println!(
+                "| {} | {} | {seconds:.1} | {ratio:.2} | {time:.1} | {per_byte:.1} | {:.0} |",
+                step + 1,
+                names[index],
+                resident_mib(process),
+            );
+        }
+    }
+
+    imports.into_iter().for_each(Import::finish);
 }
 
 /// Waits for processes. Returns the seconds since `began`, and the most MiB that they had together.

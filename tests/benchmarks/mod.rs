@@ -58,6 +58,15 @@ fn own_processor_time() -> Duration {
     times_of(std::process::id(), 14..=17)
 }
 
+/// Returns the bytes that a process has sent to its disk.
+fn written_bytes(process: u32) -> u64 {
+    let counters = fs::read_to_string(format!("/proc/{process}/io")).expect("process that runs");
+    let bytes = counters
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: "));
+    bytes.and_then(|bytes| bytes.parse().ok()).expect("figure")
+}
+
 /// Waits for snapshots and compactions, which would slow the next measurement.
 async fn await_idle(processes: &[u32]) {
     /// They are idle if they take less than a tenth of a core for this long.

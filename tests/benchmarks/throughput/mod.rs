@@ -1,4 +1,4 @@
-//! Throughput and CPU time of several [`Subject`]s, as ratios to the first one.
+//! Throughput, CPU time and disk writes of several [`Subject`]s, as ratios to the first one.
 //!
 //! The speed of a shared machine changes within seconds, so the subjects take short turns.
 //!
@@ -91,6 +91,8 @@ struct Turn {
     /// The CPU time of all servers, with the leader.
     servers: Duration,
     generator: Duration,
+    /// The bytes that a server has written to its disk, as the mean of all.
+    written_bytes: u64,
 }
 
 /// The result of a subject for a load.
@@ -133,8 +135,11 @@ async fn compare(subjects: &[Subject], load: Load) -> Vec<Row> {
         let micros = |time: fn(&Turn) -> Duration| {
             own.iter().map(time).sum::<Duration>().as_secs_f64() * 1e6 / requests
         };
+        let written: u64 = own.iter().map(|it| it.written_bytes).sum();
+        let written_per_byte = written as f64 / (requests * load.value_bytes as f64);
+
         println!(
-            "| {load} | {} | {:.1}k | {:.2} ({:.2} to {:.2}) | {:.1} | {:.1} | {:.1} |",
+            "| {load} | {} | {:.2}k | {:.2} ({:.2} to {:.2}) | {:.1} | {:.1} | {:.1} | {written_per_byte:.2} |",
             row.subject,
             row.per_second / 1000.0,
             row.ratio,
@@ -160,9 +165,9 @@ pub(super) async fn take_turns(
     }
     let first = &subjects[0].name;
     println!(
-        "\n| clients/connections | server | per second | times {first} | leader µs | all servers µs | generator µs |"
+        "\n| clients/connections | server | per second | times {first} | leader µs | all servers µs | generator µs | bytes written per byte |"
     );
-    println!("|{}", " --- |".repeat(7));
+    println!("|{}", " --- |".repeat(8));
     let mut groups = Vec::new();
     for load in loads {
         groups.push((load, compare(&subjects, load).await));

@@ -7,6 +7,7 @@ use crate::{
     benchmarks::{
         await_idle, own_processor_time, processor_time, resident_mib,
         setup::{Protocol, Raftnode, is_etcd, start_etcd},
+        written_bytes,
     },
     harness::{etcd::Etcd, grpc::Grpc, redis_server::Redis},
 };
@@ -106,7 +107,9 @@ impl Subject {
     pub(super) async fn run(&self, load: Load) -> Turn {
         let (leader, address) = self.addresses().await;
         let times = || Vec::from_iter(self.processes().into_iter().map(processor_time));
-        let (before, own) = (times(), own_processor_time());
+        let written = || self.processes().into_iter().map(written_bytes).sum::<u64>();
+        let (before, own, written_before) = (times(), own_processor_time(), written());
+
         let sent = match &self.server {
             Server::Etcd(etcd) => grpc::run(&etcd.grpc(leader), load).await,
             Server::Floor(_) | Server::Redis { .. } => generators::redis_benchmark(&address, load),
@@ -125,6 +128,7 @@ impl Subject {
             leader: spent[leader],
             servers: spent.iter().sum(),
             generator: own_processor_time() - own,
+            written_bytes: (written() - written_before) / spent.len() as u64,
         }
     }
 }
