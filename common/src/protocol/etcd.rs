@@ -150,6 +150,7 @@ pub struct Test {
 pub struct Put {
     pub key: Bytes,
     /// `None` keeps the value. The key must then exist.
+    #[serde(default, deserialize_with = "super::sharing::shared_if_any")]
     pub value: Option<Bytes>,
     /// `None` keeps the lease. The key must then exist.
     pub lease: Option<LeaseId>,

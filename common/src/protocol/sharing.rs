@@ -43,6 +43,17 @@ pub(crate) fn shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes
     })
 }
 
+/// The same, for an optional field.
+pub(crate) fn shared_if_any<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Bytes>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(transparent)]
+    struct Shared(#[serde(deserialize_with = "shared")] Bytes);
+
+    Ok(Option::<Shared>::deserialize(deserializer)?.map(|shared| shared.0))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,8 @@
 //!
 //! While a batch is replicated and synced, the next one fills: the higher the load, the larger the batches, and all
 //! writes in a batch share the cost of one sync. If the members are apart, several batches
-//! [overlap](crate::process::overlap). A rehearsal needs the state after all earlier writes, so it waits for them.
+//! [overlap](crate::process::overlap). So do large batches, which gain nothing from further waiting: the members then copy
+//! one while their disks sync another. A rehearsal needs the state after all earlier writes, so it waits for them.
 //!
 //! A write can be withdrawn until it is part of a batch. Then it certainly has no effect. This
 //! matters for a leader without a majority: its batches never end, and what waits behind them
@@ -54,6 +55,9 @@ const COPIES: usize = 2;
 /// Smaller commands of a batch share one allocation in the log. Larger ones are not copied.
 const SHARED_BYTES: usize = 4 << 10;
 
+/// A batch of this size takes much longer to copy and to write than to start. So it need not wait for another one.
+const LARGE_BYTES: usize = 256 << 10;
+
 /// A batch is overdue if it takes this much longer than a round trip.
 const OVERDUE: Duration = Duration::from_millis(20);
 
@@ -85,6 +89,8 @@ struct Writes {
     /// the others.
     places: VecDeque<(u64, Option<Waiting>)>,
     gaps: usize,
+    /// The size of their commands.
+    bytes: usize,
     last_number: u64,
 }
 
@@ -96,22 +102,40 @@ struct Queue {
 }
 
 impl Queue {
-    /// Returns the number of the write, and whether the queue was empty.
+    /// Returns the number of the write, and whether a batch may start because of it: it is the first one, or the one
+    /// that makes the batch large.
     fn push(&self, write: Waiting) -> (u64, bool) {
         let writes = &mut *self.writes.lock();
+        let was_large = writes.bytes >= LARGE_BYTES;
+        writes.bytes += write.command.len();
         writes.last_number += 1;
         writes.places.push_back((writes.last_number, Some(write)));
-        (writes.last_number, writes.places.len() == 1)
+
+        let has_become_large = !was_large && writes.bytes >= LARGE_BYTES;
+        (
+            writes.last_number,
+            writes.places.len() == 1 || has_become_large,
+        )
+    }
+
+    fn is_large(&self) -> bool {
+        self.writes.lock().bytes >= LARGE_BYTES
     }
 
     /// Removes a write, unless it is part of a batch.
     fn withdraw(&self, number: u64) -> bool {
-        let Writes { places, gaps, .. } = &mut *self.writes.lock();
+        let Writes {
+            places,
+            gaps,
+            bytes,
+            ..
+        } = &mut *self.writes.lock();
         let index = places.binary_search_by_key(&number, |(number, _)| *number);
-        let write = index.ok().and_then(|index| places[index].1.take());
-        if write.is_none() {
+        let Some(write) = index.ok().and_then(|index| places[index].1.take()) else {
             return false;
-        }
+        };
+
+        *bytes -= write.command.len();
         *gaps += 1;
         if *gaps > places.len() / 2 {
             places.retain(|(_, write)| write.is_some());
@@ -127,7 +151,8 @@ impl Queue {
 
     /// Takes the next batch. One that `overlaps` others ends before the first rehearsal.
     fn take(&self, overlaps: bool) -> Vec<Waiting> {
-        let Writes { places, gaps, .. } = &mut *self.writes.lock();
+        let writes = &mut *self.writes.lock();
+        let Writes { places, gaps, .. } = writes;
         let (mut batch, mut bytes) = (Vec::with_capacity(places.len().min(MAX_BATCH)), 0);
         let is_rehearsed =
             |(_, it): &(_, Option<Waiting>)| it.as_ref().is_some_and(|it| it.interpreter.is_some());
@@ -145,6 +170,7 @@ impl Queue {
             }
         }
         places.shrink_to(MAX_BATCH.max(2 * places.len()));
+        writes.bytes -= bytes;
         batch
     }
 }
@@ -184,7 +210,7 @@ impl<F: FnOnce(LateAnswer)> Drop for Queued<'_, F> {
 #[derive(Clone)]
 pub(crate) struct Batcher {
     queue: Arc<Queue>,
-    /// Tells the task that the queue is no longer empty.
+    /// Tells the task that the queue is no longer empty, or has a large batch.
     bell: mpsc::Sender<()>,
     /// The most bytes of waiting writes. Further writes are rejected.
     max_bytes: usize,
@@ -251,12 +277,12 @@ impl Batcher {
             return Err(ProposeError::Overloaded);
         }
         let (answer, reply) = oneshot::channel();
-        let (number, is_first) = self.queue.push(Waiting {
+        let (number, may_start) = self.queue.push(Waiting {
             command,
             interpreter,
             caller: Caller { answer, room },
         });
-        if is_first {
+        if may_start {
             let _ = self.bell.try_send(());
         }
         let mut queued = Queued {
@@ -300,7 +326,8 @@ impl Proposer {
         let (mut answers, mut started) = (FuturesOrdered::new(), Started::new());
         let (mut last, mut may_have_more) = (0, false);
         loop {
-            let has_room = self.has_room(&started);
+            // The bell also rings for a batch that has become large.
+            let has_room = self.has_room(&started, true);
             tokio::select! {
                 biased;
                 Some(()) = answers.next() => drop(started.pop_front()),
@@ -311,7 +338,9 @@ impl Proposer {
             }
             let overlaps = !started.is_empty();
             may_have_more = false;
-            if overlaps && (self.queue.len() == 0 || !self.has_room(&started)) {
+            if overlaps
+                && (self.queue.len() == 0 || !self.has_room(&started, self.queue.is_large()))
+            {
                 continue;
             }
             self.date.known().await;
@@ -335,13 +364,18 @@ impl Proposer {
     }
 
     /// Whether another batch may start.
-    fn has_room(&self, started: &Started) -> bool {
-        started.front().is_none_or(|(oldest, _)| {
-            started.len() < self.leadership.overlap()
-                && oldest.elapsed() < self.leadership.round_trip() + OVERDUE
-                && started.iter().map(|(_, bytes)| bytes).sum::<usize>() < OVERLAP_BYTES
-                && self.date.is_known()
-        })
+    fn has_room(&self, started: &Started, is_large: bool) -> bool {
+        let Some((oldest, _)) = started.front() else {
+            return true;
+        };
+
+        let bytes: usize = started.iter().map(|(_, bytes)| bytes).sum();
+        let is_worth_it = match is_large {
+            true => bytes < BATCH_BYTES,
+            false => started.len() < self.leadership.overlap() && bytes < OVERLAP_BYTES,
+        };
+        let is_overdue = oldest.elapsed() >= self.leadership.round_trip() + OVERDUE;
+        is_worth_it && !is_overdue && self.date.is_known()
     }
 
     /// Stamps and rehearses a batch. The writes that are refused get their answers.
@@ -450,5 +484,20 @@ mod tests {
         assert_eq!(take(), [BATCH_BYTES]);
         assert_eq!([1, 3].map(|it| queue.withdraw(it)), [false, true]);
         assert_eq!((queue.len(), take()), (2, vec![1, 3]));
+    }
+
+    #[test]
+    fn the_write_that_makes_a_batch_large_rings_the_bell() {
+        let queue = Queue::default();
+        let rings = |bytes| queue.push(Waiting::unanswered(vec![0; bytes])).1;
+        assert_eq!(
+            [1, LARGE_BYTES - 2, 1, 1].map(rings),
+            [true, false, true, false]
+        );
+
+        assert!(queue.is_large() && queue.withdraw(2) && !queue.is_large());
+        assert!(rings(LARGE_BYTES));
+        queue.take(false);
+        assert!(!queue.is_large());
     }
 }

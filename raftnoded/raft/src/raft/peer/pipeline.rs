@@ -21,7 +21,7 @@ fn bytes_of(request: &AppendEntriesRequest<TypeConfig>) -> usize {
     request.entries.iter().map(size_of).sum()
 }
 
-/// No further batch starts while this many bytes are in progress. The link is then the limit.
+/// No further small batch starts while this many bytes are in progress. The link is then the limit.
 pub(crate) const OVERLAP_BYTES: usize = 256 << 10;
 
 /// The append requests for a follower.
