@@ -122,9 +122,16 @@ impl Parser {
             self.position = end + 2;
             self.missing = Some(left);
         }
-        let request = input.split_to(self.position).freeze();
-        let arguments = self.arguments.drain(..).map(|range| request.slice(range));
-        let arguments = arguments.collect();
+
+        // The last argument takes over the request, which saves two atomic operations.
+        let mut request = input.split_to(self.position).freeze();
+        let mut arguments = Vec::with_capacity(self.arguments.len());
+        let last = self.arguments.pop().unwrap_or_default();
+        arguments.extend(self.arguments.drain(..).map(|range| request.slice(range)));
+        request.truncate(last.end);
+        request.advance(last.start);
+        arguments.push(request);
+
         self.arguments.shrink_to(FEW_ARGUMENTS);
         (self.missing, self.position) = (None, 0);
         Ok(Some(arguments))

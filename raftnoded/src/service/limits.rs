@@ -87,8 +87,7 @@ pub(super) fn fields_size<'a>(fields: impl IntoIterator<Item = (&'a Bytes, &'a B
 /// Checks the name of a namespace. A name that starts with punctuation or ends with a space would be
 /// easy to confuse with another.
 pub fn check_name(name: &str) -> Result<(), Error> {
-    let is_allowed =
-        |c: u8| matches!(c, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b' ');
+    let is_allowed = |byte: u8| IS_ALLOWED_IN_NAME[usize::from(byte)];
     let is_valid = name.len() <= MAX_NAMESPACE_NAME_BYTES
         && name
             .as_bytes()
@@ -101,6 +100,18 @@ pub fn check_name(name: &str) -> Result<(), Error> {
         false => Err(invalid_name(name)),
     }
 }
+
+/// Whether a byte may be in the name of a namespace. Each key of a request has that checked, so it is a table.
+const IS_ALLOWED_IN_NAME: [bool; 256] = {
+    let mut table = [false; 256];
+    let mut byte = 0_u8;
+    while byte.is_ascii() {
+        table[byte as usize] =
+            byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b' ');
+        byte += 1;
+    }
+    table
+};
 
 #[cold]
 fn invalid_name(name: &str) -> Error {

@@ -254,11 +254,10 @@ static NUMBERS: LazyLock<Vec<u128>> = LazyLock::new(|| {
 
 /// Returns the first 16 bytes of a name in lowercase. The numbers have the order of the names.
 fn as_number(name: &[u8]) -> u128 {
-    let mut bytes = [0; 16];
-    for (byte, given) in bytes.iter_mut().zip(name) {
-        *byte = given.to_ascii_lowercase();
-    }
-    u128::from_be_bytes(bytes)
+    let start = &name[..name.len().min(size_of::<u128>())];
+    let append = |number: u128, byte: &u8| number << 8 | u128::from(byte.to_ascii_lowercase());
+    let padding = 8 * (size_of::<u128>() - start.len()) as u32;
+    start.iter().fold(0, append).unbounded_shl(padding)
 }
 
 /// Returns the row of a command.

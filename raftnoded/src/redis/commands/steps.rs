@@ -77,6 +77,11 @@ impl Steps {
         before(steps.end) - before(steps.start)
     }
 
+    /// Returns the steps from a position on, if there are any.
+    pub(crate) fn since(&self, position: usize) -> &[Step] {
+        self.steps.get(position..).unwrap_or_default()
+    }
+
     pub(crate) fn truncate(&mut self, len: usize) {
         self.steps.truncate(len);
         self.sums.truncate(len);
@@ -331,8 +336,11 @@ pub(crate) struct Call {
 impl Call {
     /// Returns whether making the reply from the next results could delay heartbeats.
     pub(crate) fn takes_long(&self, results: &Results) -> bool {
-        let size = results_size(results.0.iter().take(self.steps));
-        self.inline_bytes.is_none_or(|limit| size > limit)
+        match self.inline_bytes {
+            None => true,
+            Some(usize::MAX) => false,
+            Some(limit) => results_size(results.0.iter().take(self.steps)) > limit,
+        }
     }
 
     /// Makes the reply from the next results.
@@ -340,7 +348,9 @@ impl Call {
         let left = results.0.len().saturating_sub(self.steps);
         let reply = (self.answer)(results).unwrap_or_else(|error| error);
         // After an error, some results were not read.
-        results.0.drain(..results.0.len().saturating_sub(left));
+        while results.0.len() > left {
+            results.0.pop_front();
+        }
         reply
     }
 }
@@ -398,6 +408,15 @@ impl Results {
     }
 
     pub(super) fn value(&mut self) -> Result<Option<Bytes>, Reply> {
+        // The usual case takes the value where it is, because a result is large to move.
+        if let Some(StepResult::Entry(Some(entry))) = self.0.front_mut()
+            && has_value(entry)
+        {
+            let value = std::mem::take(&mut entry.value);
+            self.0.pop_front();
+            return Ok(Some(value));
+        }
+
         match self.entry()? {
             Some(entry)
                 if entry
@@ -406,8 +425,8 @@ impl Results {
             {
                 Err(Reply::too_long())
             }
-            Some(entry) if !has_value(&entry) => Err(Reply::Error(WRONG_TYPE.to_owned())),
-            entry => Ok(entry.map(|entry| entry.value)),
+            Some(_) => Err(Reply::Error(WRONG_TYPE.to_owned())),
+            None => Ok(None),
         }
     }
 

@@ -61,6 +61,9 @@ use crate::{
 /// The size of the steps up to which a command reads all its keys from one state.
 const MAX_ATOMIC_BYTES: usize = MAX_DELETE_BYTES;
 
+/// The usual size of a reply without its values.
+const REPLY_BYTES: usize = 16;
+
 /// Commands with their replies in order.
 #[derive(Default)]
 pub(super) struct Batch {
@@ -144,6 +147,13 @@ impl Work {
         fitting.last().unwrap_or(rest.start + 1)
     }
 
+    /// Returns whether the current command has all its results, and none is a rejection that may need another attempt.
+    fn has_plain_results(&self, command: &Range<usize>) -> bool {
+        let results = &self.results.0;
+        let is_rejected = |result: &StepResult| matches!(result, StepResult::Rejected(_));
+        results.len() >= command.len() && !results.iter().take(command.len()).any(is_rejected)
+    }
+
     /// Forgets the results of a command that was cut before it changed anything. Returns whether it was.
     fn forget_cut(&mut self, command: &Range<usize>) -> bool {
         let done = command.start..command.start + self.results.0.len();
@@ -195,7 +205,11 @@ impl Connection<'_> {
                 (Pending::Waiting(call), None) => {
                     let command = end..end + call.steps;
                     end = command.end;
-                    match self.fetch_or_refuse(&mut work, command).await {
+                    let fetched = match work.has_plain_results(&command) {
+                        true => Ok(None),
+                        false => self.fetch_or_refuse(&mut work, command).await,
+                    };
+                    match fetched {
                         Ok(None) => self.answer(call, &mut work.results).await?,
                         Ok(Some(refusal)) => refusal,
                         // The rest of the batch does not run.
@@ -439,6 +453,7 @@ impl Connection<'_> {
         }
         self.link.usage.resume();
         self.link.usage.hold(Use::Results, held + size);
+        self.link.expect(size + more.len() * REPLY_BYTES);
         match work.results.0.capacity() == 0 {
             true => work.results.0 = more.into(),
             false => work.results.0.extend(more),

@@ -5,6 +5,7 @@ use std::{future::pending, io, pin::pin, sync::Arc};
 use bytes::Bytes;
 use common::{
     Error,
+    protocol::Step,
     token::{InvalidToken, Token},
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
@@ -198,6 +199,13 @@ impl<'a> Connection<'a> {
             if self.session.closing {
                 break;
             }
+
+            let request_bytes = request.iter().map(Bytes::len).sum::<usize>();
+            let steps_before = batch.steps.len();
+            let is_check_due = self
+                .link
+                .usage
+                .count_work(request_bytes + request.len() * ARGUMENT_BYTES);
             let pending = match self.plan(request, &mut batch).await {
                 Ok(pending) => pending,
                 Err(Failed::Reply(reply)) => Some(Pending::Ready(reply)),
@@ -209,7 +217,13 @@ impl<'a> Connection<'a> {
             if batch.is_full() {
                 self.finish(&mut batch).await?;
             }
-            self.link.usage.pace().await;
+
+            // Only the planning of a get or a put is known to take little time.
+            let added = batch.steps.since(steps_before);
+            let was_quick = matches!(added, [Step::Get(_) | Step::Put(_) | Step::PutTyped(_)]);
+            if is_check_due || !was_quick {
+                self.link.usage.pace().await;
+            }
         }
         self.finish(&mut batch).await
     }
@@ -292,6 +306,10 @@ impl<'a> Connection<'a> {
     ) -> Outcome<Pending> {
         let before = steps.len();
         let pending = self.add(draft, steps).await?;
+        if self.sender == Identity::Cluster {
+            return Ok(pending);
+        }
+
         let service = &self.server.gateway.service;
         let added = &steps[before..steps.len()];
         if let Err(error) = service.check_steps(self.sender, added).await {

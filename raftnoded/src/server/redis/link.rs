@@ -11,7 +11,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     io,
-    mem::MaybeUninit,
+    mem::{self, MaybeUninit},
     pin::Pin,
     task::{Context, Poll, ready},
     time::Duration,
@@ -67,19 +67,28 @@ struct Chunks {
     len: usize,
     /// The bytes that were taken from the first part. They stay allocated until that part is dropped.
     taken: usize,
+    /// The capacity of the next new part.
+    expected: usize,
 }
 
 impl Chunks {
     fn append<T>(&mut self, write: impl FnOnce(&mut BytesMut) -> T) -> T {
         let is_begun = self.taken > 0 && self.parts.len() == 1;
-        let has_room = !is_begun && self.parts.back().is_some_and(|last| last.len() < CHUNK);
-        let last = has_room.then(|| self.parts.pop_back());
-        let mut last = last.flatten().unwrap_or_default();
-        let before = last.len();
-        let result = write(&mut last);
-        self.len += last.len() - before;
-        if !last.is_empty() {
-            self.parts.push_back(last);
+        if !is_begun
+            && let Some(last) = self.parts.back_mut()
+            && last.len() < CHUNK
+        {
+            let before = last.len();
+            let result = write(last);
+            self.len += last.len() - before;
+            return result;
+        }
+
+        let mut part = BytesMut::with_capacity(mem::take(&mut self.expected));
+        let result = write(&mut part);
+        self.len += part.len();
+        if !part.is_empty() {
+            self.parts.push_back(part);
         }
         result
     }
@@ -282,18 +291,28 @@ impl Link {
         Ok(true)
     }
 
+    /// Announces replies of about this size. A buffer that grows with each of them would be copied again and again.
+    pub(super) fn expect(&mut self, bytes: usize) {
+        self.stream.output.expected = bytes.min(ALLOWANCE / 2);
+    }
+
     /// Queues a reply. Waits while the client is too far behind, so a large reply is never encoded as a whole.
     pub(super) async fn reply(&mut self, reply: Reply, version: Version) -> io::Result<()> {
         debug_assert!(self.stream.shared.is_empty());
         let (mut next, mut rest) = (Some(reply), Vec::new());
         while let Some(part) = next {
             let output = &mut self.stream.output;
+            let before = output.len;
             output.append(|chunk| part.write(chunk, version, &mut rest));
+            let written = output.len - before;
+
             if !self.has_reached(Goal::Output) {
                 self.wait(Goal::Output).await?;
             }
             self.report_buffers();
-            self.usage.pace().await;
+            if self.usage.count_work(written) {
+                self.usage.pace().await;
+            }
             next = rest.pop();
         }
         Ok(())

@@ -26,6 +26,12 @@ use crate::process::memory::OVERDRAFT;
 /// How long a connection works before it lets other tasks run.
 const TIME_SLICE: Duration = Duration::from_millis(2);
 
+/// Reading the time takes about as long as a small command. So a connection does it only after this much work, in bytes.
+const WORK_PER_CHECK: usize = 16 << 10;
+
+/// The work of a command or a reply besides its bytes.
+const ITEM_WORK: usize = 256;
+
 /// A connection that falls to this charge has repaid its overdraft. A steady stream of large commands never gets to
 /// zero, because the start of the next one has already arrived.
 pub(super) const REPAID: usize = 128 << 10;
@@ -128,6 +134,8 @@ pub struct Usage {
     /// The right to overdraw the pool.
     overdraft: Option<OwnedSemaphorePermit>,
     resumed: Instant,
+    /// The work since the last look at the time.
+    unchecked_work: usize,
 }
 
 impl Usage {
@@ -139,6 +147,7 @@ impl Usage {
             charged: 0,
             overdraft: None,
             resumed: Instant::now(),
+            unchecked_work: 0,
         }
     }
 
@@ -216,6 +225,16 @@ impl Usage {
     /// Starts a new time slice, because the connection has waited.
     pub fn resume(&mut self) {
         self.resumed = Instant::now();
+    }
+
+    /// Counts the work on a command or a reply of this size. Returns whether a call of [`pace`](Self::pace) is due.
+    pub fn count_work(&mut self, bytes: usize) -> bool {
+        self.unchecked_work += ITEM_WORK + bytes;
+        let is_due = self.unchecked_work >= WORK_PER_CHECK;
+        if is_due {
+            self.unchecked_work = 0;
+        }
+        is_due
     }
 
     /// Lets other tasks run if the time slice is over. The same thread may have to send heartbeats.
