@@ -33,7 +33,7 @@ pub(super) async fn wait_for_step(raftctl: &Raftctl, step: &str) {
 }
 
 /// Waits until the states and the directories of all running members have a level.
-pub(super) async fn wait_for_level(cluster: &Cluster, level: FeatureLevel) {
+pub(crate) async fn wait_for_level(cluster: &Cluster, level: FeatureLevel) {
     for index in cluster.running() {
         wait_for(&format!("level {level}"), async || {
             (cluster.details(index).await?.level == level).then_some(())

@@ -5,6 +5,7 @@ mod backup;
 mod config;
 mod erase;
 mod large_backups;
+mod large_values;
 mod metrics;
 pub(crate) mod packaging;
 mod recovery;

@@ -166,6 +166,8 @@ features! {
         LargeStores,
         /// A listing has the elements of its short collections.
         WholeLists,
+        /// RocksDB keeps large values in files of their own. The chunks of a history are cut to suit them.
+        ValueFiles,
     }
 }
 

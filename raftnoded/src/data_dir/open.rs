@@ -34,6 +34,7 @@ pub(crate) fn engine(path: &Path, store: Store, memory: u64) -> Result<Arc<dyn E
         Store::Rocksdb => Ok(Arc::new(crate::engine::RocksDb::open_within(
             &path.join("db"),
             memory,
+            crate::state_machine::allows_value_files,
         )?)),
         #[cfg(not(feature = "rocksdb"))]
         Store::Rocksdb => {

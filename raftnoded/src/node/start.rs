@@ -124,8 +124,8 @@ impl Node {
             compaction: Compaction {
                 incremental: self.identity.store == Store::Rocksdb
                     || simulated::machine().is_some_and(|it| it.compacts_often),
-                snapshot_every: capacity.log(config.snapshot_every.0),
-                retain: capacity.log(config.log_retain.0),
+                snapshot_every: capacity.spare(config.snapshot_every.0),
+                retain: capacity.spare(config.log_retain.0),
             },
         }
     }

@@ -140,6 +140,12 @@ impl Member {
         self.memory_limit = Some(bytes);
     }
 
+    /// Returns the value of a flag in the settings.
+    pub(crate) fn setting(&self, flag: &str) -> Option<&str> {
+        let at = self.settings.iter().position(|it| it == flag)?;
+        self.settings.get(at + 1).map(String::as_str)
+    }
+
     /// Removes all arguments except name, addresses and data directory from the next start on.
     pub(crate) fn forget_settings(&mut self) {
         self.settings.clear();

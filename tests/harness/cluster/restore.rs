@@ -56,7 +56,13 @@ impl Member {
             return ::daemon::program::simulated::init(self.data(), self.name()).expect("init");
         }
         let mut command = daemon();
-        command.args(["init", "--name", self.name(), "--data-dir"]);
+        command.arg("init");
+        command.args(
+            self.setting("--store")
+                .iter()
+                .flat_map(|store| ["--store", store]),
+        );
+        command.args(["--name", self.name(), "--data-dir"]);
         let created = finish(command.arg(self.data()), None);
         assert_eq!(created.code, 0, "{created:?}");
     }

@@ -155,7 +155,11 @@ impl Workloads {
     ) -> Self {
         let client = cluster.client().await;
         let from: Revision = wait_for("the revision", async || client.revision().await.ok()).await;
-        let registers = Arc::new(Registers::new(number, recorder));
+        let has_rocksdb = cluster
+            .members()
+            .iter()
+            .any(|it| it.data().join("db").exists());
+        let registers = Arc::new(Registers::new(number, recorder).with_large_values(has_rocksdb));
         let mut workloads = Self {
             recorder: Arc::clone(recorder),
             control: Arc::default(),

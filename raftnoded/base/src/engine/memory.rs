@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::RwLock;
 
 use super::{
-    Aborted, Engine, EngineError, LARGE_BATCH, RawKey, Reader, Record, ReplaceError, Scan, Slice,
-    View, Writes, is_empty_range,
+    Aborted, Engine, EngineError, LARGE_BATCH, Numbered, Prefetched, Reader, Record, ReplaceError,
+    Scan, Slice, View, Writes, is_empty_range,
     tree::{self, Tree},
 };
 
@@ -157,8 +157,8 @@ impl Reader for Memory {
         self.content.read().is_vacant(first, last)
     }
 
-    fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
-        self.content.read().prefetch(keys);
+    fn prefetch(&self, keys: &mut Numbered<'_>, found: &mut Prefetched<'_>) {
+        self.content.read().prefetch(keys, found);
     }
 }
 
@@ -258,9 +258,12 @@ impl Reader for Content {
         records.next().is_none()
     }
 
-    fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
-        let trees = &self.trees.0;
-        tree::prefetch(keys.filter_map(|key| Some((trees[index_of(&key)].as_ref()?, key))));
+    fn prefetch(&self, keys: &mut Numbered<'_>, found: &mut Prefetched<'_>) {
+        let lookups = keys.filter_map(|(number, key)| {
+            let tree = self.trees.0[index_of(&key)].as_ref()?;
+            Some((tree, number, key))
+        });
+        tree::prefetch(lookups, found);
     }
 }
 

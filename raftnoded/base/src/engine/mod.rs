@@ -70,6 +70,12 @@ pub struct Stretch {
 /// Takes the index of a [`Stretch`], and the key and the value of one of its records.
 pub type Visitor<'a> = dyn FnMut(usize, &[u8], &[u8]) -> Result<(), EngineError> + 'a;
 
+/// Keys, each after a number that the caller has chosen.
+pub type Numbered<'a> = dyn Iterator<Item = (usize, RawKey)> + 'a;
+
+/// Takes the number of such a key, and its value. It must not read from the engine, which may be locked.
+pub type Prefetched<'a> = dyn FnMut(usize, &Slice) + 'a;
+
 impl Stretch {
     fn bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
         (
@@ -116,8 +122,8 @@ pub trait Reader: Send + Sync {
         false
     }
 
-    /// Announces that these keys are read next. It is only a hint.
-    fn prefetch(&self, _keys: &mut dyn Iterator<Item = RawKey>) {}
+    /// Announces that these keys are read next, and passes on the values that it comes across. It may skip any key.
+    fn prefetch(&self, _keys: &mut Numbered<'_>, _found: &mut Prefetched<'_>) {}
 }
 
 /// An ordered key-value engine.
@@ -158,7 +164,7 @@ pub trait Engine: Reader {
         None
     }
 
-    /// Returns the bytes of the tables that have the current content. A copy takes about as much.
+    /// Returns the bytes of the tables and large values that have the current content. A copy takes about as much.
     fn table_bytes(&self) -> u64 {
         0
     }

@@ -5,16 +5,23 @@
 
 use std::{hint::black_box, sync::Arc};
 
-use super::Slice;
+use super::{Prefetched, Slice};
 
 /// Loads the reference counts of values.
 pub fn counts<'a>(values: impl IntoIterator<Item = &'a Slice>) {
     black_box(values.into_iter().map(Arc::strong_count).sum::<usize>());
 }
 
-/// Also loads their first bytes. The processor itself prefetches the rest of a long value.
-pub(super) fn values(values: &[&Slice]) {
-    counts(values.iter().copied());
-    let lines = values.iter().flat_map(|it| it.iter().step_by(64).take(8));
+/// Also loads their first bytes, which a reply or the history copies next. The processor itself prefetches the rest of a
+/// long value. Then it passes on the values with their numbers.
+pub(super) fn values(values: &[(usize, &Slice)], found: &mut Prefetched<'_>) {
+    counts(values.iter().map(|(_, value)| *value));
+    let lines = values
+        .iter()
+        .flat_map(|(_, value)| value.iter().step_by(64).take(8));
     black_box(lines.fold(0, |sum, it| sum ^ it));
+
+    for (number, value) in values {
+        found(*number, value);
+    }
 }

@@ -10,6 +10,7 @@ use proptest::prelude::*;
 
 use super::testing::{TestEngine, engines};
 use super::*;
+use crate::limits::LARGE_VALUE_BYTES;
 
 /// Returns the test scripts of a folder, ordered by name.
 pub(crate) fn scripts(room: &str) -> Vec<std::path::PathBuf> {
@@ -215,6 +216,7 @@ enum Move {
     Unpin,
     Replace(Vec<(Vec<u8>, Vec<u8>)>, bool),
     Reopen,
+    Persist,
     /// Compares the scan of a range, with and without a batch.
     Look(Bound<Vec<u8>>, Bound<Vec<u8>>, bool),
 }
@@ -224,7 +226,9 @@ fn any_key() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn any_value() -> impl Strategy<Value = Vec<u8>> {
-    prop::collection::vec(any::<u8>(), 0..6)
+    // There are few large values, so that they often pass from one key to another.
+    let large = (0..3_u8).prop_map(|byte| vec![byte; LARGE_VALUE_BYTES]);
+    prop_oneof![4 => prop::collection::vec(any::<u8>(), 0..6), 1 => large]
 }
 
 fn any_bound() -> impl Strategy<Value = Bound<Vec<u8>>> {
@@ -247,6 +251,7 @@ fn any_move() -> impl Strategy<Value = Move> {
         1 => Just(Move::Unpin),
         1 => (records, any::<bool>()).prop_map(|(records, abort)| Move::Replace(records, abort)),
         1 => Just(Move::Reopen),
+        3 => Just(Move::Persist),
         6 => (any_bound(), any_bound(), any::<bool>()).prop_map(|(a, b, r)| Move::Look(a, b, r)),
     ]
 }
@@ -345,6 +350,7 @@ fn run_history(mut engine: TestEngine, history: &[Move], overlay: &[(Vec<u8>, Op
                 pinned.clear();
                 engine.reopen();
             }
+            Move::Persist => engine.get().persist().unwrap(),
             Move::Look(start, end, reverse) => {
                 check(&**engine.get(), &model, start, end, *reverse);
                 let mut over = model.clone();

@@ -212,6 +212,19 @@ pub const CHUNK_OVERHEAD: u64 = 256;
 /// A chunk takes no more changes at this size. A batch rewrites the last chunk, so it is small.
 pub const CHUNK_BYTES: usize = 4 << 10;
 
+/// From feature level 5 on, a busy history completes its chunks only at this size. They then need fewer records, and
+/// their replaced entries are [large](LARGE_VALUE_BYTES), which keeps them out of the compactions of RocksDB.
+pub const BUSY_CHUNK_BYTES: usize = 24 << 10;
+
+/// A history is busy during this many milliseconds after the start of a chunk.
+pub const BUSY_CHUNK_MS: u64 = 100;
+
+/// A history needs a limit of this many busy chunks to have any, because a chunk is trimmed as a whole.
+pub const MIN_BUSY_CHUNKS: u64 = 256;
+
+/// A record of this size is large. A replaced one gets a chunk for itself, so RocksDB need not write it again.
+pub const LARGE_VALUE_BYTES: usize = 16 << 10;
+
 /// A chunk spans at most this fraction of the maximum age, because it is trimmed as a whole.
 pub const CHUNKS_PER_AGE: u32 = 24;
 

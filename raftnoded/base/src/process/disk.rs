@@ -115,8 +115,8 @@ impl Capacity {
         wanted.min((self.0 / 80).max(1 << 20))
     }
 
-    /// Limits an amount of log that the member could do without.
-    pub fn log(self, wanted: u64) -> u64 {
+    /// Limits an amount of log or of old values that the member could do without.
+    pub fn spare(self, wanted: u64) -> u64 {
         wanted.min(self.0 / 16)
     }
 }
@@ -340,7 +340,7 @@ mod tests {
     fn only_a_small_disk_gets_smaller_files() {
         let sizes = |total: u64| {
             let capacity = Capacity(total << 20);
-            [capacity.file(64 << 20), capacity.log(64 << 20)].map(|it| it >> 20)
+            [capacity.file(64 << 20), capacity.spare(64 << 20)].map(|it| it >> 20)
         };
         assert_eq!([5120, 400, 32].map(sizes), [[64, 64], [5, 25], [1, 2]]);
     }

@@ -16,6 +16,8 @@ pub struct Files {
     pub peers: usize,
     /// Tables of RocksDB.
     pub tables: usize,
+    /// Its files of large values.
+    pub values: usize,
 }
 
 impl Files {
@@ -30,7 +32,8 @@ impl Files {
         Self {
             clients: limit - kept,
             peers: kept / 4,
-            tables: kept / 2,
+            tables: kept / 2 - kept / 16,
+            values: kept / 16,
         }
     }
 }
@@ -43,7 +46,7 @@ mod tests {
     fn clients_get_what_is_left() {
         let shares = |limit| {
             let files = Files::of(limit);
-            (files.clients, files.peers, files.tables)
+            (files.clients, files.peers, files.tables + files.values)
         };
         assert_eq!(shares(256), (128, 32, 64));
         assert_eq!(shares(4096), (3072, 256, 512));

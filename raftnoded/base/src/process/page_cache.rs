@@ -6,6 +6,7 @@
 use std::{
     fs::File,
     io::{self, BufReader, Read},
+    os::unix::fs::FileExt,
     path::Path,
 };
 
@@ -17,6 +18,41 @@ pub fn evict(file: &File, end: u64) {
         // It is only advice, so a failure does no harm.
         let _ = rustix::fs::fadvise(file, 0, Some(end), rustix::fs::Advice::DontNeed);
     }
+}
+
+/// Reads a part of a file from the disk, and leaves the cache as it is. The cache may have the only sound copy.
+pub fn read_past(path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    match read_directly(path, buffer, offset) {
+        // Not each file system can bypass the cache.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
+        read => return read,
+    }
+    File::open(path)?.read_exact_at(buffer, offset)
+}
+
+/// Reads with `O_DIRECT`, which takes only whole pages at aligned addresses.
+#[cfg(target_os = "linux")]
+fn read_directly(path: &Path, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+    use rustix::fs::{Mode, OFlags};
+    const PAGE: usize = 4096;
+
+    let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
+    let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+
+    let skipped = (offset % PAGE as u64) as usize;
+    let wanted = skipped..skipped + buffer.len();
+    let length = wanted.end.next_multiple_of(PAGE);
+    let mut memory = vec![0; length + PAGE];
+    let aligned = memory.as_ptr().align_offset(PAGE);
+    let pages = &mut memory[aligned..aligned + length];
+
+    if file.read_at(pages, offset - skipped as u64)? < wanted.end {
+        // The file is too short, or the read has stopped at a bad sector. An ordinary read tells which.
+        return File::open(path)?.read_exact_at(buffer, offset);
+    }
+    buffer.copy_from_slice(&pages[wanted]);
+    Ok(())
 }
 
 /// Reads a file from its start, and evicts the pages that it has passed.

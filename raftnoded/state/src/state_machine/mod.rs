@@ -132,8 +132,8 @@ pub use derived::history::{
 pub use derived::notifications::notified;
 pub use layout::deadlines::{next_deadline, next_end};
 pub use layout::globals::{
-    OpenError, SUPPORTED_LEVEL, applied, clock, count_leases_and_sessions, date, initialize, level,
-    membership, revision,
+    OpenError, SUPPORTED_LEVEL, allows_value_files, applied, clock, count_leases_and_sessions,
+    date, initialize, level, membership, revision,
 };
 pub use layout::large_change::{Decision, LargeChange, large_changes};
 pub use layout::namespace::{DEFAULT_NAMESPACE, created_by, exists};

@@ -25,7 +25,7 @@ pub(crate) fn files(directory: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Returns the tables of RocksDB, or else the snapshot, with their sizes.
+/// Returns the tables and value files of RocksDB, or else the snapshot, with their sizes.
 pub(crate) fn of_state(data: &Path) -> Vec<(PathBuf, usize)> {
     let mut all = match data.join("db").exists() {
         true => files(&data.join("db")),
@@ -33,7 +33,7 @@ pub(crate) fn of_state(data: &Path) -> Vec<(PathBuf, usize)> {
     };
     all.retain(|path| {
         path.extension()
-            .is_some_and(|end| end == "sst" || end == "snap")
+            .is_some_and(|end| end == "sst" || end == "val" || end == "snap")
     });
     let sized = |path: &PathBuf| Some((path.clone(), fs::metadata(path).ok()?.len() as usize));
     all.iter().filter_map(sized).collect()

@@ -26,6 +26,10 @@ pub(super) use check::{Change, Changes};
 
 const KEYS: usize = 10;
 
+/// One of this many values may be large. It then has zeros before its number.
+const LARGE_EVERY: u64 = 16;
+const LARGE_BYTES: usize = 16 << 10;
+
 /// Maximum number of consecutive calls of one client.
 const BURST: usize = 6;
 
@@ -71,12 +75,9 @@ pub(super) enum Response {
 pub(super) struct Registers {
     namespace: String,
     next: AtomicU64,
+    has_large_values: bool,
     recorder: Arc<Recorder>,
     history: History<(usize, Action), Response>,
-}
-
-fn value(number: u64) -> Bytes {
-    number.to_string().into()
 }
 
 /// Parses a value.
@@ -108,9 +109,24 @@ impl Registers {
         Self {
             namespace,
             next: AtomicU64::new(1),
+            has_large_values: false,
             recorder: Arc::clone(recorder),
             history: History::new(workload, Arc::clone(recorder)),
         }
+    }
+
+    /// Makes some values so large that RocksDB keeps them in files of their own.
+    pub(super) fn with_large_values(self, has_large_values: bool) -> Self {
+        Self {
+            has_large_values,
+            ..self
+        }
+    }
+
+    fn value(&self, number: u64) -> Bytes {
+        let is_large = self.has_large_values && number.is_multiple_of(LARGE_EVERY);
+        let width = if is_large { LARGE_BYTES } else { 0 };
+        format!("{number:0width$}").into()
     }
 
     pub(super) fn namespace(&self) -> &str {
@@ -139,7 +155,7 @@ impl Registers {
 
     async fn put(&self, caller: &mut Caller, register: usize) -> Option<Response> {
         let new = self.fresh();
-        let mut request = Put::new(&self.namespace, key(register), value(new));
+        let mut request = Put::new(&self.namespace, key(register), self.value(new));
         request.previous = caller.sees_previous() && caller.rng.random_bool(0.5);
         let returns_previous = request.previous;
         let client = caller.id;
@@ -191,7 +207,7 @@ impl Registers {
         expected: Option<(u64, Revision)>,
     ) -> Option<Response> {
         let new = self.fresh();
-        let mut request = Put::new(&self.namespace, key(register), value(new));
+        let mut request = Put::new(&self.namespace, key(register), self.value(new));
         request.condition = Some(match expected {
             Some((_, revision)) => Condition::Revision(revision),
             None => Condition::Absent,
@@ -231,14 +247,14 @@ impl Registers {
                 namespace: namespace(),
                 key: key(register),
                 target: match expected {
-                    Some(expected) => Target::Value(Operator::Equal, value(expected)),
+                    Some(expected) => Target::Value(Operator::Equal, self.value(expected)),
                     None => Target::Exists(false),
                 },
             }],
             then: vec![Operation::Put(Put {
                 namespace: namespace(),
                 key: key(register),
-                value: value(new),
+                value: self.value(new),
                 lifetime: Lifetime::Default,
                 previous: false,
                 condition: None,

@@ -1,7 +1,7 @@
 //! The latest writes, before they go to RocksDB.
 //!
 //! Each batch rewrites the same few records, such as sessions and the end of a history, and a memtable would keep all
-//! their versions. Here, only the last one stays. The [`Drainer`](super::drainer::Drainer) then fills a memtable in key
+//! their versions. Here, only the last one stays. Another thread then fills a memtable in key
 //! order, which is faster than random inserts, and no client waits for it.
 //!
 //! A view keeps the writes that it sees in memory, even after RocksDB has them. They count until the view ends, so

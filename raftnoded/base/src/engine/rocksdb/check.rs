@@ -1,22 +1,25 @@
 //! Checks the files of a running database, and rewrites them.
 //!
-//! The database itself reads from its caches, and from open files that may be deleted. So a second instance does the
+//! The database itself reads from its caches, and from open files that may be deleted. So a secondary instance does the
 //! check. For the same reason, the first one may still have all records, and a restart would lose them.
+//!
+//! RocksDB allows a secondary instance beside one that writes, but not a read-only one.
 
-use std::{ffi::CStr, ops::Bound::Unbounded, ptr};
+use std::{collections::BTreeSet, ffi::CStr, ops::Bound::Unbounded, ptr};
 
 use ::rocksdb::{self as rdb, AsRawPtr};
 
 use super::{
     RocksDb, block_cache,
-    handle::{self, Handle},
+    directory::damaged,
+    handle::{self, fault},
     options,
     replacement::Replacement,
-    view::Rows,
+    view::{Pinned, Usage},
 };
 use crate::engine::{Aborted, Draft, Engine, EngineError, ReplaceError};
 
-/// The resources of the second instance.
+/// The resources of the secondary instance.
 const CACHE_BYTES: usize = 1 << 20;
 const OPEN_FILES: i32 = 20;
 
@@ -25,11 +28,17 @@ const ATTEMPTS: usize = 4;
 
 /// See [`Engine::verify`].
 pub(super) fn verify(engine: &RocksDb) -> Result<(), EngineError> {
-    let check = || match read_files(engine, true) {
+    verify_tables(engine)?;
+    Pinned::new(engine.handle(), Usage::Bulk).verify_values()
+}
+
+fn verify_tables(engine: &RocksDb) -> Result<(), EngineError> {
+    let check = || match read_tables(engine, true) {
         // Not each file system can bypass the page cache.
-        Err(EngineError::RocksDb { .. }) => read_files(engine, false),
+        Err(EngineError::RocksDb { .. }) => read_tables(engine, false),
         result => result,
     };
+
     // A compaction may delete a table during a check, but not the same one twice.
     let mut last = String::new();
     for _ in 0..ATTEMPTS {
@@ -41,17 +50,32 @@ pub(super) fn verify(engine: &RocksDb) -> Result<(), EngineError> {
     Ok(())
 }
 
-fn read_files(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
+fn read_tables(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
     let current = engine.handle();
     engine.directory.verify()?;
+
+    // An iterator keeps its tables from being deleted. So the secondary instance need not keep all of them open.
+    let before = table_names(&current.db)?;
+    let _tables = current.db.raw_iterator();
+
     let mut options = options(&block_cache(CACHE_BYTES), engine.sizes)?;
     options.create_if_missing(false);
     options.set_max_open_files(OPEN_FILES);
     options.set_use_direct_reads(is_direct);
-    // A scan keeps its tables from being deleted.
-    let _tables = Rows::owned(current.clone(), Unbounded, Unbounded, false);
-    let second = Handle::open_read_only(&options, current.path().to_owned())?;
-    verify_checksums(&second.db).map_err(|message| {
+    // With a logger, it writes no file, and so needs no directory of its own.
+    let silent = rdb::InfoLogger::new_callback_logger(rdb::LogLevel::Fatal, |_, _| {});
+    options.set_info_logger(silent);
+    let secondary = rdb::DB::open_as_secondary(&options, current.path(), current.path())
+        .map_err(|error| fault("open its files", error))?;
+
+    // A secondary instance does not fail for a lost table. It goes back to a state without that one.
+    let (found, after) = (table_names(&secondary)?, table_names(&current.db)?);
+    if let Some(lost) = before.intersection(&after).find(|it| !found.contains(*it)) {
+        let reason = format!("a restart would not find its table {lost}, or an older one");
+        return Err(damaged(current.path(), &reason));
+    }
+
+    verify_checksums(&secondary).map_err(|message| {
         if message.starts_with("Corruption") || handle::is_unreadable(&message) {
             EngineError::Damaged {
                 what: "a file of RocksDB".into(),
@@ -64,6 +88,14 @@ fn read_files(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
             }
         }
     })
+}
+
+fn table_names(db: &rdb::DB) -> Result<BTreeSet<String>, EngineError> {
+    let tables = db
+        .live_files()
+        .map_err(|error| fault("list its files", error))?;
+    let names = tables.iter().map(|it| it.name.trim_start_matches('/'));
+    Ok(names.map(str::to_owned).collect())
 }
 
 /// Reads the blocks of all tables.
@@ -110,7 +142,14 @@ mod tests {
 
     #[test]
     fn damage_behind_a_cache_or_an_open_file_is_found_and_healed() {
-        let damages: [fn(&Path); 2] = [
+        let damages: [fn(&Path); 3] = [
+            |table| {
+                let files = fs::read_dir(table.parent().unwrap()).unwrap();
+                let is_list = |path: &Path| path.to_str().unwrap().contains("MANIFEST");
+                let list = files.map(|it| it.unwrap().path()).find(|it| is_list(it));
+                let list = fs::File::options().write(true).open(list.unwrap()).unwrap();
+                list.set_len(list.metadata().unwrap().len() - 20).unwrap();
+            },
             |table| fs::remove_file(table).unwrap(),
             |table| {
                 fs::File::options()

@@ -183,7 +183,7 @@ pub fn table_bytes(database: &Path) -> u64 {
 }
 
 /// Like [`failed`], for a step that changes nothing if it fails. It can be repeated when the disk has space.
-fn failed_cleanly<'a>(
+pub fn failed_cleanly<'a>(
     action: &'static str,
     path: &'a Path,
 ) -> impl Fn(io::Error) -> EngineError + 'a {
@@ -195,7 +195,7 @@ fn failed_cleanly<'a>(
     }
 }
 
-fn failed<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> EngineError + 'a {
+pub fn failed<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> EngineError + 'a {
     move |source| EngineError::Io {
         action,
         path: path.to_owned(),
@@ -203,7 +203,7 @@ fn failed<'a>(action: &'static str, path: &'a Path) -> impl Fn(io::Error) -> Eng
     }
 }
 
-fn damaged(path: &Path, reason: &str) -> EngineError {
+pub fn damaged(path: &Path, reason: &str) -> EngineError {
     EngineError::Damaged {
         what: path.display().to_string(),
         reason: reason.into(),

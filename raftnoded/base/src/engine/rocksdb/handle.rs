@@ -2,8 +2,8 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -11,10 +11,12 @@ use ::rocksdb as rdb;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    EngineError, Slice, Writes,
+    EngineError, Sizes, Slice, Writes,
     buffer::{self, Buffer},
+    presence::{Epoch, Presence},
     recent::Recent,
     resume::Attempts,
+    values::{self, Values},
 };
 use crate::{engine::LARGE_BATCH, process::disk::names_lack_of_space};
 
@@ -24,6 +26,7 @@ const STOPPED_PAUSE: Duration = Duration::from_millis(1);
 pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
     pub(super) db: rdb::DB,
+    pub(super) values: Values,
     files: Files,
     /// A view or scan of `db` must begin under this lock. Then it has no write that is newer than the buffer.
     pub(super) buffer: RwLock<Buffer>,
@@ -33,22 +36,32 @@ pub struct Handle {
     /// The number of [errors](Self::background_errors) after which RocksDB is known to take writes.
     overcome_errors: AtomicU64,
     pub(super) recent: Recent,
+    pub(super) presence: Presence,
     pub(super) attempts: Mutex<Attempts>,
     pub(super) damage: Damage,
 }
 
 /// The first damage that was found in a database.
-#[derive(Clone, Default)]
-pub(super) struct Damage(Arc<OnceLock<String>>);
+#[derive(Default)]
+pub(super) struct Damage(OnceLock<String>);
 
 impl Damage {
     /// Converts an error, and remembers it if it is damage. Many callers drop their errors.
     pub(super) fn note(&self, action: &'static str, error: rdb::Error) -> EngineError {
         let error = fault(action, error);
+        self.inspect(&error);
+        error
+    }
+
+    /// The same, for a result whose error needs no conversion.
+    pub(super) fn remember<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
+        result.inspect_err(|error| self.inspect(error))
+    }
+
+    fn inspect(&self, error: &EngineError) {
         if let EngineError::Damaged { .. } = error {
             self.0.get_or_init(|| error.to_string());
         }
-        error
     }
 }
 
@@ -71,29 +84,38 @@ impl Handle {
     pub fn open(
         options: &rdb::Options,
         path: PathBuf,
-        recent_bytes: usize,
+        sizes: Sizes,
+        limits: values::Limits,
     ) -> Result<Self, EngineError> {
         let db = rdb::DB::open(options, &path).map_err(|error| fault("open its files", error))?;
-        Ok(Self::new(db, path, recent_bytes))
+        let values = Values::list(&path, limits)?;
+        values.recover(&db)?;
+        Ok(Self::new(db, values, path, sizes))
     }
 
-    /// Opens a database without changing its files.
-    pub fn open_read_only(options: &rdb::Options, path: PathBuf) -> Result<Self, EngineError> {
+    /// Opens a database without changing its files. No other instance may write to it.
+    pub fn open_read_only(
+        options: &rdb::Options,
+        path: PathBuf,
+        values: Values,
+    ) -> Result<Self, EngineError> {
         let db = rdb::DB::open_for_read_only(options, &path, false);
         let db = db.map_err(|error| fault("open its files", error))?;
-        Ok(Self::new(db, path, 0))
+        Ok(Self::new(db, values, path, Sizes::FULL))
     }
 
-    fn new(db: rdb::DB, path: PathBuf, recent_bytes: usize) -> Self {
+    fn new(db: rdb::DB, values: Values, path: PathBuf, sizes: Sizes) -> Self {
         let obsolete = AtomicBool::new(false);
         Self {
             db,
+            values,
             files: Files { path, obsolete },
             buffer: RwLock::default(),
             draining: Mutex::default(),
             is_closing: AtomicBool::new(false),
             overcome_errors: AtomicU64::new(0),
-            recent: Recent::new(recent_bytes),
+            recent: Recent::new(sizes.recent),
+            presence: Presence::new(sizes.presence),
             attempts: Mutex::default(),
             damage: Damage::default(),
         }
@@ -112,6 +134,7 @@ impl Handle {
         &self.files.path
     }
 
+    /// Returns a record as RocksDB has it. That may be a placeholder.
     pub fn get(
         &self,
         key: &[u8],
@@ -120,6 +143,24 @@ impl Handle {
         let found = self.db.get_pinned_opt(key, options);
         let found = found.map_err(|error| self.damage.note("read", error))?;
         Ok(found.map(|value| Slice::from(&*value)))
+    }
+
+    /// The same, for a key of the engine's user. The reader has begun in `epoch`.
+    pub fn look_up(
+        &self,
+        key: &[u8],
+        epoch: Epoch,
+        options: impl FnOnce() -> rdb::ReadOptions,
+    ) -> Result<Option<Slice>, EngineError> {
+        if self.presence.excludes(key, epoch) {
+            return Ok(None);
+        }
+
+        let found = self.get(key, &options())?;
+        if found.is_none() {
+            self.presence.count_miss();
+        }
+        Ok(found)
     }
 
     /// Stores all writes or none. The buffer gets them if they fit in `limit` bytes. Calls must not overlap.
@@ -141,7 +182,7 @@ impl Handle {
         }
         self.recent.write(writes.iter(), || {
             if !fits() {
-                return self.write(batch_of(writes.iter(), bytes));
+                return self.write_records(writes.iter(), bytes);
             }
             self.buffer.write().add(writes);
             Ok(())
@@ -153,12 +194,25 @@ impl Handle {
         self.drain_until(|| false)
     }
 
+    /// Drains the buffer before it is full, and starts what must follow.
+    pub fn drain_early(&self) -> Result<(), EngineError> {
+        self.drain()?;
+
+        // Only a flush frees value files, and the replay of a log asks for none.
+        if self.values.is_overdue() {
+            return self.persist();
+        }
+
+        // The check starts the flush of the full memtable.
+        self.check_background()
+    }
+
     fn drain_until(&self, is_enough: impl Fn() -> bool) -> Result<(), EngineError> {
         let _draining = self.draining.lock();
         let layers = self.buffer.read().layer_count();
         for _ in (0..layers).take_while(|_| !is_enough()) {
             let layer = self.buffer.write().freeze();
-            self.write(batch_of(layer.writes(), layer.bytes()))?;
+            self.write_records(layer.writes(), layer.bytes())?;
             self.buffer.write().release();
         }
         Ok(())
@@ -170,6 +224,10 @@ impl Handle {
         if let Err(error) = self.drain() {
             tracing::debug!(%error, "buffer of RocksDB dropped");
         }
+    }
+
+    pub fn is_closing(&self) -> bool {
+        self.is_closing.load(Ordering::Relaxed)
     }
 
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
@@ -184,7 +242,7 @@ impl Handle {
     /// recovery would queue behind the write.
     fn await_room(&self) -> Result<(), rdb::Error> {
         loop {
-            let may_wait = !self.is_closing.load(Ordering::Relaxed);
+            let may_wait = !self.is_closing();
             match self.write_nothing() {
                 Err(error) if may_wait && error.kind() == rdb::ErrorKind::Incomplete => {}
                 result => return result,
@@ -205,12 +263,23 @@ impl Handle {
         self.db.write_opt(rdb::WriteBatch::default(), &options)
     }
 
-    /// Writes the buffer and the memtables to disk.
+    /// Writes the buffer and the memtables to disk, and deletes the value files that are no longer needed.
     pub fn flush(&self) -> Result<(), EngineError> {
         self.drain()?;
+
+        let empty = self.values.close_empty_files();
         self.db
             .flush()
-            .map_err(|error| self.damage.note("flush", error))
+            .map_err(|error| self.damage.note("flush", error))?;
+        self.values.retire(empty);
+        Ok(())
+    }
+
+    /// Flushes, and then limits the waste in the value files.
+    pub fn persist(&self) -> Result<(), EngineError> {
+        self.flush()?;
+        self.check_background()?;
+        self.limit_waste()
     }
 
     /// Fails if a flush or compaction in the background has failed, and RocksDB takes no writes because of that.
@@ -290,22 +359,6 @@ impl Handle {
         .filter_map(|name| self.db.property_int_value(name).ok().flatten())
         .sum()
     }
-}
-
-/// Returns a batch of writes that take at most `bytes`.
-fn batch_of(
-    writes: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>)>,
-    bytes: usize,
-) -> rdb::WriteBatch {
-    // A batch that grows would be copied into fresh pages several times.
-    let mut batch = rdb::WriteBatch::with_capacity_bytes(bytes);
-    for (key, value) in writes {
-        match value {
-            Some(value) => batch.put(key, value),
-            None => batch.delete(key),
-        }
-    }
-    batch
 }
 
 /// Returns whether a message of RocksDB says that a file is gone, or that the disk cannot read it.

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! CURRENT      the name of the current directory, one line
-//! db-N/        a RocksDB database
+//! db-N/        a RocksDB database, and its files of large `values`
 //! ```
 //!
 //! [`Engine::replace`] loads the new content into `db-N+1` and syncs it. Then it replaces `CURRENT`
@@ -33,8 +33,8 @@
 //! # Memory
 //!
 //! The limits do not depend on the size of the data: the buffer, `MEMTABLES` memtables of `MEMTABLE_BYTES`,
-//! a block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, and
-//! the open tables. Memtables and caches shrink if they would take more than a quarter of `--max-memory`.
+//! a block cache of `CACHE_BYTES` that includes index and filter blocks, `RECENT_BYTES` of [`recent`] records, the
+//! filter of all keys, and the open tables. Memtables and caches shrink if they would take more than a quarter of `--max-memory`.
 //!
 //! A shard of the cache keeps no block that is larger than itself, and each lookup would read that block from
 //! disk. A large value shares its block with the small records before it, so there are few shards. Indexes and
@@ -43,14 +43,16 @@
 mod buffer;
 mod check;
 mod directory;
-mod drainer;
 mod handle;
+mod presence;
 mod recent;
 mod replacement;
 mod resume;
 mod rewrite;
 mod salvage;
+mod values;
 mod view;
+mod worker;
 
 use std::ops::Bound;
 use std::path::Path;
@@ -61,16 +63,18 @@ use ::rocksdb as rdb;
 use parking_lot::{Mutex, RwLock};
 
 use super::{
-    Aborted, Draft, Engine, EngineError, RawKey, Reader, Record, ReplaceError, Rewrite, Scan,
-    Slice, View, Writes, is_empty_range,
+    Aborted, Draft, Engine, EngineError, Numbered, Prefetched, Reader, Record, ReplaceError,
+    Rewrite, Scan, Slice, View, Writes,
 };
 use crate::process::{disk::Capacity, open_files::Files};
 use directory::Directory;
-use drainer::Drainer;
 use handle::Handle;
 use replacement::Replacement;
 use rewrite::{Compactor, Goal};
-use view::{Pinned, Rows, Usage};
+pub use values::Gate;
+use values::index::PLACEHOLDER;
+use view::{Pinned, Usage};
+use worker::Worker;
 
 /// The most memtables: one is written to, the other is being flushed.
 const MEMTABLES: i32 = 2;
@@ -80,6 +84,8 @@ const CACHE_BYTES: usize = 48 << 20;
 /// The cache has four shards.
 const CACHE_SHARD_BITS: i32 = 2;
 const RECENT_BYTES: usize = 64 << 20;
+/// The size of the filter of all keys. It lets 2 % of the absent keys pass if there are ten million.
+const PRESENCE_BYTES: usize = 16 << 20;
 /// The size of a block. Scans and compactions have a cost for each block, and a lookup reads a whole one.
 const BLOCK_BYTES: usize = 8 << 10;
 /// The size of a partition of an index or filter.
@@ -89,11 +95,10 @@ const BLOOM_BITS: f64 = 10.0;
 /// The part of a memtable for its Bloom filter. It speeds up the lookup of absent keys, which every
 /// new key needs.
 const MEMTABLE_BLOOM: f64 = 0.05;
-/// The number of level 0 tables that starts a compaction. They are often small, because the state is
-/// flushed before a memtable is full.
-const LEVEL_0_TABLES: i32 = 8;
+/// The number of level 0 tables that starts a compaction. More would copy less, but each adds to the time of a read.
+const LEVEL_0_TABLES: i32 = 12;
 /// The size of level 1. A merge from level 0 rewrites all of it, and starts when level 0 is as large.
-const LEVEL_1_BYTES: u64 = 128 << 20;
+const LEVEL_1_BYTES: u64 = 512 << 20;
 /// The size of a table. A sync of the Raft log may wait while one is synced or deleted.
 const TABLE_BYTES: u64 = 16 << 20;
 /// The size of a compaction below level 0, in tables.
@@ -103,7 +108,11 @@ pub struct RocksDb {
     directory: Directory,
     cache: rdb::Cache,
     sizes: Sizes,
-    drainer: Drainer,
+    limits: values::Limits,
+    /// Moves the buffer into RocksDB.
+    drainer: Worker,
+    /// Builds the filter of all keys.
+    filterer: Worker,
     current: RwLock<Arc<Handle>>,
     /// Locked during every change, so that no write goes to a database while it is replaced.
     writer: Arc<Mutex<()>>,
@@ -112,14 +121,16 @@ pub struct RocksDb {
     stopped: AtomicBool,
 }
 
-/// The bytes of a memtable, of the caches, of a table and of level 1.
+/// The bytes of a memtable, of the caches, of a table, of level 1, and of the waste in value files.
 #[derive(Clone, Copy)]
 struct Sizes {
     memtable: usize,
     cache: usize,
     recent: usize,
+    presence: usize,
     table: u64,
     level_1: u64,
+    waste: u64,
 }
 
 impl Sizes {
@@ -127,8 +138,10 @@ impl Sizes {
         memtable: MEMTABLE_BYTES,
         cache: CACHE_BYTES,
         recent: RECENT_BYTES,
+        presence: PRESENCE_BYTES,
         table: TABLE_BYTES,
         level_1: LEVEL_1_BYTES,
+        waste: u64::MAX,
     };
 
     fn within(memory: u64, disk: Capacity) -> Self {
@@ -139,46 +152,62 @@ impl Sizes {
             memtable: shrink(MEMTABLE_BYTES).min(level_1 as usize / 2),
             cache: shrink(CACHE_BYTES),
             recent: shrink(RECENT_BYTES),
+            presence: shrink(PRESENCE_BYTES),
             table: TABLE_BYTES.min(level_1 / 4),
             level_1,
+            waste: disk.spare(u64::MAX),
+        }
+    }
+
+    fn value_limits(self, gate: Gate) -> values::Limits {
+        values::Limits {
+            gate,
+            file_bytes: self.table,
+            waste_bytes: self.waste,
+            open_files: Files::of_process().values,
         }
     }
 
     fn total(self) -> u64 {
         // The buffer, and its copy during a drain.
         let buffer = 2 * self.memtable;
-        (MEMTABLES as usize * self.memtable + buffer + self.cache + self.recent) as u64
+        let caches = self.cache + self.recent + self.presence;
+        (MEMTABLES as usize * self.memtable + buffer + caches) as u64
     }
 }
 
 impl RocksDb {
+    /// Opens the engine without limits.
     pub fn open(path: &Path) -> Result<Self, EngineError> {
-        Self::open_within(path, u64::MAX)
+        Self::open_within(path, u64::MAX, |_| true)
     }
 
     /// Opens the engine in a directory, or creates it. No other process may use the directory.
-    pub fn open_within(path: &Path, memory: u64) -> Result<Self, EngineError> {
+    pub fn open_within(path: &Path, memory: u64, gate: Gate) -> Result<Self, EngineError> {
         let directory = Directory::open(path)?;
         let sizes = Sizes::within(memory, Capacity::of(path));
+        let limits = sizes.value_limits(gate);
         let generation = directory.current()?;
         directory.remove_all_but(generation)?;
         let cache = block_cache(sizes.cache);
         let handle = Handle::open(
             &options(&cache, sizes)?,
             directory.database(generation),
-            sizes.recent,
+            sizes,
+            limits,
         )?;
         directory.sync()?;
-        let drainer = Drainer::start().map_err(|source| EngineError::Io {
-            action: "start a thread for",
-            path: path.to_owned(),
-            source,
-        })?;
+
+        let start = |name, work| {
+            Worker::start(name, work).map_err(directory::failed("start a thread for", path))
+        };
         Ok(Self {
-            drainer,
+            drainer: start("rocksdb:drain", Handle::drain_early)?,
+            filterer: start("rocksdb:filter", Handle::review_presence)?,
             directory,
             cache,
             sizes,
+            limits,
             current: RwLock::new(Arc::new(handle)),
             writer: Arc::default(),
             next_generation: AtomicU64::new(generation + 1),
@@ -216,28 +245,33 @@ impl Reader for RocksDb {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         let handle = self.handle();
         let read = || {
-            let written = handle.buffer.read().get(key);
-            written.map_or_else(|| handle.get(key, &rdb::ReadOptions::default()), Ok)
+            if let Some(written) = handle.buffer.read().get(key) {
+                return Ok(written);
+            }
+
+            match handle.look_up(key, handle.presence.epoch(), rdb::ReadOptions::default)? {
+                // A large value takes several reads, so it needs a view.
+                Some(stored) if *stored == *PLACEHOLDER => {
+                    Pinned::new(Arc::clone(&handle), Usage::Bulk).get(key)
+                }
+                stored => Ok(stored),
+            }
         };
         handle.recent.get(key, handle.recent.version(), read)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        if is_empty_range(start, end) {
-            return Box::new(std::iter::empty());
-        }
-        let handle = self.handle();
-        let buffer = handle.buffer.read();
-        let stored = Box::new(Rows::owned(Arc::clone(&handle), start, end, reverse));
-        buffer.scan_over(stored, start, end, reverse)
+        let view = Pinned::new(self.handle(), Usage::Ordinary);
+        Arc::new(view).into_scan(start, end, reverse)
     }
 
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
         Pinned::new(self.handle(), Usage::Ordinary).is_vacant(first, last)
     }
 
-    fn prefetch(&self, keys: &mut dyn Iterator<Item = RawKey>) {
-        self.handle().recent.prefetch(keys);
+    fn prefetch(&self, keys: &mut Numbered<'_>, found: &mut Prefetched<'_>) {
+        let recent = &self.handle().recent;
+        recent.prefetch(keys, recent.version(), found);
     }
 }
 
@@ -252,7 +286,10 @@ impl Engine for RocksDb {
         let (handle, limit) = (self.handle(), self.sizes.memtable);
         self.stop_on_error(handle.store(&writes, limit))?;
         if handle.buffer.read().is_nearly_full(limit) {
-            self.drainer.request(handle);
+            self.drainer.request(&handle);
+        }
+        if handle.presence.needs_review() {
+            self.filterer.request(&handle);
         }
         Ok(())
     }
@@ -271,8 +308,7 @@ impl Engine for RocksDb {
 
     fn persist(&self) -> Result<(), EngineError> {
         self.check()?;
-        let handle = self.handle();
-        self.stop_on_error(handle.flush().and_then(|()| handle.check_background()))
+        self.stop_on_error(self.handle().persist())
     }
 
     fn replace(
@@ -289,7 +325,8 @@ impl Engine for RocksDb {
     }
 
     fn table_bytes(&self) -> u64 {
-        self.handle().number(rdb::properties::LIVE_SST_FILES_SIZE)
+        let handle = self.handle();
+        handle.number(rdb::properties::LIVE_SST_FILES_SIZE) + handle.values.current().live_bytes()
     }
 
     fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
@@ -311,7 +348,10 @@ impl Engine for RocksDb {
     }
 
     fn resume(&self) -> bool {
-        self.handle().resume()
+        let handle = self.handle();
+        // An idle store has no flush that would delete them.
+        handle.values.delete_retired();
+        handle.resume()
     }
 
     fn persist_bytes(&self) -> u64 {
@@ -328,7 +368,7 @@ impl Engine for RocksDb {
         let tables = handle.number(rdb::properties::TOTAL_SST_FILES_SIZE);
         // A compaction in progress has taken a part of its room already.
         let taken = directory::table_bytes(handle.path()).saturating_sub(tables);
-        largest.min(tables).saturating_sub(taken)
+        largest.min(tables).saturating_sub(taken) + handle.values.evacuation_bytes()
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -370,8 +410,8 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
         .get_options_from_string("max_bgerror_resume_count=0;sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}")
         .map_err(|error| handle::fault("set its options", error))?;
     options.create_if_missing(true);
-    // A memtable takes a whole drain, and then counts as full.
-    options.set_write_buffer_size(sizes.memtable / 2);
+    // A memtable takes two drains. So the flush for the log usually comes first, and all tables have about its size.
+    options.set_write_buffer_size(sizes.memtable);
     options.set_allow_concurrent_memtable_write(false);
     options.set_max_write_buffer_number(MEMTABLES);
     let open_files = i32::try_from(Files::of_process().tables).unwrap_or(i32::MAX);
@@ -394,8 +434,8 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
     // Zstandard for the last level would take a quarter of the CPU time of a busy member.
     options.set_compression_type(rdb::DBCompressionType::Lz4);
     // A queue deletes at one end. Scans from that end would read all tombstones, so files with many
-    // of them are compacted at once. Only a dense run counts: a full history deletes its oldest chunks all the time,
-    // and with a wider window, each flush would start a compaction.
+    // of them are compacted at once. Only a long, dense run counts. A full history deletes its oldest chunks all the
+    // time, and with a shorter or wider run, each flush would start a compaction.
     options.add_compact_on_deletion_collector_factory(4608, 4096, 0.5);
     options.set_log_level(rdb::LogLevel::Warn);
     options.set_max_log_file_size(sizes.table as usize / 4);

@@ -3,6 +3,9 @@
 //! A lookup in RocksDB takes microseconds even if its block is in memory, and each request needs several. A write
 //! updates or removes the records that are here, and adds none: most of what it writes is never read.
 //!
+//! Eviction follows the CLOCK algorithm: a hand goes round, and spares the records that were read since its last visit.
+//! A list in the order of use would make each read wait for the memory of two other records.
+//!
 //! # Invariants
 //!
 //! - Readers see all of a write or nothing. Its records count only after it has ended; until then, RocksDB is asked.
@@ -10,16 +13,17 @@
 //! - A record has not changed since its version. So it is also right for a view of a later version.
 
 use std::{
+    cell::Cell,
     hash::BuildHasher,
     sync::atomic::{AtomicU64, Ordering::SeqCst},
 };
 
 use arrayvec::ArrayVec;
 use foldhash::fast::RandomState;
-use lru::LruCache;
+use indexmap::{IndexMap, map::RawEntryApiV1};
 use parking_lot::Mutex;
 
-use crate::engine::{EngineError, RawKey, Slice, prefetch};
+use crate::engine::{EngineError, Numbered, Prefetched, RawKey, Slice, prefetch};
 
 /// The number of parts with separate locks.
 const SHARDS: usize = 16;
@@ -27,21 +31,24 @@ const SHARDS: usize = 16;
 /// The memory of a record besides its key and value.
 const RECORD_BYTES: usize = 128;
 
-/// A larger record would evict many others, and saves little for its size.
-const MAX_RECORD_BYTES: usize = 16 << 10;
+/// A record takes at most this fraction of its shard. A larger one would evict too many others.
+const RECORD_FRACTION: usize = 4;
 
 /// The number of lookups that [`Recent::prefetch`] runs together.
 const PREFETCHED: usize = 32;
 
 pub(super) struct Recent {
     shards: [Mutex<Shard>; SHARDS],
+    /// The shards use it, too, so a lookup needs only one hash.
     hasher: RandomState,
     /// Rises at the start and at the end of each write. So it is odd during one.
     version: AtomicU64,
 }
 
 struct Shard {
-    records: LruCache<RawKey, Cached>,
+    records: IndexMap<RawKey, Cached, RandomState>,
+    /// The position of the next record that may be evicted.
+    hand: usize,
     bytes: usize,
     max_bytes: usize,
 }
@@ -50,89 +57,131 @@ struct Cached {
     value: Option<Slice>,
     /// The version from which it counts.
     since: u64,
+    /// Whether it was read since the hand passed it.
+    is_used: Cell<bool>,
 }
 
 fn size(key: &[u8], value: Option<&Slice>) -> usize {
     RECORD_BYTES + key.len() + value.map_or(0, |value| value.len())
 }
 
+/// Returns the number of the shard for a hash. The table of a shard uses the bits at both ends.
+fn shard_of(hash: u64) -> usize {
+    (hash >> 32) as usize % SHARDS
+}
+
 impl Shard {
+    /// Returns a record if it counts for a version, and notes the use.
+    fn get(&self, hash: u64, key: &[u8], version: u64) -> Option<&Option<Slice>> {
+        let found = self
+            .records
+            .raw_entry_v1()
+            .from_key_hashed_nocheck(hash, key);
+        let (_, cached) = found.filter(|(_, cached)| cached.since <= version)?;
+        cached.is_used.set(true);
+        Some(&cached.value)
+    }
+
     /// Adds or replaces a record, and evicts others.
-    fn set(&mut self, key: RawKey, value: Option<Slice>, since: u64) {
-        let bytes = size(&key, value.as_ref());
-        let old = match bytes <= MAX_RECORD_BYTES {
-            true => {
-                self.bytes += bytes;
-                self.records.push(key, Cached { value, since })
-            }
-            false => self.records.pop_entry(&key),
-        };
-        self.forget(old);
+    fn set(&mut self, key: &[u8], value: Option<Slice>, since: u64) {
+        let bytes = size(key, value.as_ref());
+        if bytes > self.max_bytes / RECORD_FRACTION {
+            return self.remove(key);
+        }
+
+        // It has no mark of use yet, so room is made first.
+        self.bytes += bytes;
         self.evict();
+
+        let is_used = Cell::new(false);
+        let cached = Cached {
+            value,
+            since,
+            is_used,
+        };
+        if let Some(old) = self.records.insert(key.into(), cached) {
+            self.bytes -= size(key, old.value.as_ref());
+        }
     }
 
     /// Changes or removes a record, if it is here. That takes one lookup, and does not count as a use.
     fn update(&mut self, key: &[u8], value: Option<&Slice>, since: u64) {
         let bytes = size(key, value);
-        if value.is_none() || bytes > MAX_RECORD_BYTES {
-            let removed = self.records.pop_entry(key);
-            self.forget(removed);
-        } else if let Some(cached) = self.records.peek_mut(key) {
+        if value.is_none() || bytes > self.max_bytes / RECORD_FRACTION {
+            self.remove(key);
+        } else if let Some(cached) = self.records.get_mut(key) {
             self.bytes = self.bytes + bytes - size(key, cached.value.as_ref());
             (cached.value, cached.since) = (value.cloned(), since);
             self.evict();
         }
     }
 
-    fn evict(&mut self) {
-        while self.bytes > self.max_bytes {
-            let oldest = self.records.pop_lru();
-            self.forget(oldest);
+    fn remove(&mut self, key: &[u8]) {
+        if let Some(old) = self.records.swap_remove(key) {
+            self.bytes -= size(key, old.value.as_ref());
         }
     }
 
-    fn forget(&mut self, removed: Option<(RawKey, Cached)>) {
-        self.bytes -= removed.map_or(0, |(key, it)| size(&key, it.value.as_ref()));
+    fn evict(&mut self) {
+        while self.bytes > self.max_bytes && !self.records.is_empty() {
+            let position = self.hand % self.records.len();
+            self.hand = position + 1;
+
+            // The newest record takes the place of an evicted one, right behind the hand. So it stays for a whole round.
+            if !self.records[position].is_used.take()
+                && let Some((key, old)) = self.records.swap_remove_index(position)
+            {
+                self.bytes -= size(&key, old.value.as_ref());
+            }
+        }
     }
 }
 
 impl Recent {
     pub(super) fn new(bytes: usize) -> Self {
+        let hasher = RandomState::default();
         let shard = |_| {
             Mutex::new(Shard {
-                records: LruCache::unbounded(),
+                records: IndexMap::with_hasher(hasher.clone()),
+                hand: 0,
                 bytes: 0,
                 max_bytes: bytes / SHARDS,
             })
         };
         Self {
             shards: std::array::from_fn(shard),
-            hasher: RandomState::default(),
+            hasher,
             version: AtomicU64::new(0),
         }
     }
 
-    fn shard(&self, key: &[u8]) -> &Mutex<Shard> {
-        &self.shards[self.index_of(key)]
-    }
-
-    fn index_of(&self, key: &[u8]) -> usize {
-        self.hasher.hash_one(key) as usize % SHARDS
-    }
-
-    /// Loads records into the cache of the processor.
+    /// Loads records into the cache of the processor, and passes on the values that are right for `version`.
     ///
     /// A lookup waits for memory several times. The waits of these overlap, because no lock is taken between them.
-    pub(super) fn prefetch(&self, mut keys: impl Iterator<Item = RawKey>) {
+    pub(super) fn prefetch(
+        &self,
+        keys: &mut Numbered<'_>,
+        version: u64,
+        found: &mut Prefetched<'_>,
+    ) {
         loop {
-            let group: ArrayVec<_, PREFETCHED> = keys.by_ref().take(PREFETCHED).collect();
+            let group: ArrayVec<_, PREFETCHED> = keys.take(PREFETCHED).collect();
             if group.is_empty() {
                 return;
             }
+
+            // The lookups follow each other closely, so the hashes come first.
+            let hash = |(_, key): &(usize, RawKey)| self.hasher.hash_one(key);
+            let hashes: ArrayVec<_, PREFETCHED> = group.iter().map(hash).collect();
+
             let shards = self.shards.each_ref().map(Mutex::lock);
-            let find = |key: &RawKey| shards[self.index_of(key)].records.peek(key)?.value.as_ref();
-            let values: ArrayVec<_, PREFETCHED> = group.iter().filter_map(find).collect();
-            prefetch::values(&values);
+            let find = |((number, key), hash): (&(usize, RawKey), u64)| {
+                let value = shards[shard_of(hash)].get(hash, key, version)?;
+                Some((*number, value.as_ref()?))
+            };
+            let values: ArrayVec<_, PREFETCHED> =
+                group.iter().zip(hashes).filter_map(find).collect();
+            prefetch::values(&values, found);
         }
     }
 
@@ -148,16 +197,16 @@ impl Recent {
         version: u64,
         read: impl FnOnce() -> Result<Option<Slice>, EngineError>,
     ) -> Result<Option<Slice>, EngineError> {
-        let shard = self.shard(key);
-        if let Some(cached) = shard.lock().records.get(key)
-            && cached.since <= version
-        {
-            return Ok(cached.value.clone());
+        let hash = self.hasher.hash_one(key);
+        let shard = &self.shards[shard_of(hash)];
+        if let Some(value) = shard.lock().get(hash, key, version) {
+            return Ok(value.clone());
         }
+
         let value = read()?;
         let mut shard = shard.lock();
         if version.is_multiple_of(2) && self.version() == version {
-            shard.set(key.into(), value.clone(), version);
+            shard.set(key, value.clone(), version);
         }
         Ok(value)
     }
@@ -170,7 +219,8 @@ impl Recent {
     ) -> Result<(), EngineError> {
         let end = self.version.fetch_add(1, SeqCst) + 2;
         for (key, value) in changes {
-            self.shard(key).lock().update(key, value, end);
+            let shard = &self.shards[shard_of(self.hasher.hash_one(key))];
+            shard.lock().update(key, value, end);
         }
         let written = write();
         if written.is_err() {
@@ -283,7 +333,7 @@ mod tests {
     fn a_record_that_grows_too_large_is_dropped() {
         let recent = Recent::new(1 << 20);
         get(&recent, b"k", 1);
-        let large = Slice::from(vec![2; MAX_RECORD_BYTES]);
+        let large = Slice::from(vec![2; (1 << 20) / SHARDS / RECORD_FRACTION]);
         let changes = [(&b"k"[..], Some(&large))];
         recent.write(changes.into_iter(), || Ok(())).unwrap();
         assert_eq!(get(&recent, b"k", 2), value(2));

@@ -1,13 +1,12 @@
 //! Builds a new database beside the current one, and switches to it.
 
 use std::{
+    mem,
     ops::Deref,
     sync::{Arc, atomic::Ordering},
 };
 
-use ::rocksdb as rdb;
-
-use super::{RocksDb, handle::Handle, options};
+use super::{RocksDb, buffer, handle::Handle, options};
 use crate::engine::{Aborted, Draft, EngineError, Record, ReplaceError};
 
 /// The size of a batch when a snapshot is loaded.
@@ -45,7 +44,7 @@ impl<E: Deref<Target = RocksDb>> Replacement<E> {
             // The rename may be durable or not. So both directories stay, and nothing more is written.
             failed => return engine.stop_on_error(failed),
         }
-        let old = std::mem::replace(&mut *engine.current.write(), Arc::new(fresh));
+        let old = mem::replace(&mut *engine.current.write(), Arc::new(fresh));
         // The last view deletes the files.
         old.make_obsolete();
         Ok(())
@@ -63,7 +62,7 @@ impl<E: Deref<Target = RocksDb> + Send + Sync> Draft for Replacement<E> {
         engine.directory.remove(generation)?;
         let options = options(&engine.cache, engine.sizes)?;
         let path = engine.directory.database(generation);
-        let filled = Handle::open(&options, path, engine.sizes.recent)
+        let filled = Handle::open(&options, path, engine.sizes, engine.limits)
             .map_err(ReplaceError::from)
             .and_then(|handle| fill(&handle, records).map(|()| handle));
         if filled.is_err() {
@@ -93,15 +92,26 @@ fn fill(
     handle: &Handle,
     records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
 ) -> Result<(), ReplaceError> {
-    let mut batch = rdb::WriteBatch::default();
+    let write = |batch: &mut Vec<Record>, bytes: usize| {
+        let records = batch.drain(..).map(|(key, value)| (key, Some(value)));
+        handle.write_records(records, bytes)
+    };
+
+    let (mut batch, mut bytes) = (Vec::new(), 0);
     for record in records {
         let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
-        batch.put(&key, &value);
-        if batch.size_in_bytes() >= LOAD_BATCH_BYTES {
-            handle.write(std::mem::take(&mut batch))?;
+
+        // The keys of a batch must ascend.
+        let ascends = batch.last().is_none_or(|(last, _): &Record| *last < key);
+        if bytes >= LOAD_BATCH_BYTES || !ascends {
+            write(&mut batch, mem::take(&mut bytes))?;
         }
+
+        bytes += buffer::size(&key, Some(&value));
+        batch.push((key, value));
     }
-    handle.write(batch)?;
+
+    write(&mut batch, bytes)?;
     handle.flush()?;
     Ok(())
 }

@@ -11,7 +11,7 @@ use ::rocksdb as rdb;
 use super::{EngineError, LEVEL_0_TABLES, handle::Handle};
 use crate::process::disk::names_quota;
 
-/// No record has this key, and all are before it. So a table with its tombstone overlaps no other.
+/// No record has this key, and all are before it, those of the engine too. So a table with its tombstone overlaps no other.
 const UNUSED_KEY: [u8; 16] = [0xff; 16];
 
 /// The numbers of level 0 tables at which writes and flushes slow down and stop: RocksDB's defaults, and no limit.

@@ -2,14 +2,16 @@
 //!
 //! A compaction keeps the values that a view can see, so the rewrite first waits for the older views. It then compacts
 //! one range of keys after the other. That needs little free space, and the member can stop between two ranges.
+//! Before the ranges, it evacuates the value files that have old values, also one at a time.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{collections::VecDeque, path::PathBuf, sync::Arc};
 
 use ::rocksdb as rdb;
 
 use super::{
     directory::Directory,
     handle::{Handle, fault},
+    values::waste::Tolerance,
 };
 use crate::engine::{EngineError, Rewrite, Rewritten};
 
@@ -33,10 +35,12 @@ pub struct Compactor {
 }
 
 struct Plan {
+    /// The numbers of the value files that are yet to be evacuated.
+    wasteful: VecDeque<u64>,
     /// The last key of each range. One more range follows them.
     ends: Vec<Vec<u8>>,
     done: usize,
-    /// The tables and replaced databases that must disappear.
+    /// The tables, value files and replaced databases that must disappear.
     files: Vec<PathBuf>,
 }
 
@@ -62,7 +66,15 @@ impl Compactor {
 
     fn plan(&self) -> Result<Plan, EngineError> {
         self.handle.flush()?;
-        let files = self.directory.data_files(self.handle.path())?;
+
+        let tolerance = match self.goal {
+            Goal::Erase => Tolerance::None,
+            Goal::Shrink => Tolerance::Scarce,
+        };
+        let mut files = self.directory.data_files(self.handle.path())?;
+        files.extend(self.handle.values.paths_with_waste());
+        let wasteful = self.handle.values.wasteful_files(tolerance);
+
         let tables = self.handle.db.live_files();
         let mut tables = tables.map_err(|error| fault("list its files", error))?;
         let last_level = tables.iter().map(|table| table.level).max();
@@ -72,6 +84,7 @@ impl Compactor {
         ends.sort_unstable();
         ends.pop();
         Ok(Plan {
+            wasteful: wasteful.iter().map(|it| it.file).collect(),
             ends,
             done: 0,
             files,
@@ -91,11 +104,28 @@ impl Rewrite for Compactor {
             self.plan = Some(self.plan()?);
             return Ok(Rewritten::Percent(0));
         };
+
+        if let Some(file) = plan.wasteful.pop_front() {
+            // The flush deletes the file, which makes room for the values of the next one.
+            match self
+                .handle
+                .evacuate(file)
+                .and_then(|()| self.handle.flush())
+            {
+                // The tables may still shrink.
+                Err(EngineError::Full { .. }) if self.goal == Goal::Shrink => plan.wasteful.clear(),
+                evacuated => evacuated?,
+            }
+            return Ok(Rewritten::Percent(0));
+        }
+
         let ranges = plan.ends.len() + 1;
         if plan.done == ranges && self.goal == Goal::Shrink {
             return Ok(Rewritten::All);
         }
         if plan.done == ranges {
+            self.handle.values.delete_retired();
+
             // A compaction reports no result, and a scan keeps its files. So only their absence proves success.
             if plan.files.iter().any(|it| it.try_exists().unwrap_or(true)) {
                 return Ok(Rewritten::Blocked);

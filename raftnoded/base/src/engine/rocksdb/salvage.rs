@@ -1,7 +1,7 @@
 //! Opens a damaged database without changing its files.
 
 use std::{
-    fs, io, iter,
+    fs, io,
     ops::Bound,
     os::unix::fs::symlink,
     path::{self, Path},
@@ -12,9 +12,14 @@ use ::rocksdb as rdb;
 use tempfile::TempDir;
 
 use super::{
-    RocksDb, Sizes, block_cache, directory::Directory, handle::Handle, options, view::Rows,
+    RocksDb, Sizes, block_cache,
+    directory::Directory,
+    handle::Handle,
+    options,
+    values::Values,
+    view::{Pinned, Usage},
 };
-use crate::engine::{EngineError, Reader, Scan, Slice, View, is_empty_range, remains::Remains};
+use crate::engine::{EngineError, Reader, Scan, Slice, View, remains::Remains};
 
 impl RocksDb {
     /// Returns what is left of the engine in a directory.
@@ -38,19 +43,24 @@ impl RocksDb {
 
 /// A database that is only read.
 struct Tables {
-    handle: Arc<Handle>,
+    view: Arc<Pinned>,
     /// Declared last, so that it is removed after the database is closed.
     _links: Option<TempDir>,
 }
 
 impl Tables {
+    /// Opens the tables in `links`, or else those of the database.
     fn open(database: &Path, links: Option<TempDir>) -> Result<View, EngineError> {
         let mut options = options(&block_cache(Sizes::FULL.cache), Sizes::FULL)?;
         options.create_if_missing(false);
         // A table that cannot be opened then fails only the reads that need it. Checksums are still verified.
         options.set_paranoid_checks(false);
+
+        let tables = links.as_ref().map_or(database, TempDir::path).to_owned();
+        let values = Values::list(database, Sizes::FULL.value_limits(|_| false))?;
+        let handle = Handle::open_read_only(&options, tables, values)?;
         Ok(Arc::new(Self {
-            handle: Arc::new(Handle::open_read_only(&options, database.to_owned())?),
+            view: Arc::new(Pinned::new(Arc::new(handle), Usage::Salvage)),
             _links: links,
         }))
     }
@@ -67,19 +77,16 @@ impl Tables {
         }
         // It writes a new list of tables, and moves the links to damaged ones away.
         rdb::DB::repair(&rdb::Options::default(), &path).map_err(io::Error::other)?;
-        Self::open(&path, Some(links)).map_err(io::Error::other)
+        Self::open(database, Some(links)).map_err(io::Error::other)
     }
 }
 
 impl Reader for Tables {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        self.handle.get(key, &rdb::ReadOptions::default())
+        self.view.get(key)
     }
 
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        if is_empty_range(start, end) {
-            return Box::new(iter::empty());
-        }
-        Box::new(Rows::owned(Arc::clone(&self.handle), start, end, reverse))
+        Arc::clone(&self.view).into_scan(start, end, reverse)
     }
 }

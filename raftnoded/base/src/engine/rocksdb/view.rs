@@ -15,10 +15,16 @@ use ::rocksdb as rdb;
 
 use super::{
     buffer::Buffer,
-    handle::{Damage, Handle},
+    handle::Handle,
+    presence::Epoch,
+    values::{
+        Files,
+        index::{self, PLACEHOLDER, RESERVED},
+    },
 };
 use crate::engine::{
-    EngineError, RawKey, Reader, Record, Scan, Slice, Stretch, Visitor, is_empty_range,
+    EngineError, Numbered, Prefetched, RawKey, Reader, Record, Scan, Slice, Stretch, Visitor,
+    is_empty_range,
 };
 
 /// The number of tombstones after which [`Reader::is_vacant`] gives up.
@@ -39,6 +45,8 @@ pub enum Usage {
     Bulk,
     /// It reads at most [`QUICK_READS`] records that are not in the cache of records.
     Quick,
+    /// Its database may lack tables. So it does not take a placeholder without a place for a value.
+    Salvage,
 }
 
 pub struct Pinned {
@@ -46,18 +54,20 @@ pub struct Pinned {
     snapshot: rdb::SnapshotWithThreadMode<'static, rdb::DB>,
     handle: Arc<Handle>,
     buffer: Buffer,
+    files: Files,
     /// See [`Recent::version`](super::recent::Recent::version).
     version: u64,
+    epoch: Epoch,
     usage: Usage,
     reads: AtomicU32,
 }
 
 impl Pinned {
     pub fn new(handle: Arc<Handle>, usage: Usage) -> Self {
-        let version = handle.recent.version();
-        let (buffer, snapshot) = {
-            let buffer = handle.buffer.read();
-            (buffer.clone(), handle.db.snapshot())
+        let (version, epoch) = (handle.recent.version(), handle.presence.epoch());
+        let (buffer, files, snapshot) = {
+            let (buffer, files) = (handle.buffer.read(), handle.values.files.read());
+            (buffer.clone(), files.clone(), handle.db.snapshot())
         };
         // SAFETY: the snapshot borrows from the database in `handle`. The `Arc` in this struct
         // keeps it alive and in place, and is dropped later. No method returns the snapshot.
@@ -71,7 +81,9 @@ impl Pinned {
             snapshot,
             handle,
             buffer,
+            files,
             version,
+            epoch,
             usage,
             reads: AtomicU32::new(0),
         }
@@ -81,6 +93,56 @@ impl Pinned {
         let mut options = rdb::ReadOptions::default();
         options.set_snapshot(&self.snapshot);
         options
+    }
+
+    /// Returns the value that a record of RocksDB has or stands for.
+    fn resolve(&self, key: &[u8], stored: Slice) -> Result<Slice, EngineError> {
+        if *stored != *PLACEHOLDER {
+            return Ok(stored);
+        }
+
+        match self.handle.get(&index::place_key(key), &self.options())? {
+            Some(record) => {
+                let value = index::decode(&record).and_then(|(place, _)| self.files.read(place));
+                self.handle.damage.remember(value)
+            }
+            None if self.usage == Usage::Salvage => Err(EngineError::Damaged {
+                what: "the index of large values".into(),
+                reason: format!("it lacks the key {}", key.escape_ascii()),
+            }),
+            None => Ok(stored),
+        }
+    }
+
+    /// Reads all large values from the disk. The engine does not note their damage, because it may still heal that.
+    pub fn verify_values(&self) -> Result<(), EngineError> {
+        for owned in index::owners(&self.handle.db, self.options(), 0..u64::MAX) {
+            let (place, _) = owned?;
+            self.files.of(place)?.verify(place)?;
+        }
+        Ok(())
+    }
+
+    /// Scans with its own reference to the view. It fills the block cache, and does not read ahead.
+    pub fn into_scan(
+        self: Arc<Self>,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+        reverse: bool,
+    ) -> Scan<'static> {
+        if is_empty_range(start, end) {
+            return Box::new(iter::empty());
+        }
+
+        let rows = Rows::new(&self, self.options(), start, end, reverse);
+        // SAFETY: the rows borrow from the view. `_view` keeps it alive and in place, and is dropped later. Records are
+        // copied, so nothing else borrows from it.
+        let rows = unsafe { mem::transmute::<Rows<'_>, Rows<'static>>(rows) };
+        let stored = Box::new(OwnedRows {
+            rows,
+            _view: Arc::clone(&self),
+        });
+        self.buffer.scan_over(stored, start, end, reverse)
     }
 
     /// Scans RocksDB without the buffer.
@@ -93,7 +155,7 @@ impl Pinned {
             options.fill_cache(fills_cache);
             options.set_readahead_size(readahead);
             Rows::new(
-                &self.handle,
+                self,
                 options,
                 start,
                 end.as_ref().map(AsRef::as_ref),
@@ -127,13 +189,15 @@ impl Reader for Pinned {
                 return Ok(written);
             }
             let is_quick = self.usage == Usage::Quick;
-            match is_quick && self.reads.fetch_add(1, Ordering::Relaxed) >= QUICK_READS {
-                true => Err(EngineError::Interrupted),
-                false => self.handle.get(key, &self.options()),
+            if is_quick && self.reads.fetch_add(1, Ordering::Relaxed) >= QUICK_READS {
+                return Err(EngineError::Interrupted);
             }
+
+            let stored = self.handle.look_up(key, self.epoch, || self.options())?;
+            stored.map(|stored| self.resolve(key, stored)).transpose()
         };
         match self.usage {
-            Usage::Bulk => read(),
+            Usage::Bulk | Usage::Salvage => read(),
             Usage::Ordinary | Usage::Quick => self.handle.recent.get(key, self.version, read),
         }
     }
@@ -171,8 +235,12 @@ impl Reader for Pinned {
                     _ => rows.next(),
                 }
                 match rows.item() {
-                    Some((key, value)) if *key < *stretch.keys.end => visitor(index, key, value)?,
-                    _ => break,
+                    Some((key, _)) if *key >= *stretch.keys.end => break,
+                    Some((key, PLACEHOLDER)) => {
+                        visitor(index, key, &self.resolve(key, PLACEHOLDER.into())?)?;
+                    }
+                    Some((key, value)) => visitor(index, key, value)?,
+                    None => break,
                 }
             }
             rows.status()
@@ -181,15 +249,19 @@ impl Reader for Pinned {
         Ok(())
     }
 
+    fn prefetch(&self, keys: &mut Numbered<'_>, found: &mut Prefetched<'_>) {
+        if let Usage::Ordinary | Usage::Quick = self.usage {
+            self.handle.recent.prefetch(keys, self.version, found);
+        }
+    }
+
     fn is_vacant(&self, first: &[u8], last: &[u8]) -> bool {
         let (start, end) = (Bound::Included(first), Bound::Included(last));
         let mut options = self.options();
         options.set_max_skippable_internal_keys(MAX_TOMBSTONES);
         self.usage != Usage::Quick
             && !self.buffer.touches(start, end)
-            && Rows::new(&self.handle, options, start, end, false)
-                .next()
-                .is_none()
+            && Rows::new(self, options, start, end, false).next().is_none()
     }
 }
 
@@ -202,13 +274,27 @@ fn is_narrow(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
     first(start).is_some_and(|byte| first(end) == Some(byte))
 }
 
-pub struct Rows<'a> {
-    // Declared before `_owner`, so that it is released while the database is open.
+/// A scan of RocksDB.
+struct Rows<'a> {
     rows: rdb::DBRawIteratorWithThreadMode<'a, rdb::DB>,
     reverse: bool,
     place: Place,
-    damage: Damage,
-    _owner: Option<Arc<Handle>>,
+    view: &'a Pinned,
+}
+
+/// A scan that keeps its view.
+struct OwnedRows {
+    // Declared before `_view`, so that it is released while the database is open.
+    rows: Rows<'static>,
+    _view: Arc<Pinned>,
+}
+
+impl Iterator for OwnedRows {
+    type Item = Result<Record, EngineError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.rows.next()
+    }
 }
 
 /// The state of a scan.
@@ -218,42 +304,9 @@ enum Place {
     End,
 }
 
-impl Rows<'static> {
-    /// Scans with its own reference to the database.
-    pub fn owned(
-        handle: Arc<Handle>,
-        start: Bound<&[u8]>,
-        end: Bound<&[u8]>,
-        reverse: bool,
-    ) -> Self {
-        let Rows {
-            rows,
-            reverse,
-            place,
-            damage,
-            ..
-        } = Rows::new(&handle, rdb::ReadOptions::default(), start, end, reverse);
-        // SAFETY: the iterator borrows from the database in `handle`. `_owner` keeps it alive and
-        // in place, and is dropped later. Records are copied, so nothing else borrows from it.
-        let rows = unsafe {
-            mem::transmute::<
-                rdb::DBRawIteratorWithThreadMode<'_, rdb::DB>,
-                rdb::DBRawIteratorWithThreadMode<'static, rdb::DB>,
-            >(rows)
-        };
-        Rows {
-            rows,
-            reverse,
-            place,
-            damage,
-            _owner: Some(handle),
-        }
-    }
-}
-
 impl<'a> Rows<'a> {
     fn new(
-        handle: &'a Handle,
+        view: &'a Pinned,
         mut options: rdb::ReadOptions,
         start: Bound<&[u8]>,
         end: Bound<&[u8]>,
@@ -266,17 +319,19 @@ impl<'a> Rows<'a> {
             Bound::Included(key) => options.set_iterate_lower_bound(key),
             Bound::Excluded(key) => options.set_iterate_lower_bound([key, &[0]].concat()),
         }
-        match end {
-            Bound::Unbounded => {}
-            Bound::Included(key) => options.set_iterate_upper_bound([key, &[0]].concat()),
-            Bound::Excluded(key) => options.set_iterate_upper_bound(key),
-        }
+        let end = match end {
+            Bound::Included(key) if *key < RESERVED[..] => [key, &[0]].concat(),
+            Bound::Excluded(key) if *key < RESERVED[..] => key.to_vec(),
+            _ => RESERVED.to_vec(),
+        };
+        let is_empty = is_empty_range(start, Bound::Excluded(&end));
+        options.set_iterate_upper_bound(end);
+
         Rows {
-            rows: handle.db.raw_iterator_opt(options),
+            rows: view.handle.db.raw_iterator_opt(options),
             reverse,
-            place: Place::Before,
-            damage: handle.damage.clone(),
-            _owner: None,
+            place: if is_empty { Place::End } else { Place::Before },
+            view,
         }
     }
 }
@@ -292,12 +347,15 @@ impl Iterator for Rows<'_> {
             (Place::On, true) => self.rows.prev(),
             (Place::End, _) => return None,
         }
-        if let Some((key, value)) = self.rows.item() {
-            self.place = Place::On;
-            return Some(Ok((key.into(), value.into())));
+
+        if let Some((key, stored)) = self.rows.item() {
+            let value = self.view.resolve(key, stored.into());
+            self.place = if value.is_ok() { Place::On } else { Place::End };
+            return Some(value.map(|value| (key.into(), value)));
         }
+
         self.place = Place::End;
         let status = self.rows.status().err();
-        status.map(|error| Err(self.damage.note("scan", error)))
+        status.map(|error| Err(self.view.handle.damage.note("scan", error)))
     }
 }

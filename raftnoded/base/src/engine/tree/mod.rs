@@ -18,7 +18,7 @@ use std::{hint::black_box, mem, sync::Arc};
 
 use arrayvec::ArrayVec;
 
-use super::{RawKey, Slice, prefetch};
+use super::{Prefetched, RawKey, Slice, prefetch};
 use keys::Keys;
 
 /// The maximum number of keys in a node.
@@ -135,32 +135,36 @@ impl Node<Tree> {
     }
 }
 
-/// Loads what lookups will need into the cache of the processor.
+/// Loads what lookups will need into the cache of the processor, and passes on the values.
 ///
 /// A lookup in a large tree waits for memory at each level. These descend together, so their waits overlap.
-pub(super) fn prefetch<'a>(mut lookups: impl Iterator<Item = (&'a Tree, RawKey)>) {
+pub(super) fn prefetch<'a>(
+    mut lookups: impl Iterator<Item = (&'a Tree, usize, RawKey)>,
+    found: &mut Prefetched<'_>,
+) {
     loop {
         let mut group: ArrayVec<_, LOOKUPS> = lookups.by_ref().take(LOOKUPS).collect();
         if group.len() < 2 {
             return;
         }
-        let mut values = ArrayVec::<&Slice, LOOKUPS>::new();
+
+        let mut values = ArrayVec::<(usize, &Slice), LOOKUPS>::new();
         while !group.is_empty() {
-            black_box(group.iter().map(|(it, _)| it.keys().len()).sum::<usize>());
-            group.iter().for_each(|(it, _)| it.keys().touch());
-            group.retain(|(tree, key)| match *tree {
+            black_box(group.iter().map(|(it, ..)| it.keys().len()).sum::<usize>());
+            group.iter().for_each(|(it, ..)| it.keys().touch());
+            group.retain(|(tree, number, key)| match *tree {
                 Tree::Branch(node) => {
                     *tree = &node.items[node.child_for(key)];
                     true
                 }
                 Tree::Leaf(node) => {
-                    values.extend(node.keys.search(key).ok().map(|at| &node.items[at]));
+                    let index = node.keys.search(key).ok();
+                    values.extend(index.map(|index| (*number, &node.items[index])));
                     false
                 }
             });
         }
-        // A reply or the history copies the value next.
-        prefetch::values(&values);
+        prefetch::values(&values, found);
     }
 }
 

@@ -55,13 +55,8 @@ impl Settings {
     }
 }
 
-/// RocksDB is flushed when the log has grown by the size of the database divided by this.
-const FLUSH_FRACTION: u64 = 8;
-
-/// The least and the most log between two flushes. The most fills a memtable, and takes seconds to replay.
-const MIN_FLUSH_BYTES: u64 = 4 << 20;
-
-const MAX_FLUSH_BYTES: u64 = 32 << 20;
+/// The most log between two flushes of RocksDB. It fills the buffer, and a restart replays it in about a second.
+const FLUSH_BYTES: u64 = 32 << 20;
 
 /// When to take a snapshot, and what to keep of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,8 +74,7 @@ impl Compaction {
     /// one.
     pub(crate) fn due(&self, size: u64) -> u64 {
         if self.incremental {
-            let bytes = (size / FLUSH_FRACTION).clamp(MIN_FLUSH_BYTES, MAX_FLUSH_BYTES);
-            self.snapshot_every.min(bytes)
+            self.snapshot_every.min(FLUSH_BYTES)
         } else {
             self.snapshot_every.max(size)
         }
@@ -107,8 +101,8 @@ mod tests {
             ..full
         };
         assert_eq!(
-            [0, 80 << 20, 10 << 30].map(|size| incremental.due(size)),
-            [4 << 20, 10 << 20, 32 << 20]
+            [0, 10 << 30].map(|size| incremental.due(size)),
+            [32 << 20; 2]
         );
     }
 }

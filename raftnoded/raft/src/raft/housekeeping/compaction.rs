@@ -6,8 +6,7 @@
 //!
 //! The memory engine writes its whole state for a snapshot. It takes the next one when the log
 //! since the last one is at least as large, so snapshots cost at most as much as the log. RocksDB
-//! writes only what changed. A small database is flushed often, so that a restart replays little log. A large one is
-//! flushed less often, because merging a few small tables into it would rewrite far more than they hold.
+//! writes only what changed, so it is flushed after a fixed amount of log.
 
 use std::{
     sync::Arc,

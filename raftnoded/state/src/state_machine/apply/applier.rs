@@ -70,7 +70,7 @@ impl<'a> Applier<'a> {
 
     /// Prefetches the keys of the single puts among the next `count` entries. It changes no result.
     pub fn prefetch<'p>(&self, count: usize, proposals: impl Iterator<Item = &'p Proposal>) {
-        let keys = proposals.filter_map(|proposal| {
+        let keys = proposals.map(|proposal| {
             let Action::Write { command, .. } = &proposal.action else {
                 return None;
             };
@@ -85,7 +85,7 @@ impl<'a> Applier<'a> {
                 None
             }
         });
-        lookup::prefetch(self.store.batch.base(), count, keys);
+        lookup::prefetch(self.store.batch.base(), count, keys, &mut |_, _| {});
     }
 
     /// Applies one log entry. Its index becomes the revision of the changes.

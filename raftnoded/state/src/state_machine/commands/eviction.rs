@@ -48,7 +48,8 @@ fn prefetched<'r>(
     let part = move || {
         let part = Vec::from_iter(section.by_ref().take(count));
         let keys = part.iter().flatten();
-        reader.prefetch(&mut keys.map(|(_, key)| Key::Entry(id, key).encode()));
+        let encoded = keys.map(|(_, key)| Key::Entry(id, key).encode());
+        reader.prefetch(&mut encoded.enumerate(), &mut |_, _| {});
         Some(part).filter(|it| !it.is_empty())
     };
     std::iter::from_fn(part).flatten()

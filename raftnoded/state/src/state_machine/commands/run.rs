@@ -31,7 +31,7 @@ pub fn run(store: &mut Store<'_>, run: &Run) -> Result<RunReply, StoreError> {
         };
         Some((&*put.namespace, &*put.key))
     });
-    lookup::prepare(&mut store.batch, puts);
+    lookup::prepare(&mut store.batch, puts, &mut |_, _| {});
     let mut joiner = Joiner::default();
     let is_whole = run.all_or_none && store.has(Feature::NetEffects);
     let results = take_all(store, run, |store, steps, results| {

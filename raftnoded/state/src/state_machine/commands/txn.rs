@@ -23,7 +23,7 @@ pub fn run(store: &mut Store<'_>, txn: &Txn) -> Result<TxnReply, StoreError> {
         Operation::Put(put) => Some((&*put.namespace, &*put.key)),
         Operation::Get(_) | Operation::Delete(_) | Operation::DeletePrefix(_) => None,
     });
-    lookup::prepare(&mut store.batch, puts);
+    lookup::prepare(&mut store.batch, puts, &mut |_, _| {});
     let succeeded = all_hold(store, &txn.compare)?;
     let operations = match succeeded {
         true => &txn.then,

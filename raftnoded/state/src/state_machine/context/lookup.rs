@@ -1,7 +1,7 @@
 //! Finds the entries of a command, and counts the work.
 
 use super::{bits, current::Context};
-use crate::engine::{Batch, EngineError, Reader};
+use crate::engine::{Batch, EngineError, Prefetched, Reader};
 use crate::limits::PREFETCH_FROM;
 use crate::state_machine::layout::{entry::Found, keys::Key, namespace, record};
 
@@ -13,10 +13,12 @@ const PREFETCHED: std::ops::RangeInclusive<usize> = 4..=512;
 
 /// Prepares the lookups of keys, each after its namespace. `None` stands for any other operation.
 ///
-/// The keys of an import are often in order and new, which one scan shows for all of them. Other keys are prefetched.
+/// The keys of an import are often in order and new, which one scan shows for all of them. Other keys are prefetched,
+/// and `found` gets the position and the record of some of them, as they were before the batch.
 pub(crate) fn prepare<'k>(
     batch: &mut Batch<'_>,
     keys: impl ExactSizeIterator<Item = Option<(&'k str, &'k [u8])>> + Clone,
+    found: &mut Prefetched<'_>,
 ) {
     let mut rest = keys.clone();
     let Some(Some((name, first))) = rest.next() else {
@@ -32,7 +34,7 @@ pub(crate) fn prepare<'k>(
     {
         batch.probe(Key::Entry(space.id, first).encode()..=Key::Entry(space.id, last).encode());
     } else {
-        prefetch(batch.base(), keys.len(), keys.flatten());
+        prefetch(batch.base(), keys.len(), keys, found);
     }
 }
 
@@ -40,16 +42,23 @@ pub(crate) fn prepare<'k>(
 pub(crate) fn prefetch<'k>(
     reader: &dyn Reader,
     count: usize,
-    keys: impl Iterator<Item = (&'k str, &'k [u8])>,
+    keys: impl Iterator<Item = Option<(&'k str, &'k [u8])>>,
+    found: &mut Prefetched<'_>,
 ) {
-    let mut keys = keys.peekable();
+    let numbered = keys.enumerate();
+    let mut keys = numbered
+        .filter_map(|(position, key)| Some((position, key?)))
+        .peekable();
+
     if PREFETCHED.contains(&count)
-        && let Some(&(name, _)) = keys.peek()
+        && let Some(&(_, (name, _))) = keys.peek()
         && let Ok(Some(space)) = namespace::find(reader, name)
         && space.keys >= PREFETCH_FROM
     {
-        let own = keys.filter(|(namespace, _)| *namespace == name);
-        reader.prefetch(&mut own.map(|(_, key)| Key::Entry(space.id, key).encode()));
+        let own = keys.filter(|(_, (namespace, _))| *namespace == name);
+        let mut encoded =
+            own.map(|(position, (_, key))| (position, Key::Entry(space.id, key).encode()));
+        reader.prefetch(&mut encoded, found);
     }
 }
 

@@ -97,4 +97,12 @@ pub fn level(reader: &dyn Reader) -> Result<FeatureLevel, EngineError> {
     Ok(record::find(reader, Key::Level)?.unwrap_or(0))
 }
 
+/// Returns whether the level of a state allows RocksDB to keep large values in files of their own. It takes a lookup
+/// of the records.
+pub fn allows_value_files(lookup: &dyn Fn(&[u8]) -> Option<Slice>) -> bool {
+    let stored = lookup(&Key::Level.encode());
+    let level = stored.and_then(|stored| record::decode(Key::Level, &stored).ok());
+    level.is_some_and(|level| Feature::ValueFiles.at_level(level))
+}
+
 const _: () = assert!(Feature::LATEST.at_level(SUPPORTED_LEVEL));

@@ -10,7 +10,7 @@ use common::{
 };
 
 use super::{filter, usage};
-use crate::engine::{Batch, Engine, EngineError, Reader, Record};
+use crate::engine::{Batch, Engine, EngineError, Reader, Record, Slice};
 use crate::limits::MAX_PAGE;
 use crate::state_machine::context::elements::State;
 use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
@@ -76,26 +76,36 @@ pub fn get_many(
 ) -> Result<Vec<Option<Entry>>, EngineError> {
     let clock = clock(reader)?;
     let keys = &keys[..keys.len().min(MAX_GET_KEYS)];
+
+    // The prefetch finds most records of a large namespace. They need no second lookup.
     let mut batch = Batch::new(reader);
+    let mut prefetched = vec![None; keys.len()];
     let names = keys.iter().map(|get| Some((&*get.namespace, &*get.key)));
-    lookup::prepare(&mut batch, names);
+    lookup::prepare(&mut batch, names, &mut |position, stored| {
+        prefetched[position] = Some(Slice::clone(stored));
+    });
+
     let reader = &batch;
     let mut entries = Vec::with_capacity(keys.len().min(MAX_PAGE));
     let mut bytes = 0;
     let mut space: Option<(&str, Option<NamespaceId>)> = None;
-    for get in keys {
+    for (get, stored) in keys.iter().zip(prefetched) {
         let id = match space {
             Some((name, id)) if name == get.namespace => id,
             _ => namespace::find(reader, &get.namespace)?.map(|space| space.id),
         };
         space = Some((&get.namespace, id));
-        let mut entry = None;
-        if let Some(id) = id
-            && let Some(found) = Found::get(reader, Key::Entry(id, &get.key))?
-            && found.is_live(clock)
-        {
-            entry = Some(filter::answer(reader, &found, get, now)?);
-        }
+
+        let found = match (id.map(|id| Key::Entry(id, &get.key)), stored) {
+            (Some(key), Some(stored)) => Some(Found::read(reader, key, stored)?),
+            (Some(key), None) => Found::get(reader, key)?,
+            (None, _) => None,
+        };
+        let entry = match &found {
+            Some(found) if found.is_live(clock) => Some(filter::answer(reader, found, get, now)?),
+            _ => None,
+        };
+
         bytes += entry.as_ref().map_or(0, content_size) as u64;
         if bytes > max_bytes && !entries.is_empty() {
             break;

@@ -395,3 +395,33 @@ fn without_room_a_history_stops_growing_and_says_so() {
     store.room = Some(0);
     assert_eq!(overwrite(&mut store, 50), (10, 1));
 }
+
+#[test]
+fn chunks_are_cut_to_suit_value_files_from_level_5_on() {
+    use crate::limits::{BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, LARGE_VALUE_BYTES};
+
+    // Returns the replaced entries of each chunk, after a key has got values of these sizes with pauses between them.
+    let chunks = |level, pause, sizes: &[usize]| {
+        let mut store = Store::new(TestEngine::memory());
+        store.apply(&[raise(level)]);
+        for size in sizes {
+            store.now += pause;
+            store.apply(&puts(DEFAULT, 0..1, *size));
+        }
+
+        let range = layout::keys::all(layout::keys::REPLACED);
+        let records = layout::record::scan(&**store.engine(), range, false);
+        Vec::from_iter(records.map(|record| record.unwrap().1.len()))
+    };
+
+    let with_large = [100, LARGE_VALUE_BYTES, 100, 100];
+    assert!(matches!(chunks(4, 0, &with_large)[..], [_, 100..200]));
+    let alone = LARGE_VALUE_BYTES..LARGE_VALUE_BYTES + 100;
+    assert!(
+        matches!(&chunks(5, 0, &with_large)[..], [100..200, size, 100..200] if alone.contains(size))
+    );
+
+    let first = |level, pause| chunks(level, pause, &[1000; 40])[0];
+    assert!(first(4, 0) < 6000 && first(5, BUSY_CHUNK_MS) < 6000);
+    assert!((LARGE_VALUE_BYTES..BUSY_CHUNK_BYTES + 1100).contains(&first(5, 0)));
+}

@@ -6,7 +6,7 @@ use super::*;
 
 /// Opens an engine whose buffer has about 130 KiB.
 fn small(path: &Path) -> RocksDb {
-    RocksDb::open_within(path, 4 << 20).unwrap()
+    RocksDb::open_within(path, 4 << 20, |_| true).unwrap()
 }
 
 fn contents(reader: &dyn Reader, reverse: bool) -> Vec<Record> {
@@ -127,7 +127,7 @@ fn closing_does_not_wait_for_a_database_that_takes_no_writes() {
     let stop = ("level0_stop_writes_trigger", "1");
     engine.handle().db.set_options(&[stop]).unwrap();
     put(&engine, "a", "buffered").unwrap();
-    engine.drainer.request(engine.handle());
+    engine.drainer.request(&engine.handle());
     drop(engine);
     let engine = RocksDb::open(dir.path()).unwrap();
     assert_eq!(get(&engine, "a").as_deref(), Some("persisted"));

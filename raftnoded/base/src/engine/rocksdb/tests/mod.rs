@@ -1,9 +1,11 @@
 mod buffer;
+mod presence;
+mod values;
 
 use std::fs;
 
 use super::*;
-use crate::engine::Batch;
+use crate::engine::{Batch, RawKey};
 
 fn put(engine: &RocksDb, key: &str, value: &str) -> Result<(), EngineError> {
     let mut batch = Batch::new(engine);
@@ -360,7 +362,7 @@ fn lookups_in_a_table_of_many_small_entries_are_served_from_the_cache() {
 #[test]
 fn a_narrow_scan_caches_the_block_of_a_large_value() {
     let dir = tempfile::tempdir().unwrap();
-    let engine = RocksDb::open(dir.path()).unwrap();
+    let engine = RocksDb::open_within(dir.path(), u64::MAX, |_| false).unwrap();
     let mut writes = Writes::default();
     writes.set(&b"aa"[..], Some([1].into()));
     writes.set(&b"ab"[..], Some(vec![2; 2 << 20].into()));

@@ -185,7 +185,13 @@ fn append<'a>(
         replaced.extend_from_slice(change.old.as_deref().unwrap_or_default());
         let size = changes.len() + replaced.len();
         if size >= LARGE_CHUNK_BYTES || waiting.peek().is_none() {
-            log::write(&mut cx.batch, large.id, running.next, &changes, &replaced);
+            log::write(
+                &mut cx.batch,
+                large.id,
+                running.next,
+                &changes,
+                &replaced[..],
+            );
             running.next += 1;
             running.bytes += size as u64 + CHUNK_OVERHEAD;
             history.bytes += size as u64 + CHUNK_OVERHEAD;

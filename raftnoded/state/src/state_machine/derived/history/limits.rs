@@ -210,7 +210,7 @@ pub(crate) fn rewrite(
         }
         change.head.append(change.key, change.link, &mut changes);
     }
-    log::write(batch, id, chunk, &changes, &replaced);
+    log::write(batch, id, chunk, &changes, &replaced[..]);
     let after = (changes.len() + replaced.len()) as u64;
     history.bytes = (history.bytes + after).saturating_sub(before as u64);
     Ok(())

@@ -238,7 +238,7 @@ pub(crate) fn write(
     id: NamespaceId,
     chunk: u64,
     changes: &[u8],
-    replaced: &[u8],
+    replaced: impl Into<Slice>,
 ) {
     batch.put(Key::Changes(id, chunk).encode(), changes);
     batch.put(Key::Replaced(id, chunk).encode(), replaced);

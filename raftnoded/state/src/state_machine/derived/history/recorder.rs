@@ -19,8 +19,8 @@ use super::{
 };
 use crate::engine::{Batch, EngineError, RawKey, Slice};
 use crate::limits::{
-    CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE, DEFAULT_ROOM, ENTRY_HEAD_BYTES,
-    RESERVED_HISTORY_BYTES,
+    BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE,
+    DEFAULT_ROOM, ENTRY_HEAD_BYTES, LARGE_VALUE_BYTES, MIN_BUSY_CHUNKS, RESERVED_HISTORY_BYTES,
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;
@@ -376,7 +376,7 @@ impl Open {
     fn write_chunk(&mut self, batch: &mut Batch<'_>, id: NamespaceId) {
         if !self.changes.is_empty() {
             let chunk = self.history.end - 1;
-            log::write(batch, id, chunk, &self.changes, &self.replaced);
+            log::write(batch, id, chunk, &self.changes, &self.replaced[..]);
             self.changes.clear();
             self.replaced.clear();
         }
@@ -390,6 +390,7 @@ impl Open {
         change: &Waiting,
         head: Head,
     ) -> Result<u64, EngineError> {
+        let has_value_files = cx.has(Feature::ValueFiles);
         let (batch, id, before) = (&mut cx.batch, change.id, self.history.bytes);
         if self.replaced.capacity() == 0 {
             // Growing would copy them several times.
@@ -398,7 +399,11 @@ impl Open {
         }
         let span = (self.history.max_age / CHUNKS_PER_AGE).as_millis();
         let is_recent = |first: u64| u128::from(head.date.abs_diff(first)) <= span;
-        if !self.history.open_ms.is_some_and(is_recent) {
+
+        // A chunk that has only a large entry has the same bytes as that entry. RocksDB then keeps them where they are.
+        let is_large = |old: &&Slice| has_value_files && old.len() >= LARGE_VALUE_BYTES;
+        let alone = change.old.as_ref().filter(is_large);
+        if alone.is_some() || !self.history.open_ms.is_some_and(is_recent) {
             self.write_chunk(batch, id);
             self.history.open_ms = Some(head.date);
             self.history.end += 1;
@@ -410,19 +415,36 @@ impl Open {
             self.replaced
                 .extend_from_slice(&record::require(batch, Key::Replaced(id, chunk))?);
         }
+
         let size = |open: &Self| open.changes.len() + open.replaced.len();
         let filled = size(self);
         head.append(change.key(), change.link(), &mut self.changes);
-        self.replaced
-            .extend_from_slice(change.old.as_deref().unwrap_or_default());
-        self.history.bytes += (size(self) - filled) as u64;
+        self.history.bytes += (size(self) - filled + head.old_length) as u64;
         (self.history.newest_ms, self.is_changed) = (head.date, true);
+
         let mut completed = 0;
-        if size(self) >= CHUNK_BYTES {
-            completed = size(self) as u64;
-            self.write_chunk(batch, id);
+        if let Some(large) = alone {
+            completed = (self.changes.len() + large.len()) as u64;
+            log::write(
+                batch,
+                id,
+                self.history.end - 1,
+                &self.changes,
+                Slice::clone(large),
+            );
+            self.changes.clear();
+        } else {
+            self.replaced
+                .extend_from_slice(change.old.as_deref().unwrap_or_default());
+            if size(self) >= CHUNK_BYTES && !(has_value_files && self.is_busy()) {
+                completed = size(self) as u64;
+                self.write_chunk(batch, id);
+            }
+        }
+        if completed > 0 {
             self.history.open_ms = None;
         }
+
         let added = self.history.bytes - before;
         self.count(head.revision, added);
 
@@ -436,6 +458,20 @@ impl Open {
                 && retention::decide(history, recorded, Space::AMPLE) == Verdict::Dropped
         })?;
         Ok(completed)
+    }
+
+    /// Returns whether the last chunk has filled so quickly that it takes more than [`CHUNK_BYTES`].
+    ///
+    /// Each batch rewrites that chunk. So it stays short in a history that would keep it open for long. Its changes stay
+    /// short in any case, because readers decode all of them.
+    fn is_busy(&self) -> bool {
+        let history = &self.history;
+        let is_young = |first: u64| history.newest_ms.abs_diff(first) <= BUSY_CHUNK_MS;
+
+        history.open_ms.is_some_and(is_young)
+            && history.limit() >= MIN_BUSY_CHUNKS * BUSY_CHUNK_BYTES as u64
+            && self.changes.len() < CHUNK_BYTES
+            && self.changes.len() + self.replaced.len() < BUSY_CHUNK_BYTES
     }
 
     /// Removes the oldest chunks while `is_due` holds for the history and the bytes that were removed.

@@ -1,0 +1,330 @@
+//! The files of large values.
+
+use std::{ops::Bound::Unbounded, os::unix::fs::FileExt, path::PathBuf};
+
+use rand::{Rng, RngExt, SeedableRng, rngs::StdRng};
+
+use super::*;
+use crate::{
+    engine::{Rewritten, remains::Loss},
+    limits::LARGE_VALUE_BYTES,
+};
+
+const BYTES: u64 = LARGE_VALUE_BYTES as u64;
+
+/// Returns a large value that does not compress.
+fn large(seed: u64) -> Slice {
+    let mut value = vec![0; LARGE_VALUE_BYTES];
+    StdRng::seed_from_u64(seed).fill_bytes(&mut value);
+    value.into()
+}
+
+/// Writes one batch, and flushes it.
+fn store(engine: &RocksDb, changes: impl IntoIterator<Item = (u8, Option<Slice>)>) {
+    let mut writes = Writes::default();
+    for (key, value) in changes {
+        writes.set([key], value);
+    }
+    engine.write(writes).unwrap();
+    engine.persist().unwrap();
+}
+
+/// Returns an engine in which each of the first keys has the value of its number.
+fn filled(path: &Path, keys: u8) -> RocksDb {
+    let engine = RocksDb::open(path).unwrap();
+    store(&engine, (0..keys).map(|key| (key, Some(large(key.into())))));
+    engine
+}
+
+fn value_files(path: &Path) -> Vec<PathBuf> {
+    let database = fs::read_to_string(path.join("CURRENT")).unwrap();
+    let database = path.join(database.trim());
+    let names = names(&database)
+        .into_iter()
+        .filter(|it| it.ends_with(".val"));
+    names.map(|name| database.join(name)).collect()
+}
+
+/// Returns the size of all value files, in values.
+fn stored_values(path: &Path) -> u64 {
+    let sizes = value_files(path)
+        .into_iter()
+        .map(|it| it.metadata().unwrap().len());
+    sizes.sum::<u64>().div_ceil(BYTES)
+}
+
+fn flip_second_value(file: &Path) {
+    let file = fs::File::options().write(true).open(file).unwrap();
+    file.write_all_at(b"damaged", BYTES + 9).unwrap();
+}
+
+#[test]
+fn a_value_that_passes_to_another_key_is_not_written_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 1);
+
+    store(&engine, [(0, Some(large(7))), (1, Some(large(0)))]);
+    assert_eq!(stored_values(directory.path()), 2);
+
+    // A place has only one key, so the second copy needs its own.
+    store(
+        &engine,
+        [(1, None), (2, Some(large(0))), (3, Some(large(0)))],
+    );
+    assert_eq!(stored_values(directory.path()), 3);
+
+    drop(engine);
+    let engine = RocksDb::open(directory.path()).unwrap();
+    let found = [0, 1, 2, 3].map(|key| engine.get(&[key]).unwrap());
+    assert!(found == [Some(large(7)), None, Some(large(0)), Some(large(0))]);
+}
+
+#[test]
+fn another_value_with_the_same_checksum_gets_its_own_place() {
+    // The polynomial of CRC-32C. Adding it to a message changes no checksum.
+    const POLYNOMIAL: [u8; 5] = [0xf1, 0x76, 0xec, 0x05, 0x01];
+
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 1);
+    let mut twin = large(0).to_vec();
+    twin.iter_mut()
+        .zip(POLYNOMIAL)
+        .for_each(|(byte, bits)| *byte ^= bits);
+    assert_eq!(crc32c::crc32c(&twin), crc32c::crc32c(&large(0)));
+
+    store(&engine, [(0, None), (1, Some(twin[..].into()))]);
+    assert!(*engine.get(&[1]).unwrap().unwrap() == *twin);
+}
+
+#[test]
+fn a_value_that_looks_like_a_placeholder_stays_what_it_is() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 2);
+    store(&engine, [0, 2].map(|key| (key, Some(PLACEHOLDER.into()))));
+
+    let values = engine
+        .scan(Unbounded, Unbounded, false)
+        .map(|it| it.unwrap().1);
+    assert!(values.eq([PLACEHOLDER.into(), large(1), PLACEHOLDER.into()]));
+    assert_eq!(engine.get(&[0]).unwrap().as_deref(), Some(PLACEHOLDER));
+}
+
+#[test]
+fn values_are_compressed() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(directory.path()).unwrap();
+    let text = Slice::from("a line of a manifest\n".repeat(10_000).as_bytes());
+    store(&engine, [(0, Some(text.clone()))]);
+
+    assert_eq!(stored_values(directory.path()), 1);
+    assert!(engine.get(&[0]).unwrap() == Some(text));
+}
+
+#[test]
+fn no_file_is_made_until_the_tables_have_what_opens_the_gate() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open_within(directory.path(), u64::MAX, |get| get(&[9]).is_some());
+    let engine = engine.unwrap();
+
+    store(&engine, [(0, Some(large(0)))]);
+    store(&engine, [(1, Some(large(1))), (9, Some([].into()))]);
+    assert_eq!(stored_values(directory.path()), 0);
+
+    store(&engine, [(1, Some(large(2)))]);
+    assert_eq!(stored_values(directory.path()), 1);
+}
+
+#[test]
+fn a_crash_keeps_the_files_of_the_last_flush_and_no_others() {
+    let (live, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let engine = filled(live.path(), 2);
+    let handle = engine.handle();
+
+    // The first file is empty now, but only the memtable knows that.
+    handle.evacuate(1).unwrap();
+    assert_eq!(value_files(live.path()).len(), 2);
+    crash_copy(live.path(), crashed.path());
+
+    let engine = RocksDb::open(crashed.path()).unwrap();
+    assert!(engine.get(&[1]).unwrap() == Some(large(1)));
+    assert_eq!(value_files(crashed.path()).len(), 1);
+}
+
+#[test]
+fn a_view_keeps_its_file_and_no_longer() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 1);
+    let view = engine.bulk_snapshot();
+    store(&engine, [(0, None)]);
+
+    assert!(view.get(&[0]).unwrap() == Some(large(0)));
+    assert_eq!(stored_values(directory.path()), 1);
+
+    drop(view);
+    assert!(engine.resume());
+    assert_eq!(stored_values(directory.path()), 0);
+}
+
+#[test]
+fn random_overwrites_waste_little_space_and_copy_little() {
+    const KEYS: u8 = 200;
+    const ROUNDS: u64 = 100;
+
+    let directory = tempfile::tempdir().unwrap();
+    let mut engine = RocksDb::open(directory.path()).unwrap();
+    engine.limits.file_bytes = 20 * BYTES;
+    engine.replace(&mut std::iter::empty()).unwrap();
+
+    let mut random = StdRng::seed_from_u64(1);
+    let mut seeds = std::collections::BTreeMap::new();
+    let mut sizes = std::collections::BTreeMap::new();
+    for round in 0..ROUNDS {
+        let changes =
+            Vec::from_iter((0..20).map(|it| (random.random_range(0..KEYS), 20 * round + it)));
+        seeds.extend(changes.clone());
+        store(
+            &engine,
+            changes.iter().map(|(key, seed)| (*key, Some(large(*seed)))),
+        );
+
+        assert!(
+            stored_values(directory.path()) <= 2 * u64::from(KEYS) + 60,
+            "{round}"
+        );
+        for file in value_files(directory.path()) {
+            sizes.insert(file.clone(), file.metadata().unwrap().len());
+        }
+    }
+
+    let written = sizes.values().sum::<u64>() as f64 / (ROUNDS * 20 * BYTES) as f64;
+    assert!((1.0..1.4).contains(&written), "{written}");
+    for (key, seed) in seeds {
+        assert!(engine.get(&[key]).unwrap() == Some(large(seed)));
+    }
+}
+
+#[test]
+fn a_store_that_is_never_flushed_frees_its_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut engine = RocksDb::open(directory.path()).unwrap();
+    engine.limits.file_bytes = 2 * BYTES;
+    engine.replace(&mut std::iter::empty()).unwrap();
+
+    for seed in 0..100 {
+        let mut writes = Writes::default();
+        writes.set([0], Some(large(seed)));
+        engine.write(writes).unwrap();
+        engine.handle().drain_early().unwrap();
+    }
+    assert!(stored_values(directory.path()) < 20);
+}
+
+#[test]
+fn a_rewrite_and_a_compaction_leave_no_old_value() {
+    for start in [RocksDb::rewrite, RocksDb::compact] {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = filled(directory.path(), 3);
+        store(&engine, [(1, None)]);
+        assert_eq!(stored_values(directory.path()), 3);
+
+        let mut rewrite = start(&engine).unwrap();
+        assert!((0..100).any(|_| rewrite.step().unwrap() == Rewritten::All));
+        assert_eq!(stored_values(directory.path()), 2);
+        assert!(engine.get(&[2]).unwrap() == Some(large(2)));
+    }
+}
+
+#[test]
+fn a_rewrite_waits_for_a_later_view_that_keeps_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 2);
+    store(&engine, [(1, None)]);
+    let view = engine.snapshot();
+
+    let mut rewrite = engine.rewrite().unwrap();
+    assert!((0..100).all(|_| rewrite.step().unwrap() != Rewritten::All));
+    drop(view);
+    assert_eq!(rewrite.step().unwrap(), Rewritten::All);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_file_that_finds_no_space_loses_no_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksDb::open(directory.path()).unwrap();
+    let file = engine.handle().path().join("values-0000000001.val");
+    std::os::unix::fs::symlink("/dev/full", &file).unwrap();
+
+    let mut writes = Writes::default();
+    writes.set([0], Some(large(0)));
+    engine.write(writes).unwrap();
+    let refused = engine.persist();
+    assert!(
+        matches!(refused, Err(EngineError::Full { .. })),
+        "{refused:?}"
+    );
+
+    store(&engine, [(1, Some(large(1)))]);
+    drop(engine);
+    let engine = RocksDb::open(directory.path()).unwrap();
+    assert!(engine.get(&[0]).unwrap() == Some(large(0)));
+}
+
+#[test]
+fn a_damaged_value_is_never_returned_and_costs_no_other() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 3);
+    engine.verify().unwrap();
+    flip_second_value(&value_files(directory.path())[0]);
+
+    assert!(matches!(engine.verify(), Err(EngineError::Damaged { .. })));
+    assert_eq!(engine.damage(), None);
+    assert!(matches!(engine.get(&[1]), Err(EngineError::Damaged { .. })));
+    assert!(engine.damage().unwrap().contains(".val"));
+    drop(engine);
+
+    // The second round has no list of tables, either.
+    for is_listed in [true, false] {
+        let (remains, unlisted) = RocksDb::remains(directory.path()).unwrap();
+        assert_eq!(unlisted.is_none(), is_listed);
+
+        let values = remains
+            .scan(Unbounded, Unbounded, false)
+            .map(|it| it.unwrap().1);
+        assert!(values.eq([large(0), large(2)]));
+        let gap = (Some([0].into()), Some([2].into()));
+        assert_eq!(remains.take_losses(), [Loss::Range(gap)]);
+        fs::write(directory.path().join("db-1/CURRENT"), "damaged").unwrap();
+    }
+}
+
+#[test]
+fn a_file_that_is_missing_or_too_short_is_damage() {
+    let damages: [fn(&Path); 2] = [
+        |file| fs::remove_file(file).unwrap(),
+        |file| fs::write(file, "short").unwrap(),
+    ];
+    for damage in damages {
+        let directory = tempfile::tempdir().unwrap();
+        drop(filled(directory.path(), 1));
+        damage(&value_files(directory.path())[0]);
+
+        let error = RocksDb::open(directory.path()).err();
+        assert!(
+            matches!(error, Some(EngineError::Damaged { .. })),
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn a_deleted_file_that_is_still_open_is_found_and_healed() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 2);
+    fs::remove_file(&value_files(directory.path())[0]).unwrap();
+
+    assert!(matches!(engine.verify(), Err(EngineError::Damaged { .. })));
+    engine.renew().unwrap();
+    engine.verify().unwrap();
+    assert!(engine.get(&[1]).unwrap() == Some(large(1)));
+}
