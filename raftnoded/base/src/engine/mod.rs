@@ -190,6 +190,9 @@ pub trait Engine: Reader {
         true
     }
 
+    /// Deletes the files that only views have needed, if those have ended. It needs no free space. Blocks.
+    fn delete_unused_files(&self) {}
+
     /// Returns the free disk space that it takes to make the content survive a crash, approximately.
     fn persist_bytes(&self) -> u64 {
         0

@@ -28,21 +28,27 @@ pub enum Loss {
 
 type Hints = Box<dyn FnOnce() -> Option<View> + Send>;
 
+/// Returns the value that a key and its record stand for, or `None` if that is lost.
+type Resolve = Box<dyn Fn(&[u8], Slice) -> Option<Slice> + Send + Sync>;
+
 /// A reader for which unreadable records do not exist.
 pub struct Remains {
     damaged: View,
     /// May have keys that a scan of `damaged` cannot reach, although a lookup can. Its values may be outdated.
     hints: LazyLock<Option<View>, Hints>,
+    /// Runs after `damaged`, because lost values lie scattered among sound ones, and must not end a scan.
+    resolve: Resolve,
     /// The places where a scan has failed, each with the next readable key.
     detours: Mutex<Vec<(RawKey, Option<RawKey>)>>,
     losses: Mutex<Vec<Loss>>,
 }
 
 impl Remains {
-    pub(super) fn new(damaged: View, hints: Hints) -> Self {
+    pub(super) fn new(damaged: View, hints: Hints, resolve: Resolve) -> Self {
         Self {
             damaged,
             hints: LazyLock::new(hints),
+            resolve,
             detours: Mutex::default(),
             losses: Mutex::default(),
         }
@@ -51,12 +57,26 @@ impl Remains {
     /// Returns the remains of a store whose gaps are known. Records that were written into a gap later can be read.
     pub fn with_gaps(records: View, gaps: Vec<Gap>) -> Self {
         let hints = Arc::clone(&records);
-        Self::new(Arc::new(Gapped { records, gaps }), Box::new(|| Some(hints)))
+        let damaged = Arc::new(Gapped { records, gaps });
+        Self::new(
+            damaged,
+            Box::new(|| Some(hints)),
+            Box::new(|_, stored| Some(stored)),
+        )
     }
 
     /// Returns the records and ranges that were unreadable since the last call.
     pub fn take_losses(&self) -> Vec<Loss> {
         std::mem::take(&mut *self.losses.lock())
+    }
+
+    /// Returns the value of a record, or notes its loss. `None` stands for a record that could not be read.
+    fn value(&self, key: &[u8], stored: Option<Slice>) -> Option<Slice> {
+        let value = stored.and_then(|stored| (self.resolve)(key, stored));
+        if value.is_none() {
+            self.losses.lock().push(Loss::Record(key.into()));
+        }
+        value
     }
 
     /// Continues a scan that has failed at `from`. Returns the next readable key in the range, too.
@@ -147,10 +167,8 @@ fn end_of_range(mut stem: Vec<u8>, contains: impl Fn(&[u8]) -> bool) -> Option<V
 
 impl Reader for Remains {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        Ok(self.damaged.get(key).unwrap_or_else(|_| {
-            self.losses.lock().push(Loss::Record(key.into()));
-            None
-        }))
+        let stored = self.damaged.get(key).transpose();
+        Ok(stored.and_then(|stored| self.value(key, stored.ok())))
     }
 
     /// A scan in reverse ends at the first gap.
@@ -164,9 +182,12 @@ impl Reader for Remains {
         let end: Bound<RawKey> = end.map(RawKey::from);
         Box::new(iter::from_fn(move || {
             loop {
-                if let Ok(record) = rows.next()? {
-                    last = Some(record.0.clone());
-                    return Some(Ok(record));
+                if let Ok((key, stored)) = rows.next()? {
+                    last = Some(key.clone());
+                    match self.value(&key, Some(stored)) {
+                        Some(value) => return Some(Ok((key, value))),
+                        None => continue,
+                    }
                 }
                 if reverse {
                     self.losses.lock().push(Loss::Range((None, last.take())));

@@ -348,10 +348,11 @@ impl Engine for RocksDb {
     }
 
     fn resume(&self) -> bool {
-        let handle = self.handle();
-        // An idle store has no flush that would delete them.
-        handle.values.delete_retired();
-        handle.resume()
+        self.handle().resume()
+    }
+
+    fn delete_unused_files(&self) {
+        self.handle().values.delete_retired();
     }
 
     fn persist_bytes(&self) -> u64 {

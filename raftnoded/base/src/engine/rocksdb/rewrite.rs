@@ -71,9 +71,14 @@ impl Compactor {
             Goal::Erase => Tolerance::None,
             Goal::Shrink => Tolerance::Scarce,
         };
+        let values = &self.handle.values;
+        let wasteful: VecDeque<_> = values
+            .wasteful_files(tolerance)
+            .iter()
+            .map(|it| it.file)
+            .collect();
         let mut files = self.directory.data_files(self.handle.path())?;
-        files.extend(self.handle.values.paths_with_waste());
-        let wasteful = self.handle.values.wasteful_files(tolerance);
+        files.extend(values.paths_with_retired(wasteful.iter().copied()));
 
         let tables = self.handle.db.live_files();
         let mut tables = tables.map_err(|error| fault("list its files", error))?;
@@ -84,7 +89,7 @@ impl Compactor {
         ends.sort_unstable();
         ends.pop();
         Ok(Plan {
-            wasteful: wasteful.iter().map(|it| it.file).collect(),
+            wasteful,
             ends,
             done: 0,
             files,
@@ -104,6 +109,10 @@ impl Rewrite for Compactor {
             self.plan = Some(self.plan()?);
             return Ok(Rewritten::Percent(0));
         };
+
+        if !plan.wasteful.is_empty() && self.handle.values.is_held_up() {
+            return Ok(Rewritten::Blocked);
+        }
 
         if let Some(file) = plan.wasteful.pop_front() {
             // The flush deletes the file, which makes room for the values of the next one.

@@ -30,12 +30,12 @@ impl RocksDb {
         let database = path::absolute(Directory::guess_current(path)?)?;
         match Tables::open(&database, None) {
             Ok(all) => {
-                let hints = Box::new(move || Tables::sound(&database).ok());
-                Ok((Remains::new(all, hints), None))
+                let hints = move || Some(Tables::sound(&database).ok()? as View);
+                Ok((all.into_remains(hints), None))
             }
             Err(damage) => {
                 let sound = Tables::sound(&database)?;
-                Ok((Remains::new(sound, Box::new(|| None)), Some(damage)))
+                Ok((sound.into_remains(|| None), Some(damage)))
             }
         }
     }
@@ -50,7 +50,7 @@ struct Tables {
 
 impl Tables {
     /// Opens the tables in `links`, or else those of the database.
-    fn open(database: &Path, links: Option<TempDir>) -> Result<View, EngineError> {
+    fn open(database: &Path, links: Option<TempDir>) -> Result<Arc<Self>, EngineError> {
         let mut options = options(&block_cache(Sizes::FULL.cache), Sizes::FULL)?;
         options.create_if_missing(false);
         // A table that cannot be opened then fails only the reads that need it. Checksums are still verified.
@@ -65,8 +65,17 @@ impl Tables {
         }))
     }
 
+    fn into_remains(
+        self: Arc<Self>,
+        hints: impl FnOnce() -> Option<View> + Send + 'static,
+    ) -> Remains {
+        let tables = Arc::clone(&self);
+        let resolve = move |key: &[u8], stored| tables.view.salvage(key, stored);
+        Remains::new(self, Box::new(hints), Box::new(resolve))
+    }
+
     /// Returns a temporary database with links to the tables that have no damage.
-    fn sound(database: &Path) -> io::Result<View> {
+    fn sound(database: &Path) -> io::Result<Arc<Self>> {
         let links = TempDir::with_prefix("raftnoded-tables-")?;
         let path = links.path().to_owned();
         for entry in fs::read_dir(database)? {

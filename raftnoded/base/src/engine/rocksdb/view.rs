@@ -45,7 +45,7 @@ pub enum Usage {
     Bulk,
     /// It reads at most [`QUICK_READS`] records that are not in the cache of records.
     Quick,
-    /// Its database may lack tables. So it does not take a placeholder without a place for a value.
+    /// It returns placeholders as they are. [`Pinned::salvage`] reads their values.
     Salvage,
 }
 
@@ -97,21 +97,30 @@ impl Pinned {
 
     /// Returns the value that a record of RocksDB has or stands for.
     fn resolve(&self, key: &[u8], stored: Slice) -> Result<Slice, EngineError> {
-        if *stored != *PLACEHOLDER {
+        if *stored != *PLACEHOLDER || self.usage == Usage::Salvage {
             return Ok(stored);
         }
 
-        match self.handle.get(&index::place_key(key), &self.options())? {
-            Some(record) => {
-                let value = index::decode(&record).and_then(|(place, _)| self.files.read(place));
-                self.handle.damage.remember(value)
-            }
-            None if self.usage == Usage::Salvage => Err(EngineError::Damaged {
-                what: "the index of large values".into(),
-                reason: format!("it lacks the key {}", key.escape_ascii()),
-            }),
-            None => Ok(stored),
+        // Without a place, it is a value that only looks like a placeholder.
+        Ok(self.large_value(key)?.unwrap_or(stored))
+    }
+
+    /// The same for a damaged database, which may have lost a place. Returns `None` if the value cannot be read.
+    pub fn salvage(&self, key: &[u8], stored: Slice) -> Option<Slice> {
+        match *stored == *PLACEHOLDER {
+            true => self.large_value(key).ok()?,
+            false => Some(stored),
         }
+    }
+
+    /// Returns the value of a key that has a place.
+    fn large_value(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
+        let Some(record) = self.handle.get(&index::place_key(key), &self.options())? else {
+            return Ok(None);
+        };
+
+        let value = index::decode(&record).and_then(|(place, _)| self.files.read(place));
+        self.handle.damage.remember(value).map(Some)
     }
 
     /// Reads all large values from the disk. The engine does not note their damage, because it may still heal that.

@@ -280,6 +280,9 @@ impl Reclaimer {
             let files = self.consensus.files().clone();
             let disk = self.consensus.free_space().disk();
             let resume = move || -> io::Result<bool> {
+                // A flush does that, too, but an idle or full store has none.
+                engine.delete_unused_files();
+
                 let bytes = engine.persist_bytes() + MIN_GAIN;
                 if disk.free() < bytes || engine.resume() {
                     return Ok(false);

@@ -36,6 +36,16 @@ fn filled(path: &Path, keys: u8) -> RocksDb {
     engine
 }
 
+/// Returns an empty engine whose files usually have this many values.
+fn with_small_files(path: &Path, values: u64) -> RocksDb {
+    let mut engine = RocksDb::open(path).unwrap();
+    engine.limits.file_bytes = values * BYTES;
+
+    // Only a new database takes the limits.
+    engine.replace(&mut std::iter::empty()).unwrap();
+    engine
+}
+
 fn value_files(path: &Path) -> Vec<PathBuf> {
     let database = fs::read_to_string(path.join("CURRENT")).unwrap();
     let database = path.join(database.trim());
@@ -161,7 +171,7 @@ fn a_view_keeps_its_file_and_no_longer() {
     assert_eq!(stored_values(directory.path()), 1);
 
     drop(view);
-    assert!(engine.resume());
+    engine.delete_unused_files();
     assert_eq!(stored_values(directory.path()), 0);
 }
 
@@ -171,9 +181,7 @@ fn random_overwrites_waste_little_space_and_copy_little() {
     const ROUNDS: u64 = 100;
 
     let directory = tempfile::tempdir().unwrap();
-    let mut engine = RocksDb::open(directory.path()).unwrap();
-    engine.limits.file_bytes = 20 * BYTES;
-    engine.replace(&mut std::iter::empty()).unwrap();
+    let engine = with_small_files(directory.path(), 20);
 
     let mut random = StdRng::seed_from_u64(1);
     let mut seeds = std::collections::BTreeMap::new();
@@ -206,9 +214,7 @@ fn random_overwrites_waste_little_space_and_copy_little() {
 #[test]
 fn a_store_that_is_never_flushed_frees_its_files() {
     let directory = tempfile::tempdir().unwrap();
-    let mut engine = RocksDb::open(directory.path()).unwrap();
-    engine.limits.file_bytes = 2 * BYTES;
-    engine.replace(&mut std::iter::empty()).unwrap();
+    let engine = with_small_files(directory.path(), 2);
 
     for seed in 0..100 {
         let mut writes = Writes::default();
@@ -292,10 +298,52 @@ fn a_damaged_value_is_never_returned_and_costs_no_other() {
             .scan(Unbounded, Unbounded, false)
             .map(|it| it.unwrap().1);
         assert!(values.eq([large(0), large(2)]));
-        let gap = (Some([0].into()), Some([2].into()));
-        assert_eq!(remains.take_losses(), [Loss::Range(gap)]);
+        assert_eq!(remains.take_losses(), [Loss::Record([1].into())]);
         fs::write(directory.path().join("db-1/CURRENT"), "damaged").unwrap();
     }
+}
+
+#[test]
+fn the_salvage_of_a_store_without_a_file_keeps_the_records_between_its_values() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 5);
+    store(&engine, [1, 3].map(|key| (key, Some([key].into()))));
+    drop(engine);
+    fs::remove_file(&value_files(directory.path())[0]).unwrap();
+
+    let (remains, _) = RocksDb::remains(directory.path()).unwrap();
+    let values = remains
+        .scan(Unbounded, Unbounded, false)
+        .map(|it| it.unwrap().1[0]);
+    assert_eq!(Vec::from_iter(values), [1, 3]);
+    assert_eq!(
+        remains.take_losses(),
+        [0, 2, 4].map(|key| Loss::Record([key].into()))
+    );
+}
+
+#[test]
+fn a_rewrite_stops_copying_while_a_view_keeps_the_old_files() {
+    const FILES: u8 = 20;
+
+    let directory = tempfile::tempdir().unwrap();
+    let engine = with_small_files(directory.path(), 3);
+    for first in (0..3 * FILES).step_by(3) {
+        store(
+            &engine,
+            (first..first + 3).map(|key| (key, Some(large(key.into())))),
+        );
+    }
+    store(&engine, (0..3 * FILES).step_by(3).map(|key| (key, None)));
+    let (before, view) = (stored_values(directory.path()), engine.snapshot());
+
+    let mut rewrite = engine.rewrite().unwrap();
+    assert!((0..100).any(|_| rewrite.step().unwrap() == Rewritten::Blocked));
+    assert!(stored_values(directory.path()) <= before + 10);
+
+    drop(view);
+    assert!((0..100).any(|_| rewrite.step().unwrap() == Rewritten::All));
+    assert_eq!(stored_values(directory.path()), 2 * u64::from(FILES));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use ::rocksdb as rdb;
 
 use super::{
-    Values, index,
+    Values, file, index,
     write::{Change, NewValue},
 };
 use crate::engine::{EngineError, rocksdb::handle::Handle};
@@ -73,18 +73,26 @@ impl Values {
 
     /// Returns the files that must be evacuated, the emptiest first.
     pub fn wasteful_files(&self, tolerance: Tolerance) -> Vec<Usage> {
+        // The sizes are wrong while a batch changes them.
+        let _writer = self.writer.lock();
         let files = self.current().iter().map(|file| file.usage()).collect();
         choose(files, self.allowed_waste(tolerance))
     }
 
-    /// Returns the paths of all files that have a value without a key, retired ones included.
-    pub fn paths_with_waste(&self) -> Vec<PathBuf> {
-        // A file that is retired during the call must not be missed, so those come last.
-        let current = self.current();
+    /// Returns the paths of the files with these numbers, and of all that are retired.
+    pub fn paths_with_retired(&self, numbers: impl Iterator<Item = u64>) -> Vec<PathBuf> {
+        let named = numbers.map(|number| self.directory.join(file::name(number)));
         let retired = self.retired.lock();
-        let all = current.iter().chain(retired.iter());
-        let wasteful = all.filter(|file| file.usage().waste() > 0);
-        wasteful.map(|file| file.path.clone()).collect()
+        named
+            .chain(retired.iter().map(|file| file.path.clone()))
+            .collect()
+    }
+
+    /// Returns whether views keep so many retired files that further evacuations would only take space.
+    pub fn is_held_up(&self) -> bool {
+        self.delete_retired();
+        let retired = self.retired.lock();
+        retired.iter().map(|file| file.usage().size).sum::<u64>() >= self.most_evacuated()
     }
 
     /// Returns whether so much is wasted that the store must not wait for its next regular flush.
