@@ -65,8 +65,12 @@ fn read_tables(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
     // With a logger, it writes no file, and so needs no directory of its own.
     let silent = rdb::InfoLogger::new_callback_logger(rdb::LogLevel::Fatal, |_, _| {});
     options.set_info_logger(silent);
-    let secondary = rdb::DB::open_as_secondary(&options, current.path(), current.path())
-        .map_err(|error| fault("open its files", error))?;
+    let secondary = rdb::DB::open_as_secondary(&options, current.path(), current.path());
+    let secondary = secondary.map_err(|error| match error.kind() {
+        // RocksDB assumes that the list has just been replaced. Then the next attempt succeeds.
+        rdb::ErrorKind::TryAgain => damaged(current.path(), "its list of tables is missing"),
+        _ => fault("open its files", error),
+    })?;
 
     // A secondary instance does not fail for a lost table. It goes back to a state without that one.
     let (found, after) = (table_names(&secondary)?, table_names(&current.db)?);
@@ -135,19 +139,31 @@ pub(super) fn renew(engine: &RocksDb) -> Result<(), EngineError> {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::FileExt, path::Path};
+    use std::{
+        fs,
+        os::unix::fs::FileExt,
+        path::{Path, PathBuf},
+    };
 
     use super::*;
     use crate::engine::{Batch, Reader};
 
     #[test]
     fn damage_behind_a_cache_or_an_open_file_is_found_and_healed() {
-        let damages: [fn(&Path); 3] = [
+        /// Returns the list of tables that is beside a table.
+        fn list_of(table: &Path) -> PathBuf {
+            let current = fs::read_to_string(table.with_file_name("CURRENT")).unwrap();
+            table.with_file_name(current.trim())
+        }
+
+        let damages: [fn(&Path); 5] = [
+            |table| fs::remove_file(list_of(table)).unwrap(),
+            |table| fs::write(list_of(table), [7; 1000]).unwrap(),
             |table| {
-                let files = fs::read_dir(table.parent().unwrap()).unwrap();
-                let is_list = |path: &Path| path.to_str().unwrap().contains("MANIFEST");
-                let list = files.map(|it| it.unwrap().path()).find(|it| is_list(it));
-                let list = fs::File::options().write(true).open(list.unwrap()).unwrap();
+                let list = fs::File::options()
+                    .write(true)
+                    .open(list_of(table))
+                    .unwrap();
                 list.set_len(list.metadata().unwrap().len() - 20).unwrap();
             },
             |table| fs::remove_file(table).unwrap(),
