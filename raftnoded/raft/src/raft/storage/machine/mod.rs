@@ -70,8 +70,9 @@ const MAX_RUN_BYTES: usize = 1 << 20;
 /// The keys of this many entries are prefetched together. More would leave the cache before their turn.
 const PREFETCHED: usize = 32;
 
-/// A larger entry is decoded and applied on a thread that may block.
-const LARGE_ENTRY: usize = 64 << 10;
+/// A larger entry is decoded and applied on a thread that may block. For a smaller one, the change of threads would
+/// take about as long as the work.
+const LARGE_ENTRY: usize = 256 << 10;
 
 /// A batch is complete after this much [work](crate::engine::Batch::work).
 const BATCH_WORK: u64 = 1 << 20;
