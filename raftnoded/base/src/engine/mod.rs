@@ -190,7 +190,8 @@ pub trait Engine: Reader {
         true
     }
 
-    /// Deletes the files that only views have needed, if those have ended. It needs no free space. Blocks.
+    /// Deletes the files that ended views have kept, and the spare ones of an idle store. It must be called regularly,
+    /// and needs no free space. Blocks.
     fn delete_unused_files(&self) {}
 
     /// Returns the free disk space that it takes to make the content survive a crash, approximately.

@@ -16,14 +16,23 @@ use std::{
     },
 };
 
-use crate::engine::{
-    RawKey, Scan, Slice, Writes,
-    merge::merge,
-    tree::{NODE_BYTES, Tree},
+use crate::{
+    engine::{
+        RawKey, Scan, Slice, Writes,
+        merge::merge,
+        tree::{NODE_BYTES, Tree},
+    },
+    limits::LARGE_VALUE_BYTES,
 };
 
 /// The memory of a write besides its key and value.
 const WRITE_BYTES: usize = 64;
+
+/// A layer of large values is drained at this size, while they are still in the cache of the processor.
+const LARGE_LAYER_BYTES: usize = 2 << 20;
+
+/// Such a layer has at most this fraction of other writes. Those gain more from waiting for their next version.
+const SMALL_FRACTION: usize = 8;
 
 /// Stands for a delete. Only its address distinguishes it from a value.
 static TOMBSTONE: LazyLock<Slice> = LazyLock::new(|| Arc::new([0]));
@@ -31,6 +40,14 @@ static TOMBSTONE: LazyLock<Slice> = LazyLock::new(|| Arc::new([0]));
 /// Returns the memory of a write. That is also an upper bound for its size in a batch of RocksDB.
 pub(super) fn size(key: &[u8], value: Option<&Slice>) -> usize {
     WRITE_BYTES + key.len() + value.map_or(0, |value| value.len())
+}
+
+/// Returns the size of a value if it is large, or else 0.
+fn large_size(value: &Slice) -> usize {
+    match value.len() {
+        ..LARGE_VALUE_BYTES => 0,
+        large => large,
+    }
 }
 
 fn unless_deleted(stored: Slice) -> Option<Slice> {
@@ -63,6 +80,8 @@ pub(super) struct Layer {
     tree: Tree,
     /// The size of the writes in `tree`.
     bytes: usize,
+    /// The size of the large values among them.
+    large_bytes: usize,
     /// The memory of replaced writes and nodes that views may have.
     replaced_bytes: usize,
     charge: Arc<Charge>,
@@ -88,6 +107,11 @@ impl Layer {
         self.bytes + self.replaced_bytes
     }
 
+    fn is_full_of_large_values(&self) -> bool {
+        let small_bytes = self.bytes - self.large_bytes;
+        self.large_bytes >= LARGE_LAYER_BYTES && small_bytes <= self.bytes / SMALL_FRACTION
+    }
+
     fn add(&mut self, writes: &Writes) {
         let has_views = Arc::strong_count(&self.charge) > 1;
         if !has_views {
@@ -96,6 +120,9 @@ impl Layer {
         for (key, value) in writes.iter() {
             let stored = value.unwrap_or(&TOMBSTONE);
             let old = self.tree.insert(key, stored.clone());
+            self.large_bytes += large_size(stored);
+            self.large_bytes -= old.as_ref().map_or(0, large_size);
+
             let replaced = old.map_or(0, |old| size(key, Some(&old)));
             self.bytes = self.bytes + size(key, Some(stored)) - replaced;
             if has_views {
@@ -150,10 +177,13 @@ impl Buffer {
         self.memory.load(Relaxed)
     }
 
-    /// Returns whether only a quarter of the room is left. That takes the writes during a drain.
-    pub(super) fn is_nearly_full(&self, limit: usize) -> bool {
+    /// Returns whether a drain should begin in the background.
+    pub(super) fn needs_drain(&self, limit: usize) -> bool {
+        // The last quarter of the room takes the writes during the drain.
         let used: usize = self.layers().map(Layer::memory).sum();
-        used / 3 > limit.saturating_sub(self.memory())
+        let is_nearly_full = used / 3 > limit.saturating_sub(self.memory());
+
+        is_nearly_full || self.active.iter().any(Layer::is_full_of_large_values)
     }
 
     pub(super) fn add(&mut self, writes: &Writes) {

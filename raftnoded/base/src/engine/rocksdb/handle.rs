@@ -272,6 +272,7 @@ impl Handle {
             .flush()
             .map_err(|error| self.damage.note("flush", error))?;
         self.values.retire(empty);
+        self.values.retired.delete_surplus();
         Ok(())
     }
 

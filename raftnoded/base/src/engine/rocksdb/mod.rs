@@ -285,7 +285,7 @@ impl Engine for RocksDb {
         self.check()?;
         let (handle, limit) = (self.handle(), self.sizes.memtable);
         self.stop_on_error(handle.store(&writes, limit))?;
-        if handle.buffer.read().is_nearly_full(limit) {
+        if handle.buffer.read().needs_drain(limit) {
             self.drainer.request(&handle);
         }
         if handle.presence.needs_review() {
@@ -352,7 +352,7 @@ impl Engine for RocksDb {
     }
 
     fn delete_unused_files(&self) {
-        self.handle().values.delete_retired();
+        self.handle().values.retired.tidy();
     }
 
     fn persist_bytes(&self) -> u64 {

@@ -23,7 +23,10 @@ use foldhash::fast::RandomState;
 use indexmap::{IndexMap, map::RawEntryApiV1};
 use parking_lot::Mutex;
 
-use crate::engine::{EngineError, Numbered, Prefetched, RawKey, Slice, prefetch};
+use crate::{
+    engine::{EngineError, Numbered, Prefetched, RawKey, Slice, prefetch},
+    limits::LARGE_VALUE_BYTES,
+};
 
 /// The number of parts with separate locks.
 const SHARDS: usize = 16;
@@ -106,8 +109,11 @@ impl Shard {
 
     /// Changes or removes a record, if it is here. That takes one lookup, and does not count as a use.
     fn update(&mut self, key: &[u8], value: Option<&Slice>, since: u64) {
+        // Each write reads the old value first. Large values that nobody else reads would push out all other records.
         let bytes = size(key, value);
-        if value.is_none() || bytes > self.max_bytes / RECORD_FRACTION {
+        let most = LARGE_VALUE_BYTES.min(self.max_bytes / RECORD_FRACTION);
+
+        if value.is_none() || bytes > most {
             self.remove(key);
         } else if let Some(cached) = self.records.get_mut(key) {
             self.bytes = self.bytes + bytes - size(key, cached.value.as_ref());

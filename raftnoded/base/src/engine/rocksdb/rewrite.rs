@@ -11,7 +11,7 @@ use ::rocksdb as rdb;
 use super::{
     directory::Directory,
     handle::{Handle, fault},
-    values::waste::Tolerance,
+    values::{NoSpares, waste::Tolerance},
 };
 use crate::engine::{EngineError, Rewrite, Rewritten};
 
@@ -32,6 +32,7 @@ pub struct Compactor {
     /// so only the first step knows it.
     sequence: Option<u64>,
     plan: Option<Plan>,
+    _no_spares: NoSpares,
 }
 
 struct Plan {
@@ -49,6 +50,7 @@ impl Compactor {
         Self {
             goal,
             sequence: None,
+            _no_spares: handle.values.retired.forbid_spares(),
             handle,
             directory,
             plan: None,
@@ -133,7 +135,7 @@ impl Rewrite for Compactor {
             return Ok(Rewritten::All);
         }
         if plan.done == ranges {
-            self.handle.values.delete_retired();
+            self.handle.values.retired.delete_all();
 
             // A compaction reports no result, and a scan keeps its files. So only their absence proves success.
             if plan.files.iter().any(|it| it.try_exists().unwrap_or(true)) {

@@ -170,9 +170,103 @@ fn a_view_keeps_its_file_and_no_longer() {
     assert!(view.get(&[0]).unwrap() == Some(large(0)));
     assert_eq!(stored_values(directory.path()), 1);
 
+    // The first call keeps it as a spare. The second one finds the store idle.
     drop(view);
     engine.delete_unused_files();
+    engine.delete_unused_files();
     assert_eq!(stored_values(directory.path()), 0);
+}
+
+/// Returns an engine without records, whose only file is a spare with the values 0 and 1.
+fn with_a_spare(path: &Path) -> RocksDb {
+    let engine = filled(path, 2);
+    store(&engine, [(0, None), (1, None)]);
+    assert_eq!(stored_values(path), 2);
+    engine
+}
+
+#[test]
+fn a_spare_takes_new_values_and_survives_a_crash() {
+    let (live, crashed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let engine = with_a_spare(live.path());
+
+    for key in 5..8 {
+        store(&engine, [(key, Some(large(key.into())))]);
+    }
+    assert_eq!(value_files(live.path()).len(), 1);
+    assert_eq!(stored_values(live.path()), 3);
+
+    crash_copy(live.path(), crashed.path());
+    let engine = RocksDb::open(crashed.path()).unwrap();
+    let values = engine.scan(Unbounded, Unbounded, false);
+    assert!(values.map(|it| it.unwrap().1).eq([5, 6, 7].map(large)));
+}
+
+#[test]
+fn a_file_is_not_recycled_while_a_view_or_a_flush_has_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = filled(directory.path(), 1);
+    let view = engine.bulk_snapshot();
+    store(&engine, [(0, None)]);
+    store(&engine, [(1, Some(large(1)))]);
+    assert!(view.get(&[0]).unwrap() == Some(large(0)));
+    drop(view);
+    engine.handle().values.retired.delete_all();
+
+    // A slow flush has found the second file empty, and a fast one overtakes it.
+    let mut writes = Writes::default();
+    writes.set([1], None);
+    engine.write(writes).unwrap();
+    engine.handle().drain().unwrap();
+    let empty = engine.handle().values.close_empty_files();
+    engine.persist().unwrap();
+
+    store(&engine, [(2, Some(large(2)))]);
+    engine.handle().values.retire(empty);
+    engine.handle().values.retired.delete_all();
+    assert!(engine.bulk_snapshot().get(&[2]).unwrap() == Some(large(2)));
+}
+
+#[test]
+fn a_rewrite_removes_the_old_values_from_spares_and_recycled_files() {
+    for steps_before_write in 0..4 {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = with_a_spare(directory.path());
+        if steps_before_write == 0 {
+            store(&engine, [(5, Some(large(5)))]);
+        }
+
+        let mut rewrite = engine.rewrite().unwrap();
+        for _ in 1..steps_before_write {
+            rewrite.step().unwrap();
+        }
+        if steps_before_write > 0 {
+            store(&engine, [(5, Some(large(5)))]);
+        }
+
+        assert!((0..100).any(|_| rewrite.step().unwrap() == Rewritten::All));
+        let files = value_files(directory.path());
+        let stored = files.iter().flat_map(|file| fs::read(file).unwrap());
+        assert!(stored.eq(large(5).iter().copied()), "{steps_before_write}");
+    }
+}
+
+#[test]
+fn only_a_buffer_of_large_values_is_drained_before_it_is_full() {
+    let needs_drain = |small_values: u32| {
+        let mut writes = Writes::default();
+        for key in 0..200 {
+            writes.set([key], Some(large(0)));
+        }
+        for key in 0..small_values {
+            writes.set(key.to_be_bytes(), Some([0; 1000].into()));
+        }
+
+        let mut buffer = super::super::buffer::Buffer::default();
+        buffer.add(&writes);
+        buffer.needs_drain(32 << 20)
+    };
+    assert!(needs_drain(100) && !needs_drain(1000));
 }
 
 #[test]
@@ -182,6 +276,9 @@ fn random_overwrites_waste_little_space_and_copy_little() {
 
     let directory = tempfile::tempdir().unwrap();
     let engine = with_small_files(directory.path(), 20);
+
+    // Then the sizes of all files add up to the written bytes.
+    let _no_spares = engine.handle().values.retired.forbid_spares();
 
     let mut random = StdRng::seed_from_u64(1);
     let mut seeds = std::collections::BTreeMap::new();

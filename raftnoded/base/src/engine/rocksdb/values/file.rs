@@ -1,7 +1,8 @@
 //! One file of large values.
 //!
 //! The file `values-NNNNNNNNNN.val` has the values one after the other, and nothing else. Their [places](Place) are in
-//! the [index](super::index). A value that is stored with fewer bytes than its length is one block of LZ4.
+//! the [index](super::index). A value that is stored with fewer bytes than its length is one block of LZ4. In a
+//! recycled file, old bytes may follow the last value. They count as waste.
 
 use std::{
     fs::{self, File},
@@ -171,11 +172,13 @@ impl ValueFile {
     }
 }
 
-/// Adds values to the end of a file.
+/// Writes values to a file, one after the other.
 pub struct Appender {
     file: Arc<ValueFile>,
     output: File,
-    /// The size at the last sync.
+    /// The offset of the next value.
+    end: u64,
+    /// That offset at the last sync.
     durable: u64,
     /// The room for a compressed value.
     buffer: Vec<u8>,
@@ -190,12 +193,32 @@ impl Appender {
             .and_then(|directory| directory.sync_all())
             .map_err(failed_cleanly("sync", directory))?;
 
-        Ok(Self {
-            file: Arc::new(ValueFile::open(directory, number, stays_open)?),
+        let file = ValueFile::open(directory, number, stays_open)?;
+        Ok(Self::new(Arc::new(file), output))
+    }
+
+    /// Opens a retired file to overwrite it, and cuts it to at most `bytes`.
+    pub fn recycle(file: &Arc<ValueFile>, bytes: u64) -> io::Result<Self> {
+        let output = File::options().write(true).open(&file.path)?;
+        if file.usage().size > bytes {
+            output.set_len(bytes)?;
+            file.size.store(bytes, Relaxed);
+        }
+        Ok(Self::new(Arc::clone(file), output))
+    }
+
+    fn new(file: Arc<ValueFile>, output: File) -> Self {
+        Self {
+            file,
             output,
+            end: 0,
             durable: 0,
             buffer: Vec::new(),
-        })
+        }
+    }
+
+    pub fn end(&self) -> u64 {
+        self.end
     }
 
     pub fn file(&self) -> &Arc<ValueFile> {
@@ -204,14 +227,15 @@ impl Appender {
 
     /// Writes a value. It is durable after the next [`sync`](Self::sync).
     pub fn append(&mut self, value: &[u8], fingerprint: Fingerprint) -> Result<Place, EngineError> {
-        let offset = self.file.usage().size;
+        let offset = self.end;
         let stored = compress(value, &mut self.buffer);
         self.output
             .write_all_at(stored, offset)
             .map_err(failed_cleanly("write", &self.file.path))?;
 
         let stored = stored.len() as u64;
-        self.file.size.store(offset + stored, Relaxed);
+        self.end += stored;
+        self.file.size.fetch_max(self.end, Relaxed);
         Ok(Place {
             file: self.file.number,
             offset,
@@ -224,7 +248,7 @@ impl Appender {
         self.output
             .sync_data()
             .map_err(failed_cleanly("sync", &self.file.path))?;
-        self.durable = self.file.usage().size;
+        self.durable = self.end;
         Ok(())
     }
 

@@ -13,17 +13,19 @@
 //! | [`index`] | The records that connect keys and places. |
 //! | [`write`](mod@write) | Takes the large values out of a batch. |
 //! | [`waste`] | Frees the space of values that no key has. |
+//! | [`retired`] | Deletes or recycles the files that have become empty. |
 //!
 //! # Invariants
 //!
 //! - A value is durable before a batch refers to it.
-//! - A place belongs to at most one key. A place that has lost its key never gets another one in a later batch.
-//! - A file is deleted only after a flush of the batch that emptied it, and after the views that know it.
+//! - A place belongs to at most one key. A later batch does not use it again, unless its file was recycled.
+//! - A file is deleted or recycled only after a flush of the batch that emptied it, and after the views that know it.
 //! - Readers of the engine see neither placeholders nor the index. So snapshots and comparisons are the same as
 //!   without these files.
 
 mod file;
 pub(super) mod index;
+mod retired;
 pub(super) mod waste;
 mod write;
 
@@ -41,6 +43,8 @@ use super::directory::{damaged, failed};
 use crate::engine::{EngineError, Slice};
 use file::Appender;
 pub(super) use file::{Place, ValueFile};
+pub(super) use retired::NoSpares;
+use retired::Retired;
 
 /// Returns whether a store may have value files, given a lookup of its records. Older releases cannot read them.
 pub type Gate = fn(&dyn Fn(&[u8]) -> Option<Slice>) -> bool;
@@ -99,8 +103,7 @@ pub(super) struct Values {
     pub files: RwLock<Files>,
     /// Locked while the index changes. That may wait for the disk, so readers never take it.
     writer: Mutex<Writer>,
-    /// The files that only views still need.
-    retired: Mutex<Vec<Arc<ValueFile>>>,
+    pub retired: Retired,
 }
 
 /// The destination of new values.
@@ -132,7 +135,7 @@ impl Values {
             limits,
             files: RwLock::new(Files(Arc::new(files))),
             writer: Mutex::new(writer),
-            retired: Mutex::default(),
+            retired: Retired::default(),
         })
     }
 
@@ -146,6 +149,7 @@ impl Values {
         drop(files);
 
         self.retire(self.close_empty_files());
+        self.retired.delete_all();
         Ok(())
     }
 
@@ -161,53 +165,59 @@ impl Values {
 
     /// Returns the file for the values of the next batch. A batch uses only one, so a failure is easy to undo.
     fn appender<'a>(&self, writer: &'a mut Writer) -> Result<&'a mut Appender, EngineError> {
-        // A batch is often as large as half a file.
-        let has_room = |active: &Appender| active.file().usage().size < self.limits.file_bytes / 2;
-        if let Some(active) = writer.active.take().filter(has_room) {
+        // A batch may be as large as half a file.
+        let enough = self.limits.file_bytes / 2;
+        if let Some(active) = writer.active.take().filter(|it| it.end() < enough) {
             return Ok(writer.active.insert(active));
         }
 
         // Each attempt on a full disk would otherwise leave an empty file.
-        let files = self.current();
-        let unused = files.iter().filter(|file| file.usage().size == 0);
-        let unused = unused.map(|file| file.number).collect();
-        drop(files);
-        self.retire(unused);
+        let unwritten = self.files_where(|file| file.usage().size == 0);
+        if !unwritten.is_empty() {
+            self.retire(unwritten);
+            self.retired.delete_all();
+        }
 
-        let number = writer.next_number;
-        let open_files = self.current().iter().filter(|it| it.is_open()).count();
-        let stays_open = open_files < self.limits.open_files;
-        let appender = Appender::create(&self.directory, number, stays_open)?;
-        writer.next_number += 1;
-
-        Arc::make_mut(&mut self.files.write().0).insert(number, Arc::clone(appender.file()));
+        let appender = match self.retired.recycle(enough) {
+            Some(recycled) => recycled,
+            None => self.create(writer)?,
+        };
+        let file = Arc::clone(appender.file());
+        Arc::make_mut(&mut self.files.write().0).insert(file.number, file);
         Ok(writer.active.insert(appender))
     }
 
-    /// Returns the numbers of the files in which no value has a key. They stay so.
-    pub fn close_empty_files(&self) -> Vec<u64> {
+    fn create(&self, writer: &mut Writer) -> Result<Appender, EngineError> {
+        let open_files = self.current().iter().filter(|it| it.is_open()).count();
+        let stays_open = open_files < self.limits.open_files;
+
+        let appender = Appender::create(&self.directory, writer.next_number, stays_open)?;
+        writer.next_number += 1;
+        Ok(appender)
+    }
+
+    fn files_where(&self, is_wanted: impl Fn(&ValueFile) -> bool) -> Vec<Arc<ValueFile>> {
+        let files = self.current();
+        files.iter().filter(|it| is_wanted(it)).cloned().collect()
+    }
+
+    /// Returns the files in which no value has a key. They stay so while the caller has them.
+    pub fn close_empty_files(&self) -> Vec<Arc<ValueFile>> {
         let mut writer = self.writer.lock();
         let is_empty = |file: &ValueFile| file.usage().live == 0;
         writer.active.take_if(|active| is_empty(active.file()));
 
-        let files = self.current();
-        let empty = files.iter().filter(|file| is_empty(file));
-        empty.map(|file| file.number).collect()
+        self.files_where(is_empty)
     }
 
-    /// Hides files from new views, and deletes them as soon as possible. No crash may bring back a reference to them.
-    pub fn retire(&self, numbers: Vec<u64>) {
-        for number in numbers {
-            let mut retired = self.retired.lock();
-            retired.extend(Arc::make_mut(&mut self.files.write().0).remove(&number));
+    /// Hides empty files from new views. No crash may bring back a reference to them.
+    pub fn retire(&self, files: Vec<Arc<ValueFile>>) {
+        for file in files {
+            debug_assert_eq!(file.usage().live, 0);
+
+            // A concurrent flush may have retired it already.
+            let hide = || Arc::make_mut(&mut self.files.write().0).remove(&file.number);
+            self.retired.add(hide);
         }
-        self.delete_retired();
-    }
-
-    /// Deletes the retired files that no view has. The last view does not do that itself, because it may be in a hurry.
-    pub fn delete_retired(&self) {
-        self.retired
-            .lock()
-            .retain(|file| Arc::strong_count(file) > 1 || !file.delete());
     }
 }

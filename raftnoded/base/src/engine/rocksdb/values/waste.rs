@@ -82,17 +82,13 @@ impl Values {
     /// Returns the paths of the files with these numbers, and of all that are retired.
     pub fn paths_with_retired(&self, numbers: impl Iterator<Item = u64>) -> Vec<PathBuf> {
         let named = numbers.map(|number| self.directory.join(file::name(number)));
-        let retired = self.retired.lock();
-        named
-            .chain(retired.iter().map(|file| file.path.clone()))
-            .collect()
+        named.chain(self.retired.paths()).collect()
     }
 
     /// Returns whether views keep so many retired files that further evacuations would only take space.
     pub fn is_held_up(&self) -> bool {
-        self.delete_retired();
-        let retired = self.retired.lock();
-        retired.iter().map(|file| file.usage().size).sum::<u64>() >= self.most_evacuated()
+        self.retired.delete_all();
+        self.retired.bytes() >= self.most_evacuated()
     }
 
     /// Returns whether so much is wasted that the store must not wait for its next regular flush.
