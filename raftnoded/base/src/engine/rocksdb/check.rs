@@ -13,7 +13,7 @@ use super::{
     RocksDb, block_cache,
     directory::damaged,
     handle::{self, fault},
-    options,
+    manifest, options,
     replacement::Replacement,
     view::{Pinned, Usage},
 };
@@ -53,6 +53,7 @@ fn verify_tables(engine: &RocksDb) -> Result<(), EngineError> {
 fn read_tables(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
     let current = engine.handle();
     engine.directory.verify()?;
+    manifest::check(current.path())?;
 
     // An iterator keeps its tables from being deleted. So the secondary instance need not keep all of them open.
     let before = table_names(&current.db)?;

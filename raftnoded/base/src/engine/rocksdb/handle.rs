@@ -13,6 +13,7 @@ use parking_lot::{Mutex, RwLock};
 use super::{
     EngineError, Sizes, Slice, Writes,
     buffer::{self, Buffer},
+    manifest,
     presence::{Epoch, Presence},
     recent::Recent,
     resume::Attempts,
@@ -87,6 +88,7 @@ impl Handle {
         sizes: Sizes,
         limits: values::Limits,
     ) -> Result<Self, EngineError> {
+        manifest::check(&path)?;
         let db = rdb::DB::open(options, &path).map_err(|error| fault("open its files", error))?;
         let values = Values::list(&path, limits)?;
         values.recover(&db)?;
@@ -99,6 +101,7 @@ impl Handle {
         path: PathBuf,
         values: Values,
     ) -> Result<Self, EngineError> {
+        manifest::check(&path)?;
         let db = rdb::DB::open_for_read_only(options, &path, false);
         let db = db.map_err(|error| fault("open its files", error))?;
         Ok(Self::new(db, values, path, Sizes::FULL))

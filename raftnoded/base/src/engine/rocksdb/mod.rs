@@ -44,6 +44,7 @@ mod buffer;
 mod check;
 mod directory;
 mod handle;
+mod manifest;
 mod presence;
 mod recent;
 mod replacement;
