@@ -164,6 +164,13 @@ pub(crate) fn state(
     files: &SnapshotFiles,
     log: &LogStore,
 ) -> Result<Arc<dyn Engine>, Failure> {
+    // RocksDB deletes the files that its state does not need. An outdated state must keep them for a salvage.
+    if store == Store::Rocksdb
+        && let Some(applied) = peek_applied(path)
+    {
+        check_continuity(applied, log, &path.join("db"))?;
+    }
+
     let engine = stored_state(path, store, memory, cluster_id, files)?;
     let mut batch = Batch::new(&*engine);
     state_machine::initialize(&mut batch)?;
@@ -171,15 +178,36 @@ pub(crate) fn state(
     if !writes.is_empty() {
         engine.write(writes)?;
     }
+
     let applied = state_machine::applied(&*engine)?.map(|entry| entry.index);
-    let purged = log.purged().map(|entry| entry.index);
-    if applied >= purged {
-        return Ok(engine);
-    }
     let path = match store {
         Store::Memory => files.path(),
         Store::Rocksdb => path.join("db"),
     };
+    check_continuity(applied, log, &path)?;
+    Ok(engine)
+}
+
+/// Returns the index of the last entry in a RocksDB store, if it has one. Returns `None` if only a real open can tell.
+#[cfg(feature = "rocksdb")]
+fn peek_applied(path: &Path) -> Option<Option<u64>> {
+    let view = crate::engine::RocksDb::peek(&path.join("db"))?;
+    let applied = state_machine::applied(&*view).ok()?;
+    Some(applied.map(|entry| entry.index))
+}
+
+#[cfg(not(feature = "rocksdb"))]
+fn peek_applied(_: &Path) -> Option<Option<u64>> {
+    None
+}
+
+/// Fails if entries are missing between the state in `path` and the log.
+fn check_continuity(applied: Option<u64>, log: &LogStore, path: &Path) -> Result<(), Failure> {
+    let purged = log.purged().map(|entry| entry.index);
+    if applied >= purged {
+        return Ok(());
+    }
+
     let found = applied.map_or_else(
         || "is missing or empty".to_owned(),
         |index| format!("shows the state of entry {index}"),

@@ -36,21 +36,28 @@ async fn filled(access: Access, count: usize, store: &str, retain: &str) -> Clus
     let settings = ["--store", store, "--log-retain", retain];
     let cluster = access.start(count, &settings).await;
     cluster.turn_off_history("default").await;
+    fill(&cluster, retain).await;
+    cluster
+}
+
+/// Writes all keys, and lets each member take a snapshot.
+async fn fill(cluster: &Cluster, retain: &str) {
     let client = cluster.client().await;
+    let mut revision = 0;
     for number in 0..KEYS {
         let put = Put::new("default", format!("k{number}"), value(number));
-        client.write(put).await.expect("put");
+        revision = client.write(put).await.expect("put").revision;
     }
+
     cluster.settled().await;
-    for index in 0..count {
+    for index in 0..cluster.members().len() {
         wait_for("a snapshot", async || {
             let snapshot = client.trigger_snapshot_of(cluster.address(index), DEFAULT_TIMEOUT);
             let purged = snapshot.await.ok()?.purged;
-            (retain != "0" || purged > Some(KEYS)).then_some(())
+            (retain != "0" || purged >= Some(revision - 1)).then_some(())
         })
         .await;
     }
-    cluster
 }
 
 async fn stop(cluster: &mut Cluster, index: usize) {
@@ -247,6 +254,29 @@ async fn a_single_member_exits_and_keeps_its_files(store: &'static str) {
 
     // This undoes the damage.
     assert_eq!(damage_state(cluster.members()[0].data()), name);
+    cluster.member(0).start();
+    await_repair(&cluster, 0, 0).await;
+}
+
+#[tokio::test]
+#[ignore = "test-all: needs RocksDB"]
+async fn a_start_keeps_the_tables_that_a_shortened_list_has_lost() {
+    let mut cluster = filled(Access::Open, 1, "rocksdb", "0").await;
+    let database = cluster.members()[0].data().join("db/db-1");
+    let name = fs::read_to_string(database.join("CURRENT")).unwrap();
+    let path = database.join(name.trim());
+    let short_list = fs::read(&path).unwrap();
+
+    // The log loses entries that only later tables have.
+    fill(&cluster, "0").await;
+    stop(&mut cluster, 0).await;
+    let list = fs::read(&path).unwrap();
+    fs::write(&path, short_list).unwrap();
+
+    cluster.member(0).start();
+    await_exit(&mut cluster, 0, &["the log begins after entry"]).await;
+
+    fs::write(&path, list).unwrap();
     cluster.member(0).start();
     await_repair(&cluster, 0, 0).await;
 }

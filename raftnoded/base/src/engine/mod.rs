@@ -194,6 +194,10 @@ pub trait Engine: Reader {
     /// and needs no free space. Blocks.
     fn delete_unused_files(&self) {}
 
+    /// Starts to free the space of replaced values, unless the store is so busy that it does that anyway. It must be
+    /// called regularly, if there is room to persist and to compact.
+    fn free_waste(&self) {}
+
     /// Returns the free disk space that it takes to make the content survive a crash, approximately.
     fn persist_bytes(&self) -> u64 {
         0

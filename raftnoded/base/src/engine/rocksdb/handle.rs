@@ -17,7 +17,7 @@ use super::{
     presence::{Epoch, Presence},
     recent::Recent,
     resume::Attempts,
-    values::{self, Values},
+    values::{self, Values, waste::Tolerance},
 };
 use crate::{engine::LARGE_BATCH, process::disk::names_lack_of_space};
 
@@ -34,6 +34,8 @@ pub struct Handle {
     /// Locked while writes leave the buffer. That may wait for the disk, so readers never take it.
     draining: Mutex<()>,
     is_closing: AtomicBool,
+    /// Whether there was a flush since the last [`free_waste`](Self::free_waste).
+    has_flushed: AtomicBool,
     /// The number of [errors](Self::background_errors) after which RocksDB is known to take writes.
     overcome_errors: AtomicU64,
     pub(super) recent: Recent,
@@ -116,6 +118,7 @@ impl Handle {
             buffer: RwLock::default(),
             draining: Mutex::default(),
             is_closing: AtomicBool::new(false),
+            has_flushed: AtomicBool::new(false),
             overcome_errors: AtomicU64::new(0),
             recent: Recent::new(sizes.recent),
             presence: Presence::new(sizes.presence),
@@ -276,6 +279,7 @@ impl Handle {
             .map_err(|error| self.damage.note("flush", error))?;
         self.values.retire(empty);
         self.values.retired.delete_surplus();
+        self.has_flushed.store(true, Ordering::Relaxed);
         Ok(())
     }
 
@@ -284,6 +288,23 @@ impl Handle {
         self.flush()?;
         self.check_background()?;
         self.limit_waste()
+    }
+
+    /// Persists if the value files waste too much, and no flush has happened since the last call.
+    ///
+    /// Only a flush frees those files. Deletes add little to the log, so the next regular one may be days away.
+    pub fn free_waste(&self) -> Result<(), EngineError> {
+        let is_busy = self.has_flushed.swap(false, Ordering::Relaxed);
+        if is_busy || self.values.are_few() {
+            return Ok(());
+        }
+
+        // The waste shows only when the deletes have left the buffer.
+        self.drain()?;
+        if self.values.wasteful_files(Tolerance::Usual).is_empty() {
+            return Ok(());
+        }
+        self.persist()
     }
 
     /// Fails if a flush or compaction in the background has failed, and RocksDB takes no writes because of that.

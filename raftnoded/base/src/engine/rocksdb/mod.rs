@@ -114,6 +114,8 @@ pub struct RocksDb {
     drainer: Worker,
     /// Builds the filter of all keys.
     filterer: Worker,
+    /// Frees the value files of a store that has few writes.
+    cleaner: Worker,
     current: RwLock<Arc<Handle>>,
     /// Locked during every change, so that no write goes to a database while it is replaced.
     writer: Arc<Mutex<()>>,
@@ -205,6 +207,7 @@ impl RocksDb {
         Ok(Self {
             drainer: start("rocksdb:drain", Handle::drain_early)?,
             filterer: start("rocksdb:filter", Handle::review_presence)?,
+            cleaner: start("rocksdb:clean", Handle::free_waste)?,
             directory,
             cache,
             sizes,
@@ -354,6 +357,10 @@ impl Engine for RocksDb {
 
     fn delete_unused_files(&self) {
         self.handle().values.retired.tidy();
+    }
+
+    fn free_waste(&self) {
+        self.cleaner.request(&self.handle());
     }
 
     fn persist_bytes(&self) -> u64 {

@@ -22,6 +22,15 @@ use super::{
 use crate::engine::{EngineError, Reader, Scan, Slice, View, remains::Remains};
 
 impl RocksDb {
+    /// Returns the records that an open would find, or `None` if the directory has no database that opens.
+    ///
+    /// A real open deletes the files that the list of tables does not name. If that list has lost its end, they have
+    /// the only copy of some records.
+    pub fn peek(path: &Path) -> Option<View> {
+        let database = Directory::guess_current(path).ok()?;
+        Some(Tables::open(&database, None).ok()?)
+    }
+
     /// Returns what is left of the engine in a directory.
     ///
     /// If the list of its tables is damaged, it reads all sound ones, and also returns that damage. They may have
@@ -57,7 +66,7 @@ impl Tables {
         options.set_paranoid_checks(false);
 
         let tables = links.as_ref().map_or(database, TempDir::path).to_owned();
-        let values = Values::list(database, Sizes::FULL.value_limits(|_| false))?;
+        let values = Values::list_readable(database, Sizes::FULL.value_limits(|_| false))?;
         let handle = Handle::open_read_only(&options, tables, values)?;
         Ok(Arc::new(Self {
             view: Arc::new(Pinned::new(Arc::new(handle), Usage::Salvage)),

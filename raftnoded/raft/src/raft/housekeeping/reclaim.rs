@@ -284,9 +284,16 @@ impl Reclaimer {
                 engine.delete_unused_files();
 
                 let bytes = engine.persist_bytes() + MIN_GAIN;
-                if disk.free() < bytes || engine.resume() {
+                if disk.free() < bytes {
                     return Ok(false);
                 }
+                if engine.resume() {
+                    if disk.free() >= bytes + engine.compaction_bytes() {
+                        engine.free_waste();
+                    }
+                    return Ok(false);
+                }
+
                 // The file system does not report a quota, so only a write shows that there is room. The next
                 // start repeats the compaction that may have exceeded it.
                 let bytes = bytes + engine.compaction_bytes();

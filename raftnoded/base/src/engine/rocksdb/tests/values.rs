@@ -420,6 +420,49 @@ fn the_salvage_of_a_store_without_a_file_keeps_the_records_between_its_values() 
 }
 
 #[test]
+fn the_salvage_skips_a_file_that_cannot_be_opened() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = with_small_files(directory.path(), 1);
+    for key in 0..2 {
+        store(&engine, [(key, Some(large(key.into())))]);
+    }
+    drop(engine);
+
+    let first = value_files(directory.path()).into_iter().min().unwrap();
+    fs::remove_file(&first).unwrap();
+    std::os::unix::fs::symlink("nothing", &first).unwrap();
+
+    let (remains, _) = RocksDb::remains(directory.path()).unwrap();
+    let values = remains.scan(Unbounded, Unbounded, false);
+    assert!(values.map(|it| it.unwrap().1).eq([large(1)]));
+    assert_eq!(remains.take_losses(), [Loss::Record([0].into())]);
+}
+
+#[test]
+fn an_idle_store_frees_the_files_of_deleted_values() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = with_small_files(directory.path(), 4);
+    for first in [0, 10, 20] {
+        let keys = first..first + 10;
+        store(&engine, keys.map(|key| (key, Some(large(key.into())))));
+    }
+
+    // One value stays in each file, and the deletes stay in the buffer.
+    let mut writes = Writes::default();
+    for key in (0..30).filter(|key| key % 10 != 0) {
+        writes.set([key], None);
+    }
+    engine.write(writes).unwrap();
+
+    for _ in 0..6 {
+        engine.handle().free_waste().unwrap();
+        engine.delete_unused_files();
+    }
+    assert_eq!(stored_values(directory.path()), 3);
+    assert!(engine.get(&[10]).unwrap() == Some(large(10)));
+}
+
+#[test]
 fn a_rewrite_stops_copying_while_a_view_keeps_the_old_files() {
     const FILES: u8 = 20;
 

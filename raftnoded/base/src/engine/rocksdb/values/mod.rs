@@ -116,13 +116,29 @@ struct Writer {
 impl Values {
     /// Finds the files in the directory of a database, without changing them.
     pub fn list(directory: &Path, limits: Limits) -> Result<Self, EngineError> {
+        Self::find(directory, limits, Err)
+    }
+
+    /// The same, but a file that cannot be opened counts as missing.
+    pub fn list_readable(directory: &Path, limits: Limits) -> Result<Self, EngineError> {
+        Self::find(directory, limits, |_| Ok(()))
+    }
+
+    /// `on_error` decides whether the search goes on after a file that cannot be opened.
+    fn find(
+        directory: &Path,
+        limits: Limits,
+        on_error: fn(EngineError) -> Result<(), EngineError>,
+    ) -> Result<Self, EngineError> {
         let mut files = BTreeMap::new();
         for entry in fs::read_dir(directory).map_err(failed("list", directory))? {
             let name = entry.map_err(failed("list", directory))?.file_name();
             if let Some(number) = name.to_str().and_then(file::number) {
                 let stays_open = files.len() < limits.open_files;
-                let file = ValueFile::open(directory, number, stays_open)?;
-                files.insert(number, Arc::new(file));
+                match ValueFile::open(directory, number, stays_open) {
+                    Ok(file) => drop(files.insert(number, Arc::new(file))),
+                    Err(error) => on_error(error)?,
+                }
             }
         }
 
@@ -144,7 +160,15 @@ impl Values {
         let files = self.current();
         for owned in index::owners(db, rdb::ReadOptions::default(), 0..u64::MAX) {
             let (place, _) = owned?;
-            files.of(place)?.recover(place)?;
+
+            // The operator needs the whole path to put the file back.
+            let missing = |_| {
+                damaged(
+                    &self.directory.join(file::name(place.file)),
+                    "it is missing",
+                )
+            };
+            files.of(place).map_err(missing)?.recover(place)?;
         }
         drop(files);
 

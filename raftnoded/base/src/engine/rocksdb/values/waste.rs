@@ -71,6 +71,13 @@ impl Values {
         }
     }
 
+    /// Returns whether the files are so small that all of them may be waste.
+    pub fn are_few(&self) -> bool {
+        let files = self.current();
+        let least_allowed = self.limits.file_bytes.min(self.limits.waste_bytes);
+        files.live_bytes() + files.waste_bytes() <= least_allowed
+    }
+
     /// Returns the files that must be evacuated, the emptiest first.
     pub fn wasteful_files(&self, tolerance: Tolerance) -> Vec<Usage> {
         // The sizes are wrong while a batch changes them.
