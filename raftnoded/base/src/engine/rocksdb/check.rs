@@ -95,7 +95,7 @@ fn read_tables(engine: &RocksDb, is_direct: bool) -> Result<(), EngineError> {
     })
 }
 
-fn table_names(db: &rdb::DB) -> Result<BTreeSet<String>, EngineError> {
+pub(super) fn table_names(db: &rdb::DB) -> Result<BTreeSet<String>, EngineError> {
     let tables = db
         .live_files()
         .map_err(|error| fault("list its files", error))?;

@@ -301,10 +301,14 @@ impl Handle {
 
         // The waste shows only when the deletes have left the buffer.
         self.drain()?;
-        if self.values.wasteful_files(Tolerance::Usual).is_empty() {
+        if self.values.wasteful_files(Tolerance::Usual).is_empty() || self.values.is_held_up() {
             return Ok(());
         }
-        self.persist()
+        self.persist()?;
+
+        // That flush does not make the store busy.
+        self.has_flushed.store(false, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Fails if a flush or compaction in the background has failed, and RocksDB takes no writes because of that.

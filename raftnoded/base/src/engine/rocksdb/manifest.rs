@@ -1,12 +1,17 @@
 //! Finds damage to the list of tables that RocksDB cannot report.
 //!
-//! RocksDB keeps that list in its *manifest*, which has the format of its write-ahead log. Some types of record occur
-//! only in a recycled log. The reader of RocksDB 11 loops forever if it meets one in a manifest, and one flipped bit is
-//! enough for that. So each open calls [`check`] first. All other damage is left to RocksDB.
+//! RocksDB keeps that list in its *manifest*, which has the format of its write-ahead log.
 
 use std::{fs, path::Path};
 
-use super::directory::damaged;
+use ::rocksdb as rdb;
+
+use super::{
+    check::table_names,
+    directory::damaged,
+    handle::Handle,
+    values::{Limits, Values},
+};
 use crate::engine::EngineError;
 
 /// Each block starts with a record.
@@ -18,7 +23,10 @@ const HEADER_BYTES: usize = 7;
 /// See `RecordType` in RocksDB's `db/log_format.h`.
 const RECYCLED_TYPES: [u8; 6] = [5, 6, 7, 8, 11, 131];
 
-/// Fails if RocksDB would never finish reading the manifest of a database.
+/// Fails if RocksDB would never finish reading the manifest of a database. Each open calls this first.
+///
+/// Some types of record occur only in a recycled log. The reader of RocksDB 11 loops forever if it meets one in a
+/// manifest, and one flipped bit is enough for that.
 pub(super) fn check(database: &Path) -> Result<(), EngineError> {
     // RocksDB reports a file that it cannot read, and a new database has none.
     let Ok(name) = fs::read_to_string(database.join("CURRENT")) else {
@@ -46,6 +54,41 @@ fn has_recycled_record(mut block: &[u8]) -> bool {
         block = rest.get(length.into()..).unwrap_or_default();
     }
     false
+}
+
+/// Fails if the manifest has lost its end, and the state before that has lost values. Changes no file.
+///
+/// An open deletes the tables that the manifest does not name. Usually they are the remains of a crash. But they may be
+/// the only ones that know where values have moved, and a salvage needs them.
+pub(super) fn check_end(
+    database: &Path,
+    options: &rdb::Options,
+    limits: Limits,
+) -> Result<(), EngineError> {
+    let files = fs::read_dir(database).into_iter().flatten().flatten();
+    let names = files.map(|file| file.file_name().to_string_lossy().into_owned());
+    let tables: Vec<String> = names.filter(|name| name.ends_with(".sst")).collect();
+    if tables.is_empty() {
+        return Ok(());
+    }
+
+    // An open that fails deletes nothing, and reports the reason itself.
+    let values = Values::list(database, limits)?;
+    let Ok(listed) = Handle::open_read_only(options, database.to_owned(), values) else {
+        return Ok(());
+    };
+    let listed_tables = table_names(&listed.db)?;
+    if tables.iter().all(|name| listed_tables.contains(name)) {
+        return Ok(());
+    }
+
+    match listed.values.probe(&listed.db) {
+        Err(loss @ EngineError::Damaged { .. }) => {
+            let reason = format!("its list of tables may have lost its end, because {loss}");
+            Err(damaged(database, &reason))
+        }
+        probed => probed,
+    }
 }
 
 #[cfg(test)]

@@ -193,12 +193,10 @@ impl RocksDb {
         let generation = directory.current()?;
         directory.remove_all_but(generation)?;
         let cache = block_cache(sizes.cache);
-        let handle = Handle::open(
-            &options(&cache, sizes)?,
-            directory.database(generation),
-            sizes,
-            limits,
-        )?;
+
+        let (database, options) = (directory.database(generation), options(&cache, sizes)?);
+        manifest::check_end(&database, &options, limits)?;
+        let handle = Handle::open(&options, database, sizes, limits)?;
         directory.sync()?;
 
         let start = |name, work| {

@@ -439,6 +439,34 @@ fn the_salvage_skips_a_file_that_cannot_be_opened() {
 }
 
 #[test]
+fn an_open_deletes_nothing_if_a_shortened_list_names_values_that_are_gone() {
+    for is_recycled in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let engine = filled(directory.path(), 1);
+        let database = engine.handle().path().to_owned();
+        let list = fs::read_to_string(database.join("CURRENT")).unwrap();
+        let list = database.join(list.trim());
+        let short_list = fs::read(&list).unwrap();
+
+        // The value moves. Its first file is deleted, or takes another value.
+        let _no_spares = (!is_recycled).then(|| engine.handle().values.retired.forbid_spares());
+        engine.handle().evacuate(1).unwrap();
+        engine.persist().unwrap();
+        if is_recycled {
+            let first = value_files(directory.path()).into_iter().min().unwrap();
+            fs::write(first, large(1)).unwrap();
+        }
+        drop(engine);
+
+        fs::write(&list, short_list).unwrap();
+        let before = names(&database);
+        let error = RocksDb::open(directory.path()).err().unwrap();
+        assert!(error.to_string().contains("lost its end"), "{error}");
+        assert_eq!(names(&database), before);
+    }
+}
+
+#[test]
 fn an_idle_store_frees_the_files_of_deleted_values() {
     let directory = tempfile::tempdir().unwrap();
     let engine = with_small_files(directory.path(), 4);
@@ -454,12 +482,33 @@ fn an_idle_store_frees_the_files_of_deleted_values() {
     }
     engine.write(writes).unwrap();
 
-    for _ in 0..6 {
+    // The first call finds the store busy, the second one evacuates, and the third one flushes.
+    for _ in 0..3 {
         engine.handle().free_waste().unwrap();
         engine.delete_unused_files();
     }
     assert_eq!(stored_values(directory.path()), 3);
     assert!(engine.get(&[10]).unwrap() == Some(large(10)));
+}
+
+#[test]
+fn slow_views_keep_no_more_files_open_than_the_limit() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut engine = with_small_files(directory.path(), 1);
+    engine.limits.open_files = 2;
+    engine.replace(&mut std::iter::empty()).unwrap();
+
+    let views = Vec::from_iter((0..8).map(|seed| {
+        store(&engine, [(0, Some(large(seed)))]);
+        engine.snapshot()
+    }));
+    for (view, seed) in views.iter().zip(0..) {
+        assert!(view.get(&[0]).unwrap() == Some(large(seed)));
+    }
+
+    let values = &engine.handle().values;
+    let current = values.current().iter().filter(|it| it.is_open()).count();
+    assert_eq!(current + values.retired.open_files(), 2);
 }
 
 #[test]

@@ -157,7 +157,26 @@ impl Values {
 
     /// Counts the values that have a key, and deletes the files without any. A crash may have left those.
     pub fn recover(&self, db: &rdb::DB) -> Result<(), EngineError> {
+        self.count(db)?;
+
+        self.retire(self.close_empty_files());
+        self.retired.delete_all();
+        Ok(())
+    }
+
+    /// Fails if a file that `db` refers to has been deleted or recycled. Changes no file.
+    pub fn probe(&self, db: &rdb::DB) -> Result<(), EngineError> {
+        // A recycled file is overwritten from its start.
+        for first in self.count(db)? {
+            self.current().read(first)?;
+        }
+        Ok(())
+    }
+
+    /// Counts the values that have a key. Returns the first one of each file.
+    fn count(&self, db: &rdb::DB) -> Result<Vec<Place>, EngineError> {
         let files = self.current();
+        let mut firsts: Vec<Place> = Vec::new();
         for owned in index::owners(db, rdb::ReadOptions::default(), 0..u64::MAX) {
             let (place, _) = owned?;
 
@@ -169,12 +188,12 @@ impl Values {
                 )
             };
             files.of(place).map_err(missing)?.recover(place)?;
-        }
-        drop(files);
 
-        self.retire(self.close_empty_files());
-        self.retired.delete_all();
-        Ok(())
+            if firsts.last().is_none_or(|last| last.file != place.file) {
+                firsts.push(place);
+            }
+        }
+        Ok(firsts)
     }
 
     pub fn current(&self) -> Files {
@@ -212,8 +231,9 @@ impl Values {
     }
 
     fn create(&self, writer: &mut Writer) -> Result<Appender, EngineError> {
+        // Slow views can keep many retired files open.
         let open_files = self.current().iter().filter(|it| it.is_open()).count();
-        let stays_open = open_files < self.limits.open_files;
+        let stays_open = open_files + self.retired.open_files() < self.limits.open_files;
 
         let appender = Appender::create(&self.directory, writer.next_number, stays_open)?;
         writer.next_number += 1;

@@ -61,6 +61,11 @@ impl Retired {
         files.iter().map(|file| file.usage().size).sum()
     }
 
+    pub fn open_files(&self) -> usize {
+        let files = self.files.lock();
+        files.iter().filter(|file| file.is_open()).count()
+    }
+
     /// Opens a spare for new values, if there is one. It is cut to at most `bytes`, and is no longer retired.
     pub(super) fn recycle(&self, bytes: u64) -> Option<Appender> {
         self.is_busy.store(true, Relaxed);
