@@ -162,7 +162,10 @@ fn print_remains(
     let namespace = wanted.namespace;
     let namespaces = name_namespaces(remains, &mut state, report)?;
     let Some(had) = namespaces.get(namespace) else {
-        let names = Vec::from_iter(namespaces.into_keys()).join(", ");
+        let names = match namespaces.is_empty() {
+            true => "none that can be read".to_owned(),
+            false => Vec::from_iter(namespaces.into_keys()).join(", "),
+        };
         let message = format!(
             "{place} has no namespace {namespace:?}; it has {names}{}",
             report.lines()
