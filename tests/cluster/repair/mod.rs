@@ -261,13 +261,17 @@ async fn a_single_member_exits_and_keeps_its_files(store: &'static str) {
 #[tokio::test]
 #[ignore = "test-all: needs RocksDB"]
 async fn a_start_keeps_the_tables_that_a_shortened_list_has_lost() {
-    let mut cluster = filled(Access::Open, 1, "rocksdb", "0").await;
+    let settings = ["--store", "rocksdb", "--log-retain", "0"];
+    let mut cluster = Access::Open.start(1, &settings).await;
+    cluster.turn_off_history("default").await;
+
+    // This list names no table yet, so no compaction can make it invalid.
     let database = cluster.members()[0].data().join("db/db-1");
     let name = fs::read_to_string(database.join("CURRENT")).unwrap();
     let path = database.join(name.trim());
     let short_list = fs::read(&path).unwrap();
 
-    // The log loses entries that only later tables have.
+    // The log loses entries that only the tables have.
     fill(&cluster, "0").await;
     stop(&mut cluster, 0).await;
     let list = fs::read(&path).unwrap();
