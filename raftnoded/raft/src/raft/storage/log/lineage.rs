@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    raft::types::{LogId, codec, position},
+    raft::types::{LogId, codec, log_id, position},
     state_machine::hash_bytes,
 };
 
@@ -65,6 +65,17 @@ impl Lineage {
         }
     }
 
+    /// Returns the last entry that is remembered.
+    pub(super) fn end(&self) -> Option<LogId> {
+        self.0.last().map(|span| log_id(span.term, span.last))
+    }
+
+    /// Returns whether a term is the latest one, and its first command is known.
+    pub(super) fn has_command_of(&self, term: u64) -> bool {
+        let latest = self.0.last();
+        latest.is_some_and(|span| span.term == term && span.command.is_some())
+    }
+
     /// Returns the term of an entry, and a hash of how that term began, if they are known.
     pub(super) fn find(&self, index: u64) -> Option<(u64, Option<u64>)> {
         let mut spans = self.0.iter();
@@ -107,7 +118,6 @@ impl Lineage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::log_id;
 
     /// Each entry is its term, its index, and its command unless that is empty.
     fn lineage(mut previous: Option<LogId>, entries: &[(u64, u64, &str)]) -> Lineage {

@@ -13,6 +13,7 @@
 //! - The new log omits an entry only if the state covers or contradicts it.
 
 mod outline;
+mod recall;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 
 use super::{
     LogStore,
+    lineage::Lineage,
     marks::Mark,
     seal::{Seal, is_void},
 };
@@ -40,6 +42,7 @@ use crate::{
     wal::{OpenError, Salvage},
 };
 use outline::{Outline, Source};
+use recall::Recall;
 
 /// The most memory for fetched entries. A member that has lost more fetches a state instead.
 const MAX_FETCHED_BYTES: usize = 128 << 20;
@@ -55,6 +58,7 @@ pub struct DamagedLog {
 #[derive(Default)]
 struct State {
     outline: Outline,
+    lineage: Lineage,
     /// The last entry that the log need not have.
     base: Option<Position>,
     fetched: BTreeMap<u64, Entry>,
@@ -69,10 +73,11 @@ impl DamagedLog {
         seal: Option<Seal>,
     ) -> Result<Self, OpenError> {
         let files = Salvage::open(directory)?;
-        let mut outline = Outline::default();
+        let (mut outline, mut recall) = (Outline::default(), Recall::default());
         let mut unreached = seal.filter(|_| !is_void(directory));
         files.scan(&mut |found| {
             outline.add(found);
+            recall.add(found);
             unreached.take_if(|seal| seal.is_reached_by(outline.vote(), outline.last()));
         })?;
 
@@ -92,6 +97,7 @@ impl DamagedLog {
         );
         let state = Mutex::new(State {
             outline,
+            lineage: recall.finish(applied),
             base,
             ..State::default()
         });
@@ -287,7 +293,15 @@ impl DamagedLog {
         log.save_vote(&vote.expect("a log must have its vote before it is used"))
             .await?;
         if let Some(base) = self.base() {
-            log.purge(log_id(base.term, base.index)).await?;
+            let id = log_id(base.term, base.index);
+            log.purge(id).await?;
+
+            // A purge beyond the end of a log forgets its lineage. So a second record of that purge has it.
+            let mut lineage = std::mem::take(&mut self.state.lock().lineage);
+            lineage.truncate_after(Some(base.index));
+            let state = &mut *log.state();
+            state.index.lineage = lineage;
+            log.release(state, id)?;
         }
         let mut next = self.first_kept();
         while let Some(first) = next {

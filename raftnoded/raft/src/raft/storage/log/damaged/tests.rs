@@ -349,3 +349,30 @@ async fn a_damaged_or_foreign_copy_of_the_seal_is_ignored() {
         assert_eq!(sealed.file().read(), None, "{offset}");
     }
 }
+
+#[tokio::test]
+async fn a_repaired_log_remembers_how_its_terms_began_and_never_guesses() {
+    // The damaged entry, and the number of entries that the repaired log still knows.
+    for (entry, known) in [
+        ("<3:12>", 26),
+        ("<1:11>", 26),
+        ("<5:18>", 17),
+        ("<2:10>", 9),
+    ] {
+        let sample = Sample::new().await;
+        let original = open(sample.directory.path());
+        let lineage = Vec::from_iter((0..26).map(|index| original.lineage_of(index)));
+        original.close().unwrap();
+
+        sample.damage_entry(entry);
+        let directory = TempDir::new().unwrap();
+        let mut repaired = open(directory.path());
+        let damaged = Arc::new(sample.read(Some(at(5, 25))));
+        damaged.copy_to(&mut repaired).await.unwrap();
+        repaired.close().unwrap();
+
+        let repaired = open(directory.path());
+        let remembered = (0..26).map_while(|index| repaired.lineage_of(index).map(Some));
+        assert_eq!(Vec::from_iter(remembered), lineage[..known], "{entry}");
+    }
+}
