@@ -73,13 +73,17 @@ impl History {
 
     /// Returns whether one of the `running` machines has this member, and not its successor with the same name.
     async fn is_up(&self, member: &Member, running: &[usize]) -> bool {
-        let has_address = |index: &&usize| self.cluster.address(**index) == member.client_address;
-        let Some(index) = running.iter().find(has_address) else {
-            return false;
-        };
-
-        let status = self.cluster.status(*index).await;
-        status.is_none_or(|status| status.id == member.id)
+        // A member that has moved may already work before the cluster has its new address.
+        for &index in running {
+            let has_member = match self.cluster.status(index).await {
+                Some(status) => status.id == member.id,
+                None => self.cluster.address(index) == member.client_address,
+            };
+            if has_member {
+                return true;
+            }
+        }
+        false
     }
 
     /// Crashes as many voters as the boldest member says are tolerated. Writes must resume.
