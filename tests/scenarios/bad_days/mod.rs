@@ -162,6 +162,7 @@ fn the_promises_hold_for_fixed_histories() {
         38_571_230,
         282_233_696,
         282_234_145,
+        700_000_178,
     ];
     assert_seeds_pass(simulate, seeds.into_iter());
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     raft::types::{LogId, codec, log_id, position},
-    state_machine::hash_bytes,
+    state_machine::{Position, hash_bytes},
 };
 
 /// The most terms that are remembered. Each purge writes all of them.
@@ -70,10 +70,15 @@ impl Lineage {
         self.0.last().map(|span| log_id(span.term, span.last))
     }
 
-    /// Returns whether a term is the latest one, and its first command is known.
-    pub(super) fn has_command_of(&self, term: u64) -> bool {
-        let latest = self.0.last();
-        latest.is_some_and(|span| span.term == term && span.command.is_some())
+    /// Extends the latest term to an entry, if that is its term and its first command is known. Returns whether it is.
+    pub(super) fn continue_term(&mut self, entry: Position) -> bool {
+        let is_known = |span: &&mut Span| span.term == entry.term && span.command.is_some();
+        let Some(span) = self.0.last_mut().filter(is_known) else {
+            return false;
+        };
+
+        span.last = span.last.max(entry.index);
+        true
     }
 
     /// Returns the term of an entry, and a hash of how that term began, if they are known.

@@ -42,7 +42,7 @@ use crate::{
     wal::{OpenError, Salvage},
 };
 use outline::{Outline, Source};
-use recall::Recall;
+use recall::recall;
 
 /// The most memory for fetched entries. A member that has lost more fetches a state instead.
 const MAX_FETCHED_BYTES: usize = 128 << 20;
@@ -73,11 +73,10 @@ impl DamagedLog {
         seal: Option<Seal>,
     ) -> Result<Self, OpenError> {
         let files = Salvage::open(directory)?;
-        let (mut outline, mut recall) = (Outline::default(), Recall::default());
+        let mut outline = Outline::default();
         let mut unreached = seal.filter(|_| !is_void(directory));
         files.scan(&mut |found| {
             outline.add(found);
-            recall.add(found);
             unreached.take_if(|seal| seal.is_reached_by(outline.vote(), outline.last()));
         })?;
 
@@ -96,8 +95,8 @@ impl DamagedLog {
             }
         );
         let state = Mutex::new(State {
+            lineage: recall(&files, &outline, applied),
             outline,
-            lineage: recall.finish(applied),
             base,
             ..State::default()
         });
@@ -192,7 +191,7 @@ impl DamagedLog {
             index,
             term,
             hash,
-            origin: None,
+            origin: self.state.lock().lineage.origin_of(log_id(term, index)),
         }
     }
 

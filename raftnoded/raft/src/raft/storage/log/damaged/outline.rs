@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     raft::{
-        storage::log::{index::record, seal::Seal},
+        storage::log::{index::record, lineage::Lineage, seal::Seal},
         types::{
             MemberId, Vote,
             codec::{self, kind},
@@ -52,6 +52,8 @@ pub(super) struct Outline {
     vote: Option<Vote>,
     committed: Option<Position>,
     purged: Option<Position>,
+    /// The index and the payload of the last purge that is readable.
+    last_purge: (u64, Vec<u8>),
     slots: BTreeMap<u64, Slot>,
     /// After a gap, the first index that it may have replaced, until the end of the log is known again.
     doubtful_from: Option<u64>,
@@ -95,6 +97,9 @@ impl Outline {
             record::PURGE => {
                 self.slots = self.slots.split_off(&(index + 1));
                 self.purged = self.purged.max(Some(id));
+                if let Some(payload) = payload {
+                    self.last_purge = (index, payload.to_vec());
+                }
             }
             record::OWNER => {
                 self.owner = payload.and_then(|it| codec::decode(it).ok()).or(self.owner)
@@ -164,6 +169,26 @@ impl Outline {
 
     pub(super) fn purged(&self) -> Option<Position> {
         self.purged
+    }
+
+    /// Returns the lineage of the purged entries, as far as it is readable.
+    pub(super) fn purged_lineage(&self) -> Lineage {
+        let (index, payload) = &self.last_purge;
+        let mut lineage = Lineage::default();
+        lineage.restore(payload);
+        lineage.truncate_after(Some(*index));
+        lineage
+    }
+
+    /// Returns the entries up to an index whose ids are known, each with its place if it is readable.
+    pub(super) fn entries_up_to(
+        &self,
+        last: u64,
+    ) -> impl Iterator<Item = (Position, Option<Source>)> {
+        self.slots.range(..=last).map(|(&index, slot)| {
+            let term = slot.term;
+            (Position { term, index }, slot.source)
+        })
     }
 
     /// Returns the last entry whose id is known.

@@ -1,79 +1,42 @@
 //! Recovers the [`Lineage`] of a damaged log.
 //!
-//! The repaired log begins after the state. Without the lineage, its member could not tell that the others have replaced
-//! the entries before. A wrong lineage would stop a sound member, so only what is certain is kept.
+//! Without it, a member could not tell that a rolled-back majority has replaced its entries. It would fetch their state,
+//! or accept their snapshot after the repair. A wrong lineage would stop a sound member, so only what is certain is kept.
 
+use super::outline::{Outline, Source};
 use crate::{
     raft::{
-        storage::log::{index::record, lineage::Lineage},
+        storage::log::lineage::Lineage,
         types::{codec::kind, log_id},
     },
     state_machine::Position,
-    wal::Found,
+    wal::Salvage,
 };
 
-/// Follows the records of a log, as a start does, until one is lost.
-#[derive(Default)]
-pub(super) struct Recall {
-    lineage: Lineage,
-    /// The last entry that is known to be committed.
-    committed: Option<Position>,
-    /// Whether a record was lost since the last purge, which has the whole lineage.
-    is_interrupted: bool,
-}
+/// Returns the lineage of the committed entries. The member's own state has those up to `applied`. Blocks.
+pub(super) fn recall(files: &Salvage, outline: &Outline, applied: Option<Position>) -> Lineage {
+    let mut lineage = outline.purged_lineage();
+    let purged = outline.purged().map(|it| log_id(it.term, it.index));
 
-impl Recall {
-    /// Applies the next part of the log.
-    pub(super) fn add(&mut self, found: Found<'_>) {
-        let (kind, term, index, payload) = match found {
-            Found::Record(_, record) => {
-                (record.kind, record.term, record.index, Some(record.payload))
-            }
-            Found::Header { kind, term, index } => (kind, term, index, None),
-            Found::Gap => return self.interrupt(),
-        };
-        let (id, previous) = (log_id(term, index), self.lineage.end());
+    // A log that has a committed entry also has the right ones before it.
+    let is_in_log = |entry: &Position| outline.term_at(entry.index) == Some(entry.term);
+    let known = [outline.committed(), applied].into_iter().flatten();
+    let Some(committed) = known.filter(is_in_log).max() else {
+        return lineage;
+    };
 
-        match (kind, payload) {
-            (record::PURGE, Some(payload)) => {
-                *self = Self::default();
-                self.lineage.restore(payload);
-                self.committed = Some(Position { term, index });
-            }
-            _ if self.is_interrupted => {}
-            (record::VOTE | record::OWNER, _) => {}
-            (record::COMMITTED, _) => self.committed = Some(Position { term, index }),
-            (record::TRUNCATE, Some(all)) => {
-                self.lineage.truncate_after(all.is_empty().then_some(index))
-            }
-            (kind::BLANK | kind::MEMBERSHIP, _) => self.lineage.push(previous, id, None),
-
-            // Only the first command of a term is needed.
-            (kind::COMMAND, command) if command.is_some() || self.lineage.has_command_of(term) => {
-                self.lineage.push(previous, id, command);
-            }
-            _ => self.interrupt(),
+    // Only the entries up to the first command of each term are read.
+    for (entry, source) in outline.entries_up_to(committed.index) {
+        if !lineage.continue_term(entry)
+            && let Some(Source::File { position, .. }) = source
+            && let Ok(record) = files.read(position)
+        {
+            let command = (record.kind == kind::COMMAND).then_some(&record.payload[..]);
+            let previous = lineage.end().max(purged);
+            lineage.push(previous, log_id(entry.term, entry.index), command);
         }
     }
 
-    /// Returns the lineage of the committed entries. The member's own state has those up to `applied`.
-    pub(super) fn finish(mut self, applied: Option<Position>) -> Lineage {
-        self.committed = self.committed.max(applied);
-        self.interrupt();
-        self.lineage
-    }
-
-    /// Forgets the entries that a lost record may have replaced.
-    fn interrupt(&mut self) {
-        if std::mem::replace(&mut self.is_interrupted, true) {
-            return;
-        }
-
-        // A log that has a committed entry also has the right ones before it.
-        let term_at = |index| self.lineage.find(index).map(|(term, _)| term);
-        let certain = self
-            .committed
-            .filter(|it| term_at(it.index) == Some(it.term));
-        self.lineage.truncate_after(certain.map(|it| it.index));
-    }
+    lineage.continue_term(committed);
+    lineage
 }

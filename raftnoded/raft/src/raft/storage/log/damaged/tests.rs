@@ -352,13 +352,8 @@ async fn a_damaged_or_foreign_copy_of_the_seal_is_ignored() {
 
 #[tokio::test]
 async fn a_repaired_log_remembers_how_its_terms_began_and_never_guesses() {
-    // The damaged entry, and the number of entries that the repaired log still knows.
-    for (entry, known) in [
-        ("<3:12>", 26),
-        ("<1:11>", 26),
-        ("<5:18>", 17),
-        ("<2:10>", 9),
-    ] {
+    // The damaged entry, and the number of entries whose origin is still known. The second one was replaced.
+    for (entry, known) in [("<3:12>", 26), ("<2:10>", 26), ("<5:18>", 18)] {
         let sample = Sample::new().await;
         let original = open(sample.directory.path());
         let lineage = Vec::from_iter((0..26).map(|index| original.lineage_of(index)));
@@ -368,11 +363,20 @@ async fn a_repaired_log_remembers_how_its_terms_began_and_never_guesses() {
         let directory = TempDir::new().unwrap();
         let mut repaired = open(directory.path());
         let damaged = Arc::new(sample.read(Some(at(5, 25))));
+        let origin = damaged.mark(at(5, 25)).origin;
+        assert_eq!(
+            origin,
+            lineage[25].unwrap().1.filter(|_| known > 25),
+            "{entry}"
+        );
         damaged.copy_to(&mut repaired).await.unwrap();
         repaired.close().unwrap();
 
         let repaired = open(directory.path());
-        let remembered = (0..26).map_while(|index| repaired.lineage_of(index).map(Some));
-        assert_eq!(Vec::from_iter(remembered), lineage[..known], "{entry}");
+        let remembered = Vec::from_iter((0..26).map(|index| repaired.lineage_of(index)));
+        assert_eq!(remembered[..known], lineage[..known], "{entry}");
+
+        let mut later = remembered[known..].iter().flatten();
+        assert!(later.all(|found| *found == (5, None)), "{entry}");
     }
 }
