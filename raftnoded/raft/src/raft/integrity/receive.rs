@@ -219,6 +219,13 @@ impl SnapshotReceiver {
             meta: self.check(&received)?,
             snapshot: received.data,
         };
+
+        // openraft would panic. This comes last, because the vote may change during the transfer.
+        if let Some(second) = self.consensus.log().second_leader(arrival.vote) {
+            self.log_check.note_contradiction(second);
+            return Err(Failure::Differs);
+        }
+
         let installed = self
             .consensus
             .raft()

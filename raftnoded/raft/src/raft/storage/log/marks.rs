@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{LogStore, lineage::Lineage};
 use crate::{
-    raft::types::{LogId, codec::Append, position},
+    raft::types::{LogId, Vote, codec::Append, position},
     state_machine,
 };
 
@@ -91,18 +91,26 @@ impl LogStore {
         self.state().index.lineage.origin_of(entry)
     }
 
+    /// Returns a contradiction if this member has followed another leader in the term of this one.
+    pub(crate) fn second_leader(&self, leader: Vote) -> Option<Contradiction> {
+        let (index, term) = (&self.state().index, leader.leader_id.term);
+        let own = index.vote?;
+        let is_second = term == own.leader_id.term && own.committed && own != leader;
+
+        let last = index.last().map_or(0, |id| id.index());
+        is_second.then_some(Contradiction::SecondLeader { term, last })
+    }
+
     /// Returns how the request of a current leader contradicts this log, if it does.
     pub(crate) fn contradiction(&self, append: &Append) -> Option<Contradiction> {
         let request = &append.request;
+        if let Some(second) = self.second_leader(request.vote) {
+            return Some(second);
+        }
+
         let (index, term) = (&self.state().index, request.vote.leader_id.term);
-        if let Some(own) = index.vote {
-            if term < own.leader_id.term {
-                return None;
-            }
-            if term == own.leader_id.term && own.committed && own != request.vote {
-                let last = index.last().map_or(0, |id| id.index());
-                return Some(Contradiction::SecondLeader { term, last });
-            }
+        if index.vote.is_some_and(|own| term < own.leader_id.term) {
+            return None;
         }
 
         if let Some(other) = first_with_other_content(&index.lineage, append) {
@@ -149,7 +157,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        raft::types::{Entry, Payload, Proposal, Vote, log_id},
+        raft::types::{Entry, Payload, Proposal, log_id},
         wal::Options,
     };
 
@@ -244,6 +252,7 @@ mod tests {
         let second = Contradiction::SecondLeader { term: 3, last: 3 };
         assert_eq!(log.contradiction(&heartbeat((3, 1))), None);
         assert_eq!(log.contradiction(&heartbeat((3, 2))), Some(second));
+        assert_eq!(log.second_leader(Vote::new_committed(3, 2)), Some(second));
 
         // Its candidate has lost.
         log.save_vote(&Vote::new(4, 1)).await.unwrap();

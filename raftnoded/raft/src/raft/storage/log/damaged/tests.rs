@@ -352,7 +352,7 @@ async fn a_damaged_or_foreign_copy_of_the_seal_is_ignored() {
 
 #[tokio::test]
 async fn a_repaired_log_remembers_how_its_terms_began_and_never_guesses() {
-    // The damaged entry, and the number of entries whose origin is still known. The second one was replaced.
+    // The damaged entry, and the number of entries whose origin is still known. A later leader has replaced <2:10>.
     for (entry, known) in [("<3:12>", 26), ("<2:10>", 26), ("<5:18>", 18)] {
         let sample = Sample::new().await;
         let original = open(sample.directory.path());
