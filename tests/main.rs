@@ -76,4 +76,5 @@ mod operations;
 mod protocols;
 mod scenarios;
 mod security;
+mod structure;
 mod training;

@@ -8,9 +8,9 @@ use std::{
 use chrono::{DateTime, Utc};
 use common::types::{Schedule, ScheduleInfo, Timing};
 use croner::Cron;
+use raftnoded_state::state_machine::is_wanted;
 
 use super::utc;
-use crate::state_machine::is_wanted;
 
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 const MIN_MILLIS: u64 = MIN_INTERVAL.as_millis() as u64;

@@ -5,8 +5,9 @@ use std::{
     net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
 };
 
+use raftnoded_base::process::failure::{Failure, PORT};
+
 use super::{Addresses, Options, check_address, invalid};
-use crate::process::failure::{Failure, PORT};
 
 const CLIENT_PORT: u16 = 7420;
 const PEER_PORT: u16 = 7421;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use super::{Config, Settings, Span, invalid};
-use crate::{
+use raftnoded_base::{
     limits::LARGEST_VALUE,
     process::{failure::Failure, memory},
 };
+
+use super::{Config, Settings, Span, invalid};
 
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 
 use common::token::{Token, TokenKind};
+use raftnoded_base::process::failure::Failure;
 
 use super::{Options, Settings, invalid, options::read_text};
-use crate::{data_dir::identity::Membership, process::failure::Failure};
+use crate::data_dir::identity::Membership;
 
 /// Decides whether the cluster is closed, and checks the settings for that. `exposed` is an address that
 /// other machines can reach.

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use raftnoded_base::process::failure::Failure;
+
 use super::{Options, invalid};
-use crate::process::failure::Failure;
 
 /// Replaces a leading `~` by the home directory. A path that exists as it is written stays: releases have
 /// created data directories below a folder called `~`.

@@ -25,19 +25,18 @@ use std::{
 };
 
 use common::token::Token;
+use raftnoded_base::process::failure::{Failure, SETTINGS};
 
-use crate::{
-    data_dir::{compat, identity::OwnAddresses},
-    process::failure::{Failure, SETTINGS},
-};
+use crate::data_dir::{compat, identity::OwnAddresses};
 use addresses::{derive_addresses, is_loopback, resolve};
 use checks::check_cluster;
 use closed::{is_closed, join_token};
 use values::check_name;
 
-pub use crate::{data_dir::identity::Store, process::logging::LogFormat};
+pub use crate::data_dir::identity::Store;
 pub(crate) use home::expand_home;
 pub use options::{Options, Settings};
+pub use raftnoded_base::process::logging::LogFormat;
 pub(crate) use values::check_address;
 pub use values::{Addresses, Fsync, Names, Origins, Peers, Size, Span, TlsVersion};
 

@@ -12,16 +12,16 @@ use std::{
 
 use clap::Args;
 use common::token::Token;
-use serde::{Deserialize, Serialize};
-
-use super::{Addresses, Fsync, LogFormat, Names, Origins, Peers, Size, Span, Store, TlsVersion};
-use crate::{
+use raftnoded_base::{
     limits::{DEFAULT_LOG_SEGMENT, DEFAULT_WATCH_HISTORY},
     process::{
         failure::{Failure, SETTINGS},
         memory,
     },
 };
+use serde::{Deserialize, Serialize};
+
+use super::{Addresses, Fsync, LogFormat, Names, Origins, Peers, Size, Span, Store, TlsVersion};
 
 /// The type of a setting: with a default, it always has a value.
 macro_rules! setting {

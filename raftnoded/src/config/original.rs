@@ -4,8 +4,9 @@
 //! address is for clients. The name and the address for members follow from it, so that all members
 //! compute the same list.
 
+use raftnoded_base::process::failure::Failure;
+
 use super::{Options, Peers, check_address, check_name, invalid};
-use crate::process::failure::Failure;
 
 /// The distance between the two ports of a member. It is large, because members on one machine usually
 /// have consecutive ports.

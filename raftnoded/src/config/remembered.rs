@@ -5,8 +5,9 @@
 
 use std::path::{self, Path, PathBuf};
 
+use raftnoded_base::{process::failure::Failure, tls};
+
 use super::Options;
-use crate::{process::failure::Failure, tls};
 
 pub(crate) const FILE: &str = "settings.toml";
 

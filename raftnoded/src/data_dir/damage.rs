@@ -17,12 +17,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raftnoded_base::{process::failure::Failure, tls};
+use raftnoded_raft::{log::seal::SealFile, types::MemberId};
+
 use super::identity::Store;
-use crate::{
-    process::failure::Failure,
-    raft::{log::seal::SealFile, types::MemberId},
-    tls,
-};
 
 /// The files of a repair in a data directory. All methods may block.
 #[derive(Clone)]

@@ -5,19 +5,20 @@ use std::{
     sync::Arc,
 };
 
-use super::{
-    damage::DamageFiles,
-    identity::{Identity, Store},
-};
-use crate::{
+use raftnoded_base::{
     engine::{Batch, Engine, EngineError, Memory, remains::Remains},
     process::{
         failure::{DATA, Failure, SETTINGS},
         shell,
     },
-    raft::{log::LogStore, machine::files::SnapshotFiles},
-    state_machine,
     wal::REPLACE,
+};
+use raftnoded_raft::{log::LogStore, machine::files::SnapshotFiles};
+use raftnoded_state::state_machine;
+
+use super::{
+    damage::DamageFiles,
+    identity::{Identity, Store},
 };
 
 pub(crate) struct Opened {
@@ -31,10 +32,10 @@ pub(crate) fn engine(path: &Path, store: Store, memory: u64) -> Result<Arc<dyn E
     match store {
         Store::Memory => Ok(Arc::new(Memory::new())),
         #[cfg(feature = "rocksdb")]
-        Store::Rocksdb => Ok(Arc::new(crate::engine::RocksDb::open_within(
+        Store::Rocksdb => Ok(Arc::new(raftnoded_base::engine::RocksDb::open_within(
             &path.join("db"),
             memory,
-            crate::state_machine::allows_value_files,
+            raftnoded_state::state_machine::allows_value_files,
         )?)),
         #[cfg(not(feature = "rocksdb"))]
         Store::Rocksdb => {
@@ -48,7 +49,7 @@ pub(crate) fn engine(path: &Path, store: Store, memory: u64) -> Result<Arc<dyn E
 #[cfg(feature = "rocksdb")]
 pub(crate) fn rocksdb_remains(path: &Path) -> Result<(Remains, Option<EngineError>), Failure> {
     let path = path.join("db");
-    crate::engine::RocksDb::remains(&path).map_err(Failure::io("read", &path))
+    raftnoded_base::engine::RocksDb::remains(&path).map_err(Failure::io("read", &path))
 }
 
 #[cfg(not(feature = "rocksdb"))]
@@ -191,7 +192,7 @@ pub(crate) fn state(
 /// Returns the index of the last entry in a RocksDB store, if it has one. Returns `None` if only a real open can tell.
 #[cfg(feature = "rocksdb")]
 fn peek_applied(path: &Path) -> Option<Option<u64>> {
-    let view = crate::engine::RocksDb::peek(&path.join("db"))?;
+    let view = raftnoded_base::engine::RocksDb::peek(&path.join("db"))?;
     let applied = state_machine::applied(&*view).ok()?;
     Some(applied.map(|entry| entry.index))
 }

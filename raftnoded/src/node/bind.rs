@@ -2,6 +2,18 @@
 
 use std::sync::Arc;
 
+use raftnoded_base::{
+    limits::Scale,
+    process::{
+        disk::Disk,
+        failure::{Failure, SETTINGS},
+        memory,
+        open_files::Files,
+        shell, tasks,
+    },
+    tls::{GivenCertificate, Keys, Origin},
+};
+use raftnoded_raft::{NodeInfo, NodeState, PeerServer};
 use tokio::sync::watch;
 
 use super::{
@@ -18,18 +30,8 @@ use crate::{
         identity::{DataDirectory, Identity},
         open,
     },
-    limits::Scale,
-    process::{
-        disk::Disk,
-        failure::{Failure, SETTINGS},
-        memory,
-        open_files::Files,
-        shell, tasks,
-    },
-    raft::{NodeInfo, NodeState, PeerServer},
     server::Server,
     service::{Bounds, LocalNode, Service, check_name, open_audit_log},
-    tls::{GivenCertificate, Keys, Origin},
 };
 
 impl Node {

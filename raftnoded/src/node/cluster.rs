@@ -12,25 +12,27 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use super::{Node, bind::remember_settings, systemd};
-use crate::{
-    config::{Addresses, Fsync, Peers},
-    data_dir::identity::Membership,
+use raftnoded_base::{
     process::{
         disk,
         failure::{DATA, Failure, REMOVED},
     },
-    raft::{
-        JoinGrant, JoinRequest, RaftMember, RequiredLevel, StopReason, Timeouts,
-        announce_difference,
-        formation::{self, FormationError},
-        log::LogStore,
-        peer::{discovery, neighbourhood::Viewpoint},
-        types::{MemberInfo, TargetRole},
-    },
-    service::Stage,
-    state_machine::{Position, SUPPORTED_LEVEL},
     wal::REPLACE,
+};
+use raftnoded_raft::{
+    JoinGrant, JoinRequest, RaftMember, RequiredLevel, StopReason, Timeouts, announce_difference,
+    formation::{self, FormationError},
+    log::LogStore,
+    peer::{discovery, neighbourhood::Viewpoint},
+    types::{MemberInfo, TargetRole},
+};
+use raftnoded_state::state_machine::{Position, SUPPORTED_LEVEL};
+
+use super::{Node, bind::remember_settings, systemd};
+use crate::{
+    config::{Addresses, Fsync, Peers},
+    data_dir::identity::Membership,
+    service::Stage,
 };
 
 /// Follows the advice to replace a member that has lost data. The same accident may have hit most disks.
@@ -139,7 +141,7 @@ impl Node {
         &self,
         membership: &Membership,
         timeout: Duration,
-    ) -> Result<Vec<(String, crate::raft::NodeInfo)>, StopReason> {
+    ) -> Result<Vec<(String, raftnoded_raft::NodeInfo)>, StopReason> {
         let cluster_id = membership.cluster_id;
         let is_member = |key| membership.keys.iter().any(|(_, known)| *known == key);
         let (keys, hints) = (self.keys.as_deref(), self.hints(membership));

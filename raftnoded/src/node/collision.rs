@@ -10,6 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftnoded_base::process::{
+    failure::{DATA, Failure, PORT},
+    shell,
+};
 use tokio::net::TcpListener;
 
 use super::ports::{self, Taken};
@@ -18,10 +22,6 @@ use crate::{
     data_dir::{
         compat,
         identity::{Identity, RELEASE_TIMEOUT, RETRY_EVERY, in_use},
-    },
-    process::{
-        failure::{DATA, Failure, PORT},
-        shell,
     },
 };
 

@@ -1,11 +1,9 @@
 //! Finds the security settings that have no effect. An operator must not believe that they protect the cluster.
 
 use common::types::{Problem, ProblemCode};
+use raftnoded_base::tls::{self, Keys};
 
-use crate::{
-    config::Config,
-    tls::{self, Keys},
-};
+use crate::config::Config;
 
 /// Logs and returns a notice for each such setting of the member `name`.
 pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>) -> Vec<Problem> {

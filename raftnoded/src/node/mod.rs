@@ -21,17 +21,19 @@ mod upkeep;
 
 use std::{sync::Arc, time::Duration};
 
+use raftnoded_base::{
+    engine::Engine,
+    process::{connections::Connections, disk::Disk, failure::Failure, tasks::restarting},
+    tls::Keys,
+};
+use raftnoded_raft::{Consensus, NodeInfo, PeerServer};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     config::Config,
     data_dir::identity::{DataDirectory, Identity},
-    engine::Engine,
-    process::{connections::Connections, disk::Disk, failure::Failure, tasks::restarting},
-    raft::{Consensus, NodeInfo, PeerServer},
     service::Service,
-    tls::Keys,
 };
 
 /// How long current requests may take when the member stops.

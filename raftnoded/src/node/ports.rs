@@ -2,13 +2,10 @@
 
 use std::{io, net::SocketAddr};
 
+use raftnoded_base::process::failure::{Failure, PORT};
 use tokio::net::TcpListener;
 
-use crate::{
-    config::Config,
-    process::failure::{Failure, PORT},
-    service::Protocol,
-};
+use crate::{config::Config, service::Protocol};
 
 /// An address on which another process listens.
 pub(super) struct Taken {

@@ -3,27 +3,28 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures::FutureExt;
-use tokio::sync::watch;
-
-use super::{Node, repair, systemd, tokens, upkeep};
-use crate::{
-    config::{Fsync, Store},
-    data_dir::{compat, identity::Membership, open},
-    hub::Hub,
+use raftnoded_base::{
     process::{
         disk::{self, Capacity},
         failure::{DATA, Failure},
         memory, simulated,
         tasks::restarting,
     },
-    raft::{
-        Compaction, FreeSpace, MemorySpace, RaftMember, SetAside, Settings, clock,
-        log::LogStore,
-        machine::{Machine, files::SnapshotFiles},
-    },
-    service::{Replica, Stage, adds_data},
-    state_machine,
     wal::{self, REPLACE},
+};
+use raftnoded_raft::{
+    Compaction, FreeSpace, MemorySpace, RaftMember, SetAside, Settings, clock,
+    log::LogStore,
+    machine::{Machine, files::SnapshotFiles},
+};
+use raftnoded_state::{hub::Hub, state_machine};
+use tokio::sync::watch;
+
+use super::{Node, repair, systemd, tokens, upkeep};
+use crate::{
+    config::{Fsync, Store},
+    data_dir::{compat, identity::Membership, open},
+    service::{Replica, Stage, adds_data},
 };
 
 /// A failed attempt to open the files may leave small ones. So attempts need some free space, and get rarer.

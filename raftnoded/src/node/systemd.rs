@@ -19,9 +19,8 @@ use std::{
     time::Duration,
 };
 
+use raftnoded_raft::Consensus;
 use tokio::{sync::watch, time::timeout};
-
-use crate::raft::Consensus;
 
 /// How often the start timeout is extended, and by how much.
 const EXTEND_EVERY: Duration = Duration::from_secs(10);

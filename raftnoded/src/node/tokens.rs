@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use crate::{
+use raftnoded_base::{
     engine::{EngineError, Reader},
-    state_machine,
     tls::{self, Keys},
 };
+use raftnoded_state::state_machine;
 
 /// The file in the data directory. It has the hash of the new CA, and then one id on each line.
 const FILE: &str = "tls/dead-tokens";

@@ -9,15 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::{task::spawn_blocking, time::sleep};
-use tokio_util::task::AbortOnDropHandle;
-
-use crate::{
+use raftnoded_base::{
     engine::{Engine, EngineError},
     process::{connections::LogLimit, tasks::restarting},
-    raft::RaftMember,
-    state_machine::{self, Upkeep},
 };
+use raftnoded_raft::RaftMember;
+use raftnoded_state::state_machine::{self, Upkeep};
+use tokio::{task::spawn_blocking, time::sleep};
+use tokio_util::task::AbortOnDropHandle;
 
 /// The maximum number of entries that one step removes: about a millisecond of work.
 const STEP: u32 = 500;

@@ -11,6 +11,13 @@ use std::{
 };
 
 use clap::Args;
+use raftnoded_base::{
+    process::{
+        failure::{Failure, REJECTED, SETTINGS},
+        shell,
+    },
+    tls::{self, ca::AuthorityFile},
+};
 use tokio::runtime::Builder;
 
 use super::{
@@ -25,11 +32,6 @@ use super::{
 use crate::{
     config::{Config, Options, host_name, invalid, remembered},
     data_dir::{identity::OwnAddresses, open::check_store},
-    process::{
-        failure::{Failure, REJECTED, SETTINGS},
-        shell,
-    },
-    tls::{self, ca::AuthorityFile},
 };
 
 // Each paragraph is one line, so that clap can wrap it.

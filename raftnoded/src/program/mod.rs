@@ -25,6 +25,10 @@ use std::{
 };
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, error::ErrorKind};
+use raftnoded_base::process::{
+    failure::{Failure, SETTINGS},
+    logging, memory, shell, tasks,
+};
 use rustix::{fs::Mode, process::Signal};
 use tokio::{
     runtime::Builder,
@@ -37,10 +41,6 @@ use crate::{
     config::{Config, LogFormat, Options, Store, expand_home},
     data_dir::open,
     node::{Ending, Node},
-    process::{
-        failure::{Failure, SETTINGS},
-        logging, memory, shell, tasks,
-    },
 };
 use output::Output;
 
@@ -169,7 +169,7 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
     #[cfg(feature = "failpoints")]
     if let Some(variable) = failpoints {
         let text = std::env::var_os(variable).unwrap_or_default();
-        let armed = crate::process::failpoint::arm(&text.to_string_lossy());
+        let armed = raftnoded_base::process::failpoint::arm(&text.to_string_lossy());
         armed.map_err(|error| Failure::new(SETTINGS, format!("{variable}: {error}")))?;
     }
     check_environment(failpoints)?;

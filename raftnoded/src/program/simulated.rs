@@ -4,6 +4,11 @@ use std::{ffi::OsString, path::Path};
 
 use clap::Parser;
 use common::transport::Credentials;
+use raftnoded_base::{
+    process::failure::{Failure, SETTINGS},
+    tls::{Keys, Origin},
+};
+use raftnoded_state::state_machine;
 use tokio::{runtime::Builder, sync::watch};
 
 use super::{
@@ -14,12 +19,9 @@ use super::{
 use crate::{
     config::{Config, Store},
     node::Node,
-    process::failure::{Failure, SETTINGS},
-    state_machine,
-    tls::{Keys, Origin},
 };
 
-pub use crate::process::{
+pub use raftnoded_base::process::{
     failpoint::{OBSERVER, Point, Switch, arm},
     simulated::{DESCRIBE, Machine},
 };

@@ -12,16 +12,16 @@ use common::{
     json::time::{date_in_seconds, parse_past},
     types::Moment,
 };
+use raftnoded_base::{
+    limits::MAX_CLOCK_SKEW,
+    process::failure::{DATA, Failure, SETTINGS},
+};
 
 use super::offline::{
     Choice, CommandLine, Folder, Found, Limit, Outcome, Search, Source, Workplace, describe_cluster,
 };
 use super::print_error;
-use crate::{
-    backup,
-    limits::MAX_CLOCK_SKEW,
-    process::failure::{DATA, Failure, SETTINGS},
-};
+use crate::backup;
 
 /// How long to wait for the upload of a write. A leader uploads its log every 10 seconds.
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -1,9 +1,7 @@
 //! What `raftnoded recover` tells the operator about the other nodes that run.
 
-use crate::{
-    raft::peer::neighbourhood::{Neighbourhood, Relative},
-    state_machine::Position,
-};
+use raftnoded_raft::peer::neighbourhood::{Neighbourhood, Relative};
+use raftnoded_state::state_machine::Position;
 
 /// Describes a log entry.
 pub(super) fn place(position: Option<Position>) -> String {

@@ -6,9 +6,9 @@ use common::{
     protocol::{Dated, ExpiringWrite, Step},
     types::MAX_TTL,
 };
+use raftnoded_raft::Date;
 
 use super::reply::Reply;
-use crate::raft::Date;
 
 /// How a time is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, Bytes, BytesMut};
-
-use crate::limits::MAX_ARGUMENTS;
+use raftnoded_base::limits::MAX_ARGUMENTS;
 
 /// A parser keeps memory for this number of arguments.
 const FEW_ARGUMENTS: usize = 64;

@@ -13,6 +13,7 @@ use common::{
     transport::Socket,
     types::{Get, Put, ValueType},
 };
+use raftnoded_base::process::connections::Capacity;
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::{
     Value, json, to_vec,
@@ -25,12 +26,9 @@ use tokio::{
 use tokio_util::{io::InspectWriter, sync::CancellationToken};
 
 use super::Gateway;
-use crate::{
-    process::connections::Capacity,
-    service::{
-        Caller, Identity, Protocol,
-        budget::{Account, Reserved, size},
-    },
+use crate::service::{
+    Caller, Identity, Protocol,
+    budget::{Account, Reserved, size},
 };
 
 /// The longest message. The original reads at most 1 KiB.

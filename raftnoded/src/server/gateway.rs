@@ -16,13 +16,11 @@ use std::{num::NonZeroUsize, sync::Arc};
 use common::{Client, token::TokenId};
 use lru::LruCache;
 use parking_lot::Mutex;
+use raftnoded_base::process::tasks;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{MAX_TIMEOUT, rpc};
-use crate::{
-    process::tasks,
-    service::{Fitness, Identity, Service},
-};
+use crate::service::{Fitness, Identity, Service};
 
 /// The maximum number of tokens whose client is kept.
 const MAX_CLIENTS: NonZeroUsize = NonZeroUsize::new(1000).unwrap();

@@ -7,6 +7,13 @@ use std::{io, sync::Arc, time::Duration};
 
 use common::transport::{self, Socket};
 use parking_lot::Mutex;
+use raftnoded_base::{
+    process::{
+        connections::{Capacity, Connections, LogLimit, PendingLogin},
+        failure::Failure,
+    },
+    tls::Handshakes,
+};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::Semaphore,
@@ -17,12 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Gateway, classic, detection::recognize, etcd, http, peer::Newcomer, redis, rpc};
 use crate::{
     config::{Config, TlsVersion},
-    process::{
-        connections::{Capacity, Connections, LogLimit, PendingLogin},
-        failure::Failure,
-    },
     service::{Protocol, Service, budget::Account},
-    tls::Handshakes,
 };
 
 /// The maximum number of connections that have not identified themselves.

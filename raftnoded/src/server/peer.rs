@@ -3,11 +3,9 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use raftnoded_base::process::connections::{Capacity, PendingLogin};
 
-use crate::{
-    process::connections::{Capacity, PendingLogin},
-    service::{Caller, Visit, budget::Account},
-};
+use crate::service::{Caller, Visit, budget::Account};
 
 /// The state of a new connection, which the listener passes to the server of its protocol.
 pub(super) struct Newcomer<'a> {

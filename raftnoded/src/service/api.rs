@@ -20,6 +20,7 @@ use common::{
     },
 };
 use parking_lot::Mutex;
+use raftnoded_base::process::logging;
 use tarpc::{ServerError, context::Context, server::Serve};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -35,7 +36,6 @@ use super::{
     limits::invalid,
     rules::control::{self, ControlRules},
 };
-use crate::process::logging;
 
 /// A connection of the Rust client. Other protocols have one inside the process.
 #[derive(Clone)]

@@ -11,14 +11,14 @@ use common::{
     Error,
     types::{Cursor, EventKind, Revision, WatchRequest},
 };
+use raftnoded_state::{
+    hub::{Compacted, Found, Hub, Selection},
+    state_machine::{self, Event},
+};
 
 use super::{
     Replica, Service, internal,
     watch::{BOUNDS, Watched},
-};
-use crate::{
-    hub::{Compacted, Found, Hub, Selection},
-    state_machine::{self, Event},
 };
 
 /// How long a view waits for its events. Those of a large change come only when that is complete.

@@ -20,10 +20,11 @@ use common::{
 use foldhash::HashSet;
 use futures::future::join_all;
 use parking_lot::Mutex;
+use raftnoded_base::limits::MAX_NOTED_KEYS;
+use raftnoded_state::state_machine;
 use tokio::{sync::Notify, time::sleep};
 
 use super::{Call, Identity, Replica, Service};
-use crate::{limits::MAX_NOTED_KEYS, state_machine};
 
 /// The memory for the queues of all caches. Further keys are ignored until there is room.
 const QUEUE_BYTES: usize = 8 << 20;

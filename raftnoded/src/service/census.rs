@@ -22,10 +22,11 @@ use common::{
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
+use raftnoded_base::tls::Keys;
+use raftnoded_raft::Timeouts;
 use tokio::{sync::watch, time::timeout_at};
 
 use super::lifecycle::Lifecycle;
-use crate::{raft::Timeouts, tls::Keys};
 
 /// How long a member may take to list its subscribers.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use common::{
     },
     types::{ChangeSchedule, Consistency, ScheduleChange},
 };
+use raftnoded_state::state_machine::{self, Class};
 
 use super::{Call, Replica, Service};
-use crate::state_machine::{self, Class};
 
 /// The bytes of a log file that cannot hold an entry, rounded up.
 const SEGMENT_OVERHEAD: usize = 8 << 10;

@@ -10,6 +10,8 @@ use common::{
     types::{Collection, CollectionKind},
 };
 use futures::TryFutureExt;
+use raftnoded_base::limits::{MAX_PARTS, Scale};
+use raftnoded_state::state_machine::{self, cost::estimate};
 use tarpc::context::Context;
 
 use super::{
@@ -18,10 +20,6 @@ use super::{
     budget::{Account, Purpose, Reserved, size},
     limits::invalid,
     rules::{self, AnyQuery, Shape},
-};
-use crate::{
-    limits::{MAX_PARTS, Scale},
-    state_machine::{self, cost::estimate},
 };
 
 /// The maximum number of values whose size is looked up on the runtime.

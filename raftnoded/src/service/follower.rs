@@ -22,12 +22,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Call, Service, access::Need, read, route::Forwarder};
 #[cfg(feature = "failpoints")]
-use crate::process::failpoint::{self, Switch};
-use crate::{
+use raftnoded_base::process::failpoint::{self, Switch};
+use raftnoded_base::{
     process::{overlap::serve_rounds, tasks},
-    raft::{Consensus, RaftMember},
     tls::Keys,
 };
+use raftnoded_raft::{Consensus, RaftMember};
 
 /// How long the leader may take to reply in a fast cluster.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,17 +7,14 @@ use common::{
     protocol::{Feature, HistoryQuery, HistoryReply, JobOutcome, Query, QueryReply, Revert},
     types::{Consistency, CountReply, GetReply, UndoPreview},
 };
+use raftnoded_base::{engine::Reader, limits::PAGE_BYTES};
+use raftnoded_state::state_machine::{self, KeyRange, Past, StoreError};
 
 use super::{
     access::Permit,
     internal,
     read::{Members, Read, ReadView, Reading, Routed},
     rules::{AnyQuery, past_namespace},
-};
-use crate::{
-    engine::Reader,
-    limits::PAGE_BYTES,
-    state_machine::{self, KeyRange, Past, StoreError},
 };
 
 impl Routed for HistoryQuery {

@@ -13,6 +13,8 @@ use common::{
     protocol::{Outcome, Revert, Step},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
+use raftnoded_base::limits::PIECE_KEYS;
+use raftnoded_state::state_machine::{self, Decision, KeyRange, LargeChange, Upkeep};
 use tokio::{
     sync::{Mutex, MutexGuard, Notify},
     time::sleep,
@@ -23,10 +25,6 @@ use super::{
     budget::threads::Threads,
     lifecycle::Lifecycle,
     rules::{Place, of_step},
-};
-use crate::{
-    limits::PIECE_KEYS,
-    state_machine::{self, Decision, KeyRange, LargeChange, Upkeep},
 };
 
 /// How often a member looks for the large changes of an earlier leader, and retries a step.

@@ -6,17 +6,14 @@ use common::{
     protocol::{ReadSteps, Step, StepResult, StepsReply},
     types::Consistency,
 };
+use raftnoded_base::{engine::Reader, limits::Scale};
+use raftnoded_state::state_machine::{self, StoreError};
 
 use super::{
     Call, Service,
     access::Permit,
     read::{Read, ReadView, Reading},
     rules::AnyQuery,
-};
-use crate::{
-    engine::Reader,
-    limits::Scale,
-    state_machine::{self, StoreError},
 };
 
 #[derive(Clone)]
@@ -54,7 +51,7 @@ impl Read for LargeRead {
 
 impl Service {
     /// Runs steps that only read, on one state. They return up to
-    /// [`max_local_reply`](crate::limits::max_local_reply), and the caller reserves that memory.
+    /// [`max_local_reply`](raftnoded_base::limits::max_local_reply), and the caller reserves that memory.
     pub(crate) async fn read_large_steps(
         &self,
         call: &Call,

@@ -9,11 +9,8 @@ use common::{
         AccessList, Lifetime, MAX_KEY_BYTES, MAX_NAMESPACE_NAME_BYTES, MAX_TTL, NamespaceInfo,
     },
 };
-
-use crate::{
-    limits::{FIELDS_ALLOWANCE, MAX_LIST_BYTES, Scale, max_request, max_run},
-    state_machine::KeyRange,
-};
+use raftnoded_base::limits::{FIELDS_ALLOWANCE, MAX_LIST_BYTES, Scale, max_request, max_run};
+use raftnoded_state::state_machine::KeyRange;
 
 /// The size of an operation in a transaction in addition to its key and value.
 pub(super) const OPERATION_BYTES: usize = 64;

@@ -56,6 +56,18 @@ use common::{
     types::{Leader, Problem, Tag},
 };
 use parking_lot::Mutex;
+use raftnoded_base::{
+    engine::Engine,
+    process::{
+        connections::Places,
+        disk::Disk,
+        memory::{self, Pools},
+        tasks::restarting,
+    },
+    tls::{GivenCertificate, Keys},
+};
+use raftnoded_raft::{Consensus, RaftMember, RequiredLevel};
+use raftnoded_state::hub::Hub;
 use tokio_util::{
     sync::CancellationToken,
     task::{AbortOnDropHandle, TaskTracker},
@@ -63,17 +75,7 @@ use tokio_util::{
 
 use crate::{
     config::{Config, Store},
-    engine::Engine,
-    hub::Hub,
-    process::{
-        connections::Places,
-        disk::Disk,
-        memory::{self, Pools},
-        tasks::restarting,
-    },
-    raft::{Consensus, RaftMember, RequiredLevel},
     redis::script::Scripts,
-    tls::{GivenCertificate, Keys},
 };
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups, losses::Losses, reach::Unreachable, shipping::Shipping};
@@ -412,7 +414,7 @@ impl Service {
             .is_none_or(|it| it.raft.contact().misses_heartbeats())
     }
 
-    /// See [`Timeouts::allowance`](crate::raft::Timeouts::allowance).
+    /// See [`Timeouts::allowance`](raftnoded_raft::Timeouts::allowance).
     pub(crate) fn allowance(&self) -> Duration {
         self.lifecycle
             .joined()

@@ -10,6 +10,11 @@ use common::{
         VIEW_IDLE,
     },
 };
+use raftnoded_base::{
+    engine::Reader,
+    limits::{MAX_VIEWS, PAGE_BYTES},
+};
+use raftnoded_state::state_machine::{self, KeyRange, StoreError};
 
 use super::{
     access::{Need, Permit},
@@ -20,12 +25,7 @@ use super::{
     read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source, is_too_slow},
     rules::{AnyQuery, Plan, of_query},
 };
-use crate::{
-    backup,
-    engine::Reader,
-    limits::{MAX_VIEWS, PAGE_BYTES},
-    state_machine::{self, KeyRange, StoreError},
-};
+use crate::backup;
 
 /// The maximum number of leases in a page.
 const PAGE_LEASES: usize = 10_000;

@@ -35,13 +35,13 @@ use super::{
     rules::{AnyQuery, Plan},
 };
 #[cfg(feature = "failpoints")]
-use crate::process::failpoint::{self, Switch};
-use crate::{
+use raftnoded_base::process::failpoint::{self, Switch};
+use raftnoded_base::{
     engine::{EngineError, Reader, View},
     process::deadline,
-    raft::{Date, FreeSpace, ReadError},
-    state_machine::{self, StoreError, Upkeep},
 };
+use raftnoded_raft::{Date, FreeSpace, ReadError};
+use raftnoded_state::state_machine::{self, StoreError, Upkeep};
 
 /// A request that only reads.
 pub(super) trait Read: Clone + Send + Sync + 'static {

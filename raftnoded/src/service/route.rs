@@ -12,12 +12,10 @@ use std::{
 use common::{Client, ClientConfig, Error, transport::Credentials, types::Leader};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use raftnoded_base::tls::Keys;
+use raftnoded_raft::{Consensus, Timeouts};
 
 use super::{Call, Identity, Replica, Service, observe::activity::Work};
-use crate::{
-    raft::{Consensus, Timeouts},
-    tls::Keys,
-};
 
 /// A forwarded request has this much less time, so that its caller still gets an error.
 const MARGIN: Duration = Duration::from_millis(20);

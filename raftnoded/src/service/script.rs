@@ -7,6 +7,11 @@ use common::{
     protocol::{Feature, Step},
     types::Grant,
 };
+use raftnoded_base::process::memory;
+use raftnoded_state::{
+    hub::Hub,
+    state_machine::{Interpreter, KeyRange, NetEffect},
+};
 
 use super::{
     Service,
@@ -14,15 +19,10 @@ use super::{
     admission::NetAdmission,
     check_name, rules,
 };
-use crate::{
-    hub::Hub,
-    process::memory,
-    redis::{
-        commands::Limits,
-        expiry::Calendar,
-        script::{Scripts, Supervisor},
-    },
-    state_machine::{Interpreter, KeyRange, NetEffect},
+use crate::redis::{
+    commands::Limits,
+    expiry::Calendar,
+    script::{Scripts, Supervisor},
 };
 
 /// Checks the calls of the scripts in one request, and its net effect.

@@ -10,13 +10,13 @@ use common::{
     Error,
     types::{CollectionKind, Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest},
 };
+use raftnoded_state::{
+    hub::{Bounds, Compacted, Found, Hub, Selection},
+    state_machine::{self, Event, KeyRange, Sieve},
+};
 
 use super::{
     Call, Dismissal, Replica, Service, Stay, Unfit, access::Need, internal, limits::check_range,
-};
-use crate::{
-    hub::{Bounds, Compacted, Found, Hub, Selection},
-    state_machine::{self, Event, KeyRange, Sieve},
 };
 
 /// The limits of a reply.

@@ -10,6 +10,9 @@ use common::{
     protocol::{Command, Feature, Outcome},
     types::{FeatureLevel, Tag},
 };
+use raftnoded_base::limits::{Scale, max_run};
+use raftnoded_raft::{LateAnswer, ProposeError};
+use raftnoded_state::state_machine::{self, Interpreter, Policy, Reply, cost::estimate};
 use sha2::{Digest, Sha256};
 
 use super::{
@@ -20,11 +23,6 @@ use super::{
     limits::check_size,
     observe::activity::Work,
     rules::{self, Cost, Prerequisite, Shape},
-};
-use crate::{
-    limits::{Scale, max_run},
-    raft::{LateAnswer, ProposeError},
-    state_machine::{self, Interpreter, Policy, Reply, cost::estimate},
 };
 
 impl Service {

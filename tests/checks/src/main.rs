@@ -181,7 +181,7 @@ fn each_area_and_excuse_fits_the_code() {
     let files = read_checkout().and_then(with_probes);
     let files = files.unwrap_or_else(|error| panic!("{error}"));
 
-    let reads = str::from_utf8(&files["raftnoded/raft/src/raft/core/term_proof/mod.rs"]).unwrap();
+    let reads = str::from_utf8(&files["raftnoded/raft/src/core/term_proof/mod.rs"]).unwrap();
     assert!(reads.contains(", own <= term))"), "{reads}");
     syn::parse_file(reads).unwrap();
 }

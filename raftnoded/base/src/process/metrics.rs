@@ -38,7 +38,7 @@ macro_rules! samples {
         $($metrics.$kind(stringify!($name), $help.trim()).add(&[], $value);)+
     };
 }
-pub use crate::samples;
+pub use samples;
 
 /// Counts durations. Recording one costs an atomic addition.
 pub struct Durations(AtomicHistogram);

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use common::snapshot::{
     FormatError, Header, LAYOUT_VERSION, Position, SnapshotEncoder, SnapshotReader,
 };
+use raftnoded_raft::RawEntry;
 
 use super::LogFile;
-use crate::raft::RawEntry;
 
 /// Returns the hash of an entry. A command has its time in milliseconds, so equal commands of two clusters differ.
 pub(crate) fn hash(entry: &RawEntry) -> u32 {
@@ -182,7 +182,7 @@ mod tests {
                 entries: entries("put"),
             };
             assert_eq!(LogContent::decode(&file, &bytes), Ok(expected));
-            assert!(crate::state_machine::verify(&bytes[..]).is_err());
+            assert!(raftnoded_state::state_machine::verify(&bytes[..]).is_err());
         }
     }
 

@@ -3,12 +3,12 @@
 use std::io::{self, Cursor, Read};
 
 use common::snapshot::{SnapshotEncoder, SnapshotReader};
+use raftnoded_state::state_machine::{LAYOUT_VERSION, layout::keys::Key};
 
 use super::{
     Result, members,
     records::{self, OLD_LAYOUT},
 };
-use crate::state_machine::{LAYOUT_VERSION, layout::keys::Key};
 
 /// More than the largest header.
 const PEEK_BYTES: u64 = 2 << 20;

@@ -13,10 +13,10 @@ use common::{
     transport::read_postcard,
     types::{self as new, Change, Comparison, Condition, Tag},
 };
+use raftnoded_state::state_machine::Upkeep;
 use serde::Deserialize;
 
 use super::{Result, records::Settings};
-use crate::state_machine::Upkeep;
 
 const VERSION: u8 = 2;
 

@@ -16,16 +16,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raftnoded_base::{
+    process::failure::{DATA, Failure},
+    tls,
+};
+
 use super::{
     Result, identity,
     log::OldLog,
     state::{OldState, Sessions},
 };
-use crate::{
-    data_dir::identity::{DataDirectory, Identity},
-    process::failure::{DATA, Failure},
-    tls,
-};
+use crate::data_dir::identity::{DataDirectory, Identity};
 
 const WORK: &str = "migration";
 const NEW: &str = "migration/new";

@@ -2,17 +2,15 @@
 
 use std::{fs, path::Path};
 
+use raftnoded_base::process::{
+    failure::{DATA, Failure},
+    shell,
+};
+use raftnoded_raft::types::TargetRole;
 use toml::{Table, Value};
 
 use super::members;
-use crate::{
-    data_dir::identity::{Identity, RECOVERY_MARK, checksum},
-    process::{
-        failure::{DATA, Failure},
-        shell,
-    },
-    raft::types::TargetRole,
-};
+use crate::data_dir::identity::{Identity, RECOVERY_MARK, checksum};
 
 pub(super) const FILE: &str = "identity.toml";
 

@@ -12,15 +12,15 @@ use std::{
 };
 
 use bytes::Buf;
-
-use super::{Result, members, replay};
-use crate::{
-    data_dir::identity::Membership,
+use raftnoded_base::{
     engine::Engine,
-    raft::types::MemberId,
-    state_machine::{self, Position},
     wal::{self, Done, Journal, REPLACE, RecordRef, Wal},
 };
+use raftnoded_raft::types::MemberId;
+use raftnoded_state::state_machine::{self, Position};
+
+use super::{Result, members, replay};
+use crate::data_dir::identity::Membership;
 
 // The kinds of records, in both formats.
 const BLANK: u8 = 1;

@@ -4,13 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Buf;
 use common::transport::read_postcard;
+use raftnoded_raft::types::{MemberInfo, TargetRole};
+use raftnoded_state::state_machine::Position;
 use serde::{Deserialize, Serialize};
 
 use super::Result;
-use crate::{
-    raft::types::{MemberInfo, TargetRole},
-    state_machine::Position,
-};
 
 /// The first byte of an old membership.
 const VERSION: u8 = 2;

@@ -4,19 +4,17 @@ use std::time::Duration;
 
 use bytes::Buf;
 use common::types::{NamespaceSettings, SESSION_WINDOW};
+use raftnoded_base::engine::{Batch, Slice};
+use raftnoded_state::state_machine::{
+    LAYOUT_VERSION, Outcome, Rejection,
+    layout::{
+        keys::{Due, Key},
+        record::{self, LeaseRecord, NamespaceRecord, SessionRecord},
+    },
+};
 use serde::Deserialize;
 
 use super::{Result, members};
-use crate::{
-    engine::{Batch, Slice},
-    state_machine::{
-        LAYOUT_VERSION, Outcome, Rejection,
-        layout::{
-            keys::{Due, Key},
-            record::{self, LeaseRecord, NamespaceRecord, SessionRecord},
-        },
-    },
-};
 
 pub(super) const OLD_LAYOUT: u32 = 2;
 

@@ -12,21 +12,19 @@ use common::{
     protocol::Command,
     types::{Get, Tag, Txn},
 };
+use raftnoded_base::engine::{Batch, Engine, Writes};
+use raftnoded_state::state_machine::{
+    self, Applier, Author, Policy, Proposal, Upkeep,
+    layout::{
+        keys::{Due, Key},
+        record::{self, SessionRecord},
+    },
+};
 
 use super::{
     Result,
     command::{self, Action, Entry},
     records,
-};
-use crate::{
-    engine::{Batch, Engine, Writes},
-    state_machine::{
-        self, Applier, Author, Policy, Proposal, Upkeep,
-        layout::{
-            keys::{Due, Key},
-            record::{self, SessionRecord},
-        },
-    },
 };
 
 /// Advances the clock, and changes nothing else.

@@ -12,18 +12,18 @@ use std::{
 };
 
 use common::snapshot::SnapshotReader;
-
-use super::{Result, records};
-use crate::{
-    data_dir::{identity::Store, open},
+use raftnoded_base::{
     engine::{Batch, Engine, Record},
-    raft::machine::files::SnapshotFiles,
-    state_machine::{
-        self, SnapshotError,
-        layout::keys::{Due, Key},
-    },
     wal::REPLACE,
 };
+use raftnoded_raft::machine::files::SnapshotFiles;
+use raftnoded_state::state_machine::{
+    self, SnapshotError,
+    layout::keys::{Due, Key},
+};
+
+use super::{Result, records};
+use crate::data_dir::{identity::Store, open};
 
 /// The most records in one write to the engine.
 const BATCH_RECORDS: usize = 4096;
@@ -61,7 +61,7 @@ impl OldState<'_> {
         if database.try_exists()? {
             copy_database(&database, &to.join("db"))?;
         }
-        let engine = open::engine(to, self.store, crate::process::memory::available())?;
+        let engine = open::engine(to, self.store, raftnoded_base::process::memory::available())?;
         let file = self.data_dir.join("snapshot/current.snap");
         if self.store == Store::Memory && file.try_exists()? {
             let path = file.display();

@@ -11,13 +11,11 @@ use std::{
 };
 
 use common::types::OpenSession;
+use raftnoded_base::process::tasks;
+use raftnoded_raft::RaftMember;
+use raftnoded_state::state_machine::{self, Author, Policy};
 
 use super::directory;
-use crate::{
-    process::tasks,
-    raft::RaftMember,
-    state_machine::{self, Author, Policy},
-};
 
 /// The timeout of an attempt, and the longest pause before the next one.
 const TIMEOUT: Duration = Duration::from_secs(1);

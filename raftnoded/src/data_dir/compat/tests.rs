@@ -9,6 +9,16 @@ use std::{
 };
 
 use common::snapshot::{SnapshotEncoder, SnapshotReader};
+use raftnoded_base::{
+    engine::{Engine, Memory, Reader, Record, Writes},
+    process::failure::Failure,
+    wal,
+};
+use raftnoded_raft::{
+    log::LogStore,
+    salvage::{Salvaged, salvage},
+};
+use raftnoded_state::state_machine::{self, Applier, Proposal, layout::keys::Key};
 use tempfile::TempDir;
 
 use super::{
@@ -16,17 +26,9 @@ use super::{
     state::{Sessions, copy_database},
     *,
 };
-use crate::{
-    data_dir::{
-        identity::{DataDirectory, Identity},
-        open,
-    },
-    engine::{Engine, Memory, Reader, Record, Writes},
-    process::failure::Failure,
-    raft::log::LogStore,
-    raft::salvage::{Salvaged, salvage},
-    state_machine::{self, Applier, Proposal, layout::keys::Key},
-    wal,
+use crate::data_dir::{
+    identity::{DataDirectory, Identity},
+    open,
 };
 
 const STORES: &[&str] = &[
@@ -82,7 +84,7 @@ async fn replayed(path: &Path) -> (Salvaged, Vec<Record>) {
     let mut opened = open::open(
         path,
         identity.store,
-        crate::process::memory::available(),
+        raftnoded_base::process::memory::available(),
         own.cluster,
         |log| LogStore::open(log, options, Box::new(|_| {})),
     )

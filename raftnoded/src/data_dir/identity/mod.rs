@@ -4,7 +4,7 @@
 //! LOCK            locked (flock) by the process that uses the directory
 //! identity.toml   name, store, cluster and ids, with a checksum
 //! settings.toml   the settings of the last start
-//! tls/            the keys of a member of a closed cluster, see [`keys`](crate::tls)
+//! tls/            the keys of a member of a closed cluster, see [`keys`](raftnoded_base::tls)
 //! wal/            the Raft log
 //! snapshot/       the state of the memory store, and snapshots being received
 //! db/             the RocksDB store
@@ -30,19 +30,18 @@ use std::{
 use clap::ValueEnum;
 use common::{token::KeyHash, types::FeatureLevel};
 use parking_lot::Mutex;
-use rustix::fs::{FlockOperation, flock};
-use serde::{Deserialize, Serialize};
-
-use crate::{
+use raftnoded_base::{
     process::failure::{DATA, Failure},
-    raft::{
-        RequiredLevel,
-        types::{MemberId, MemberInfo},
-    },
-    state_machine::{Position, SUPPORTED_LEVEL},
     tls,
     wal::REPLACE,
 };
+use raftnoded_raft::{
+    RequiredLevel,
+    types::{MemberId, MemberInfo},
+};
+use raftnoded_state::state_machine::{Position, SUPPORTED_LEVEL};
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
 
 /// The highest version of a directory. It is checked before anything else is opened.
 pub(crate) const FORMAT: u32 = format_of(SUPPORTED_LEVEL);

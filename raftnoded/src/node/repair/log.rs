@@ -1,20 +1,23 @@
-//! Repairs a [damaged log](crate::raft::log::damaged) while the member starts.
+//! Repairs a [damaged log](raftnoded_raft::log::damaged) while the member starts.
 
 use std::{sync::Arc, time::Instant};
+
+use raftnoded_base::{
+    process::failure::{DATA, Failure},
+    wal::{self, REPLACE},
+};
+use raftnoded_raft::{
+    log::{LogStore, damaged::DamagedLog},
+    machine::files::SnapshotFiles,
+    repair::{OwnLog, Repaired},
+    types::MemberId,
+};
+use raftnoded_state::state_machine;
 
 use super::record;
 use crate::{
     data_dir::{identity::Membership, open},
     node::Node,
-    process::failure::{DATA, Failure},
-    raft::{
-        log::{LogStore, damaged::DamagedLog},
-        machine::files::SnapshotFiles,
-        repair::{OwnLog, Repaired},
-        types::MemberId,
-    },
-    state_machine,
-    wal::{self, REPLACE},
 };
 
 impl Node {
@@ -146,8 +149,10 @@ fn check(
 
 #[cfg(test)]
 mod tests {
+    use raftnoded_raft::types::MemberInfo;
+    use raftnoded_state::state_machine::Position;
+
     use super::*;
-    use crate::{raft::types::MemberInfo, state_machine::Position};
 
     #[tokio::test]
     async fn only_the_own_log_is_repaired_and_only_if_it_has_its_known_end() {

@@ -1,7 +1,7 @@
 //! Repairs a damaged state while the member starts. A member that finds damage later stops in order, and starts again.
 //!
 //! The log and the vote stay. If the log has all entries, they rebuild the state. Otherwise the state of another
-//! member [replaces it](crate::raft::repair). A damaged [`log`] is repaired before the state.
+//! member [replaces it](raftnoded_raft::repair). A damaged [`log`] is repaired before the state.
 //!
 //! # Invariants
 //!
@@ -17,12 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use tokio::{task::spawn_blocking, time::sleep};
-
-use super::{Node, systemd};
-use crate::{
-    config::Store,
-    data_dir::{damage::DamageFiles, identity::Membership, open},
+use raftnoded_base::{
     engine::{Engine, Memory},
     process::{
         disk::Disk,
@@ -30,14 +25,21 @@ use crate::{
         memory,
         thresholds::reserve,
     },
-    raft::{
-        FreeSpace, MemorySpace, Repairing, Timeouts,
-        log::LogStore,
-        machine::{SnapshotData, files::SnapshotFiles},
-        repair::{DAY, Fetch, Fetched, OwnLog, Repaired, Repairs, Unfetched, search},
-    },
-    service::Stage,
     wal::REPLACE,
+};
+use raftnoded_raft::{
+    FreeSpace, MemorySpace, Repairing, Timeouts,
+    log::LogStore,
+    machine::{SnapshotData, files::SnapshotFiles},
+    repair::{DAY, Fetch, Fetched, OwnLog, Repaired, Repairs, Unfetched, search},
+};
+use tokio::{task::spawn_blocking, time::sleep};
+
+use super::{Node, systemd};
+use crate::{
+    config::Store,
+    data_dir::{damage::DamageFiles, identity::Membership, open},
+    service::Stage,
 };
 
 /// The most repairs in a day. A disk that needs more must be replaced.

@@ -1,7 +1,8 @@
 //! The commands that errors and warnings offer. Each must run as it is printed.
 
+use raftnoded_base::process::shell::quoted;
+
 use super::Choice;
-use crate::process::shell::quoted;
 
 /// The options that have no value, so the word after them may be the place.
 const SWITCHES: [&str; 3] = ["--latest", "--salvage", "--settings"];

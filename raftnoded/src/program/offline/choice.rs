@@ -16,6 +16,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftnoded_base::{
+    limits::MAX_CLOCK_SKEW,
+    process::failure::{DATA, Failure},
+};
+
 use super::{
     advice::{self, CommandLine},
     clusters,
@@ -27,11 +32,7 @@ use super::{
     scratch::Workplace,
     source::Source,
 };
-use crate::{
-    backup::{self, Cluster, Mark},
-    limits::MAX_CLOCK_SKEW,
-    process::failure::{DATA, Failure},
-};
+use crate::backup::{self, Cluster, Mark};
 
 /// The most entries that a running cluster has yet to upload. They would fill two files.
 const MAX_LAG: u64 = 300_000;

@@ -14,17 +14,15 @@
 use std::{cmp::Reverse, collections::BTreeSet, fmt::Write as _};
 
 use common::protocol::Lineage;
+use raftnoded_base::process::failure::{DATA, Failure};
+use raftnoded_raft::stored_members;
+use raftnoded_state::state_machine;
 
 use super::{
     Choice, Folder, Source,
     advice::{self, CommandLine},
 };
-use crate::{
-    backup::{Catalog, Cluster, Mark},
-    process::failure::{DATA, Failure},
-    raft::stored_members,
-    state_machine,
-};
+use crate::backup::{Catalog, Cluster, Mark};
 
 /// The most namespaces that a description names.
 const NAMED_NAMESPACES: usize = 5;

@@ -12,15 +12,16 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
+use raftnoded_base::process::{
+    failure::{DATA, Failure},
+    shell,
+};
+
 use super::{give_to_owner, remove, scratch, sync_all};
 use crate::{
     backup::{self, log},
     config::remembered,
     data_dir::identity::{DRAFT, DataDirectory, is_vacant},
-    process::{
-        failure::{DATA, Failure},
-        shell,
-    },
 };
 
 const LOCK: &str = "LOCK";

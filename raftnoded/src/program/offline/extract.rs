@@ -14,17 +14,17 @@ use common::{
     protocol::{Feature, Notified, ReadGroups, Rows},
     types::{ElementPage, List, ReadBlocks, ReadElements},
 };
+use raftnoded_base::{
+    engine::Reader,
+    limits::PAGE_BYTES,
+    process::failure::{DATA, Failure},
+};
+use raftnoded_state::state_machine::{self, StoreError};
 use serde::Serialize;
 
 use super::{
     Source, rejected,
     scratch::{Scratch, Workplace},
-};
-use crate::{
-    engine::Reader,
-    limits::PAGE_BYTES,
-    process::failure::{DATA, Failure},
-    state_machine::{self, StoreError},
 };
 
 /// The part of a state that is printed.

@@ -5,16 +5,14 @@ use std::{collections::BTreeSet, fs, io::Read, path::Path, sync::Arc, time::Dura
 use bytes::Bytes;
 use common::{snapshot::SnapshotReader, types::BackupFile};
 use futures::{StreamExt, executor::block_on_stream, stream};
+use raftnoded_base::process::failure::{Failure, SETTINGS};
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::{io::SyncIoBridge, task::AbortOnDropHandle};
 
 use super::source::{Source, unusable};
-use crate::{
-    backup::{
-        self, Archive, Catalog, Folders, Storage, StorageError,
-        log::{self, LogContent, LogFile},
-    },
-    process::failure::{Failure, SETTINGS},
+use crate::backup::{
+    self, Archive, Catalog, Folders, Storage, StorageError,
+    log::{self, LogContent, LogFile},
 };
 
 /// How long a failed request to the storage is repeated.

@@ -1,12 +1,14 @@
 //! The state that a command uses, and what the user must know about it.
 
+use raftnoded_state::state_machine;
+
 use super::{
     Choice, Source,
     advice::CommandLine,
     clusters::Portrait,
     later::{Chosen, later_states},
 };
-use crate::{backup::Mark, state_machine};
+use crate::backup::Mark;
 
 /// A backup, or the result of a replay.
 pub(crate) struct Found {

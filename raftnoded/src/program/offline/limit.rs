@@ -3,11 +3,9 @@
 use std::fmt;
 
 use common::json::time;
+use raftnoded_base::limits::DATE_JITTER_MS;
 
-use crate::{
-    backup::{Archive, Mark},
-    limits::DATE_JITTER_MS,
-};
+use crate::backup::{Archive, Mark};
 
 /// The first moment that is not wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

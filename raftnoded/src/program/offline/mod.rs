@@ -76,6 +76,17 @@ use std::{
 
 use bytesize::ByteSize;
 use common::{protocol::Lineage, types::FeatureLevel};
+use raftnoded_base::{
+    engine::{Batch, Engine, Memory},
+    limits::MIN_OVERSHOOT,
+    process::failure::{DATA, Failure, SETTINGS},
+    tls::{Keys, ca::AuthorityFile},
+};
+use raftnoded_raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles};
+use raftnoded_state::state_machine::{
+    self, CopyError, FormatError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL, SnapshotError,
+    SnapshotWriter, Successor, Summary,
+};
 
 use crate::{
     config::{Options, Store, remembered},
@@ -84,15 +95,6 @@ use crate::{
         identity::{DRAFT, DataDirectory, Identity, LOST_AND_FOUND, Membership, OwnAddresses},
         open,
     },
-    engine::{Batch, Engine, Memory},
-    limits::MIN_OVERSHOOT,
-    process::failure::{DATA, Failure, SETTINGS},
-    raft::{Date, RequiredLevel, is_closed, machine::files::SnapshotFiles},
-    state_machine::{
-        self, CopyError, FormatError, Header, LAYOUT_VERSION, Position, SUPPORTED_LEVEL,
-        SnapshotError, SnapshotWriter, Successor, Summary,
-    },
-    tls::{Keys, ca::AuthorityFile},
 };
 
 const BUFFER: usize = 1 << 20;
@@ -253,7 +255,11 @@ impl<'a> Plan<'a> {
                 summary
             }
             Store::Rocksdb => {
-                let engine = open::engine(path, self.store, crate::process::memory::available())?;
+                let engine = open::engine(
+                    path,
+                    self.store,
+                    raftnoded_base::process::memory::available(),
+                )?;
                 let filled = state_machine::restore_as(stream, &*engine, &self.successor);
                 filled.map_err(|error| rejected(error, from))?
             }

@@ -5,6 +5,7 @@
 use std::{cmp::Reverse, collections::VecDeque};
 
 use common::types::BackupFile;
+use raftnoded_state::state_machine;
 
 use super::{
     folder::{Folder, Schedule},
@@ -12,10 +13,7 @@ use super::{
     replay::foreign,
     source::Source,
 };
-use crate::{
-    backup::{Mark, is_base},
-    state_machine,
-};
+use crate::backup::{Mark, is_base};
 
 /// The plain backups of a cluster, the nearest to a limit first.
 pub(super) struct Plains<'a> {

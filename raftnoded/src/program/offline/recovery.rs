@@ -6,6 +6,21 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raftnoded_base::{
+    engine::Engine,
+    process::failure::{DATA, Failure, REJECTED},
+    tls::{Keys, Origin},
+    wal,
+};
+use raftnoded_raft::{
+    Timeouts,
+    log::LogStore,
+    peer::neighbourhood::{Neighbourhood, Viewpoint},
+    remember_predecessor,
+    salvage::{Salvaged, salvage},
+};
+use raftnoded_state::state_machine::{Position, SnapshotWriter};
+
 use super::{Bump, DRAFT, Plan, rejected, remove, segment_bytes, swap, sync_all};
 use crate::{
     config::Store,
@@ -15,18 +30,6 @@ use crate::{
         identity::{DataDirectory, Identity, Membership},
         open::{self, Opened},
     },
-    engine::Engine,
-    process::failure::{DATA, Failure, REJECTED},
-    raft::{
-        Timeouts,
-        log::LogStore,
-        peer::neighbourhood::{Neighbourhood, Viewpoint},
-        remember_predecessor,
-        salvage::{Salvaged, salvage},
-    },
-    state_machine::{Position, SnapshotWriter},
-    tls::{Keys, Origin},
-    wal,
 };
 
 /// The survivor of a cluster that lost its quorum, with its state and its whole log.
@@ -107,7 +110,7 @@ impl Recovery {
         let opened = open::open(
             &copy,
             identity.store,
-            crate::process::memory::available(),
+            raftnoded_base::process::memory::available(),
             membership.cluster_id,
             |log| LogStore::open(log, options, Box::new(|_| {})),
         );

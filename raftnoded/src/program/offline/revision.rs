@@ -13,10 +13,8 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use crate::{
-    process::failure::{Failure, SETTINGS},
-    state_machine::Position,
-};
+use raftnoded_base::process::failure::{Failure, SETTINGS};
+use raftnoded_state::state_machine::Position;
 
 /// The dates that a clock may show, in microseconds: from 2026 to 2112.
 const PLAUSIBLE: Range<u64> = 1_767_225_600_000_000..1 << 52;

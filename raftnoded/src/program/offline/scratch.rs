@@ -12,6 +12,14 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use raftnoded_base::{
+    engine::{Aborted, Engine, Memory, Record, Writes},
+    process::{
+        failure::{DATA, Failure, SETTINGS},
+        memory,
+    },
+};
+use raftnoded_state::state_machine::Excerpt;
 use rustix::fs::{FlockOperation, flock, statvfs};
 use tempfile::TempDir;
 use tokio::{
@@ -20,16 +28,7 @@ use tokio::{
 };
 
 use super::{Source, unreadable};
-use crate::{
-    config::Store,
-    data_dir::open,
-    engine::{Aborted, Engine, Memory, Record, Writes},
-    process::{
-        failure::{DATA, Failure, SETTINGS},
-        memory,
-    },
-    state_machine::Excerpt,
-};
+use crate::{config::Store, data_dir::open};
 
 /// The most memory for records, if RocksDB can take them instead.
 const MAX_IN_MEMORY: u64 = 64 << 20;

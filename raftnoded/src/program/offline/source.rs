@@ -9,13 +9,15 @@ use std::{
 };
 
 use common::types::BackupFile;
+use raftnoded_base::process::failure::{DATA, Failure, SETTINGS};
+use raftnoded_state::state_machine::{
+    self, FormatError, Header, SnapshotError, SnapshotWriter, Summary,
+};
 
 use super::{BUFFER, advice, folder::Folder, rejected, scratch::Scratch, unreadable};
 use crate::{
     backup::{self, Mark, StorageError},
     data_dir::compat,
-    process::failure::{DATA, Failure, SETTINGS},
-    state_machine::{self, FormatError, Header, SnapshotError, SnapshotWriter, Summary},
 };
 
 /// A backup.

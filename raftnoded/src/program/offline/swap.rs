@@ -13,14 +13,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use raftnoded_base::process::{
+    failure::{DATA, Failure},
+    shell,
+};
+
 use super::{give_to_owner, remove};
 use crate::{
     config::remembered::FILE as SETTINGS,
     data_dir::identity::{BEFORE_RECOVERY, DataDirectory, RECOVERY_MARK},
-    process::{
-        failure::{DATA, Failure},
-        shell,
-    },
 };
 
 /// The directory of the new files in a draft.

@@ -1,7 +1,8 @@
 //! Restoring backups, with every store of this build.
 
+use raftnoded_state::state_machine::{Applier, Author, Policy, Proposal};
+
 use super::*;
-use crate::state_machine::{Applier, Author, Policy, Proposal};
 
 /// Returns a bump by exactly this number.
 fn by(revisions: u64) -> Bump {
@@ -66,7 +67,12 @@ fn a_restored_state_equals_the_saved_one_on_every_engine() {
             (membership.node_id, membership.cluster_id),
             (1, restored.cluster_id)
         );
-        let engine = open::engine(&data_dir, kind, crate::process::memory::available()).unwrap();
+        let engine = open::engine(
+            &data_dir,
+            kind,
+            raftnoded_base::process::memory::available(),
+        )
+        .unwrap();
         if kind == Store::Memory {
             let files = SnapshotFiles::open(data_dir.join("snapshot")).unwrap();
             files.load(&*engine, restored.cluster_id).unwrap();

@@ -9,11 +9,11 @@ use common::{
     },
     types::CollectionKind::Bitmap,
 };
+use raftnoded_state::state_machine::look_up_bits;
 
 use super::{
     Answer, On, OpenRun, Plan, Reply, Request, found, integer, mismatch, option, syntax_error,
 };
-use crate::state_machine::look_up_bits;
 
 /// Parses the position of a bit. With a `width`, `#n` stands for the field with that number.
 fn offset(argument: &[u8], width: Option<u8>) -> Plan<u32> {

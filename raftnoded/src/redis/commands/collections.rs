@@ -8,12 +8,12 @@ use common::{
     protocol::{Answer as Found, End, Lookup, Mutation, OnCollection, Sample, Step, StepResult},
     types::{CollectionKind, Element, Score},
 };
+use raftnoded_base::limits::MAX_WAITED_KEYS;
 
 use super::{
     Answer, OpenRun, Pattern, Plan, Reply, Request, Results, integer, mismatch, option,
     syntax_error,
 };
-use crate::limits::MAX_WAITED_KEYS;
 
 /// The collection of a command.
 #[derive(Clone, Copy)]

@@ -9,6 +9,8 @@ use common::{
     protocol::{Answer as Found, Lookup, Span, StepResult},
     types::{CollectionKind, Element, ValueChange},
 };
+use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_SAMPLE};
+use raftnoded_state::state_machine::sample_positions;
 
 use super::{
     Answer, OpenRun, Plan, Reply, Request,
@@ -20,11 +22,7 @@ use super::{
     strings::edit,
     wrong_number,
 };
-use crate::{
-    limits::{MAX_COMMAND_BYTES, MAX_SAMPLE},
-    redis::reply::WRONG_TYPE,
-    state_machine::sample_positions,
-};
+use crate::redis::reply::WRONG_TYPE;
 
 /// Reads a hash. A JSON value comes whole, and is parsed here, so that other clients do not wait for that.
 fn look(

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use common::protocol::{Message, Step};
+use raftnoded_state::hub::{Hub, kind_of};
 
 use super::{Answer, OpenRun, Pattern, Plan, Request, collections::unsigned};
-use crate::hub::{Hub, kind_of};
 
 /// The most comparisons for counting the receivers of a message. Beyond that, a pattern counts if its start matches.
 const COUNTING_STEPS: usize = 1 << 20;

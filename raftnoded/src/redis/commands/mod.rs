@@ -32,15 +32,13 @@ use common::{
     protocol::{Feature, Step},
     types::Get,
 };
+use raftnoded_base::limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES};
+use raftnoded_state::hub::Hub;
 
 use super::{
     expiry::Calendar,
     reply::{Reply, Version},
     request::Request,
-};
-use crate::{
-    hub::Hub,
-    limits::{MAX_COMMAND_KEYS, MAX_SETTING_BYTES},
 };
 pub(crate) use bits::parse_bit_write;
 pub(crate) use collections::{Awaited, On, elements, found, millis_to_wait};

@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 use common::protocol::Bookmark;
+use raftnoded_state::hub::Hub;
 use sha2::{Digest, Sha256};
 
 use super::{Pattern, Plan, Reply, Request, integer, option, syntax_error};
-use crate::hub::Hub;
 
 /// The numbers that are cursors. Some clients store them as floating point numbers, which are exact up to 2^53.
 const CURSORS: std::ops::Range<u64> = 1 << 24..1 << 53;

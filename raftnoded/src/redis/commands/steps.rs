@@ -12,15 +12,13 @@ use common::{
     protocol::{Fault, Feature, GroupLookup, Lookup, Payload, Script, Span, Step, StepResult},
     types::{CollectionKind, Entry, Get, Lifetime, Put, PutReply},
 };
+use raftnoded_base::limits::Scale;
 
 use super::{
     AddSteps, AddTimed, Answer, Calendar, Kind, OpenRun, Plan, Reply, Request, messages, mismatch,
     streams,
 };
-use crate::{
-    limits::Scale,
-    redis::reply::{Version, WRONG_TYPE},
-};
+use crate::redis::reply::{Version, WRONG_TYPE};
 
 /// The size of a step in a request without its names and values.
 const STEP_BYTES: usize = 64;

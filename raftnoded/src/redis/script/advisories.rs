@@ -45,7 +45,7 @@ fn cmsgpack_and_cjson_check_their_sizes() {
     for call in ["cjson.encode", "cmsgpack.pack"] {
         let mut sandbox = Sandbox::new().unwrap();
         sandbox
-            .set_limits(crate::limits::ScriptLimits::SMALL, 0)
+            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, 0)
             .unwrap();
         let text = format!(
             "local t, s = {{}}, ('x'):rep(1e5) for i = 1, 50 do t[i] = s end return #{call}(t)"
@@ -122,7 +122,7 @@ fn unpack_checks_both_ends_of_its_range() {
 fn a_delimiter_counts_towards_the_memory_limit() {
     let mut sandbox = Sandbox::new().unwrap();
     sandbox
-        .set_limits(crate::limits::ScriptLimits::SMALL, 0)
+        .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, 0)
         .unwrap();
     let text = format!("return [{0}[x]{0}]", "=".repeat(2 << 20));
     let result = run_in(&mut sandbox, &text);

@@ -5,17 +5,15 @@ use common::{
     protocol::{Feature, Step, TypedPage},
     types::List,
 };
+use raftnoded_state::state_machine::{Halt, Stage};
 
 use super::{Scripts, Supervisor, limits::Exceeded};
-use crate::{
-    redis::{
-        commands::{
-            self, Draft, Pattern, Results, Scan, Scripted, Steps, option, type_of, wrong_number,
-        },
-        reply::Reply,
-        request::Request,
+use crate::redis::{
+    commands::{
+        self, Draft, Pattern, Results, Scan, Scripted, Steps, option, type_of, wrong_number,
     },
-    state_machine::{Halt, Stage},
+    reply::Reply,
+    request::Request,
 };
 
 /// The maximum size of the keys that KEYS scans in a script. The scan blocks all other writes.

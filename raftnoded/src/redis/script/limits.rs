@@ -3,11 +3,8 @@
 use std::{cell::Cell, time::Instant};
 
 use mlua::Lua;
-
-use crate::{
-    limits::{SCRIPT_STACK, ScriptLimits},
-    state_machine::Halt,
-};
+use raftnoded_base::limits::{SCRIPT_STACK, ScriptLimits};
+use raftnoded_state::state_machine::Halt;
 
 /// The memory that a script gets in any case. It may release a lock in a full cluster.
 const MIN_MEMORY: usize = 2 << 20;
@@ -64,7 +61,7 @@ pub(super) enum Exceeded {
         "a command of the script is too large or too slow, so the script changed nothing; do less in one call"
     )]
     Command,
-    /// The client gets the reason from the [`Stage`](crate::state_machine::Stage) instead.
+    /// The client gets the reason from the [`Stage`](raftnoded_state::state_machine::Stage) instead.
     #[error("a command of the script was refused")]
     Refused,
 }

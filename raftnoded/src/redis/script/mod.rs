@@ -1,4 +1,4 @@
-//! Lua scripts. They run on the leader, in a [`Rehearsal`](crate::state_machine::Rehearsal) of its next batch.
+//! Lua scripts. They run on the leader, in a [`Rehearsal`](raftnoded_state::state_machine::Rehearsal) of its next batch.
 //!
 //! | file | job |
 //! | --- | --- |
@@ -33,17 +33,17 @@ use common::{
 };
 use lru::LruCache;
 use parking_lot::Mutex;
+use raftnoded_base::limits::Scale;
+use raftnoded_state::{
+    hub::Hub,
+    state_machine::{Interpreter, NetEffect, ScriptId, Stage, script_id},
+};
 
 use super::{
     commands::{Limits, integer, option, syntax_error, unsupported, wrong_number},
     databases::Databases,
     expiry::Calendar,
     reply::{Reply, Version},
-};
-use crate::{
-    hub::Hub,
-    limits::Scale,
-    state_machine::{Interpreter, NetEffect, ScriptId, Stage, script_id},
 };
 use calls::Host;
 use limits::Exceeded;

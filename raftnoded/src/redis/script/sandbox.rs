@@ -6,19 +6,17 @@ use std::{collections::HashMap, time::Instant};
 
 use bytes::Bytes;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value, VmState};
+use raftnoded_base::limits::{MAX_COMPILE_TIME, MAX_JUMPS, ScriptLimits};
+use raftnoded_state::state_machine::ScriptId;
 
 use super::{
     hex, library,
     limits::{self, Exceeded},
     values,
 };
-use crate::{
-    limits::{MAX_COMPILE_TIME, MAX_JUMPS, ScriptLimits},
-    redis::{
-        reply::{Reply, Version},
-        request::Request,
-    },
-    state_machine::ScriptId,
+use crate::redis::{
+    reply::{Reply, Version},
+    request::Request,
 };
 
 /// The number of instructions between two checks of the limits.

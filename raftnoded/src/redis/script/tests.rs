@@ -2,17 +2,15 @@ use std::thread;
 
 use bytes::Bytes;
 use mlua::Lua;
+use raftnoded_base::limits::SCRIPT_STACK;
+use raftnoded_state::state_machine::script_id;
 
 use super::{
     limits::{self, Exceeded},
     sandbox::{Failure, Invocation, Sandbox},
     values,
 };
-use crate::{
-    limits::SCRIPT_STACK,
-    redis::reply::{Reply, Version},
-    state_machine::script_id,
-};
+use crate::redis::reply::{Reply, Version};
 
 fn with_stack<T: Send>(bytes: usize, work: impl FnOnce() -> T + Send) -> T {
     thread::scope(|scope| {
@@ -106,7 +104,7 @@ fn a_script_gets_only_the_memory_that_is_free() {
     ] {
         let mut sandbox = Sandbox::new().unwrap();
         sandbox
-            .set_limits(crate::limits::ScriptLimits::SMALL, free)
+            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, free)
             .unwrap();
         let expected = (!fits).then_some(Exceeded::FreeMemory.into());
         assert_eq!(run_in(&mut sandbox, text).err(), expected, "{free}");
@@ -126,7 +124,7 @@ fn a_stack_that_cannot_grow_exceeds_the_memory() {
     ] {
         let mut sandbox = Sandbox::new().unwrap();
         sandbox
-            .set_limits(crate::limits::ScriptLimits::SMALL, 0)
+            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, 0)
             .unwrap();
         let result = run_in(&mut sandbox, &format!("{fill} return select('#', {call})"));
         assert_eq!(result, Err(Exceeded::FreeMemory.into()), "{call}");
@@ -156,7 +154,7 @@ fn garbage_does_not_use_up_scarce_memory() {
     run_in(&mut sandbox, &large).unwrap();
     for round in 0..20 {
         sandbox
-            .set_limits(crate::limits::ScriptLimits::SMALL, 0)
+            .set_limits(raftnoded_base::limits::ScriptLimits::SMALL, 0)
             .unwrap();
         let result = run_in(&mut sandbox, "for i = 1, 1e5 do local t = {} end");
         assert_eq!(result.err(), None, "round {round}");

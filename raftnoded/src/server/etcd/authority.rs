@@ -9,9 +9,8 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raftnoded_base::limits::MAX_HEAD_BYTES;
 use tokio_util::codec::Decoder;
-
-use crate::limits::MAX_HEAD_BYTES;
 
 /// The length of the connection preface, which precedes the first frame.
 const PREFACE: usize = 24;

@@ -12,6 +12,7 @@ use common::{
     types::{Consistency, Revision},
 };
 use hyper::body::Incoming;
+use raftnoded_base::limits::max_etcd_request;
 use tokio::time::Instant;
 
 use super::{
@@ -24,7 +25,6 @@ use super::{
     waiting::Waiting,
 };
 use crate::{
-    limits::max_etcd_request,
     server::MAX_TIMEOUT,
     service::{
         self, Dismissal, Identity, Service, Stay, Unfit,

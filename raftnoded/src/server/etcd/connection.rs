@@ -8,6 +8,7 @@ use futures::FutureExt;
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
+use raftnoded_base::{limits::MAX_HEAD_BYTES, process::connections::Capacity};
 use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::{
     codec::FramedRead,
@@ -20,8 +21,6 @@ use super::{
     status::{self, Code, Status},
 };
 use crate::{
-    limits::MAX_HEAD_BYTES,
-    process::connections::Capacity,
     server::{
         Gateway, http,
         peer::{Newcomer, Peer},

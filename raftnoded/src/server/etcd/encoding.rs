@@ -15,6 +15,7 @@ use futures::{Stream, StreamExt, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use raftnoded_base::limits::MAX_ETCD_PARTS;
 use serde::de::IgnoredAny;
 use serde_json::json;
 
@@ -23,7 +24,6 @@ use super::{
     status::{self, Code, Status},
 };
 use crate::{
-    limits::MAX_ETCD_PARTS,
     server::http::attach,
     service::budget::{Reserved, Transfer},
 };

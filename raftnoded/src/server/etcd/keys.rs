@@ -10,6 +10,7 @@ use common::{
     types::{Consistency, Operator},
 };
 use hyper::body::Incoming;
+use raftnoded_base::limits::MAX_ETCD_PARTS;
 
 use super::{
     call::{Call, mismatch},
@@ -17,7 +18,6 @@ use super::{
     messages::*,
     status::{self, Status},
 };
-use crate::limits::MAX_ETCD_PARTS;
 
 /// A transaction, and the state that it may read if it has no writes.
 pub(super) type Request = (Txn, Consistency);

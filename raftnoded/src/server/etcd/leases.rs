@@ -7,6 +7,8 @@ use bytes::Bytes;
 use common::protocol::etcd::{Action, Answer, LeaseId};
 use futures::{FutureExt, future::join_all, stream};
 use hyper::body::Incoming;
+use raftnoded_base::limits::MAX_ETCD_LEASE_TTL;
+use raftnoded_state::state_machine::etcd::LeaseState;
 
 use super::{
     call::{Call, mismatch},
@@ -16,7 +18,6 @@ use super::{
     requests::Requests,
     status::{self, Status},
 };
-use crate::{limits::MAX_ETCD_LEASE_TTL, state_machine::etcd::LeaseState};
 
 /// A shorter TTL is raised to this one, as in etcd.
 const MIN_TTL: Duration = Duration::from_secs(2);

@@ -44,8 +44,8 @@ use axum::{
 };
 use futures::{FutureExt, future::BoxFuture};
 use hyper::body::Incoming;
+use raftnoded_base::process::connections::Capacity;
 
-use crate::process::connections::Capacity;
 use call::Call;
 use cluster::Anonymous;
 pub(super) use connection::{Connection, serve};

@@ -6,6 +6,7 @@ use axum::body::HttpBody;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use raftnoded_base::limits::MAX_ETCD_STREAM_REQUEST;
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -13,10 +14,7 @@ use super::{
     encoding::{Encoding, Message},
     status::{self, Status},
 };
-use crate::{
-    limits::MAX_ETCD_STREAM_REQUEST,
-    service::budget::{ALLOWANCE, Reserved},
-};
+use crate::service::budget::{ALLOWANCE, Reserved};
 
 /// The longest pause between two parts of a request.
 const PAUSE: Duration = Duration::from_secs(10);

@@ -12,6 +12,7 @@ use common::{
 use futures::stream;
 use hyper::body::Incoming;
 use prost::Message;
+use raftnoded_state::state_machine;
 
 use super::{
     call::Call,
@@ -21,12 +22,9 @@ use super::{
     requests::Requests,
     status::{self, Status},
 };
-use crate::{
-    service::{
-        budget::Reserved,
-        etcd::{Update, WatchId, WatchOptions, Watches},
-    },
-    state_machine,
+use crate::service::{
+    budget::Reserved,
+    etcd::{Update, WatchId, WatchOptions, Watches},
 };
 
 /// The id in a response for all watches, or for none.

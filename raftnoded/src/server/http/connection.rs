@@ -24,6 +24,7 @@ use axum::{
 use common::transport::Socket;
 use hyper::{body::Incoming, rt::Sleep, rt::Timer, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use raftnoded_base::{limits::MAX_HEAD_BYTES, process::connections::Capacity};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::{
     io::{InspectReader, InspectWriter},
@@ -37,8 +38,6 @@ use super::{
 };
 use crate::{
     config::{Config, host_name},
-    limits::MAX_HEAD_BYTES,
-    process::connections::Capacity,
     server::{
         etcd,
         peer::{Newcomer, Peer},

@@ -9,6 +9,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use common::{json, types::MemberDetails};
+use raftnoded_base::process::metrics::CONTENT_TYPE;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -18,10 +19,7 @@ use super::{
     request::{fetch, query},
     response::attach,
 };
-use crate::{
-    process::metrics::CONTENT_TYPE,
-    service::{Identity, budget::Account},
-};
+use crate::service::{Identity, budget::Account};
 
 /// Turns a health check with `OPTIONS` into the `GET` that answers it. Returns whether it is one.
 ///

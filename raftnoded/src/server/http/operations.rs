@@ -9,6 +9,7 @@ use common::{
     json::{self, as_string},
     types::{AddItems, AddItemsReply, Condition, EditReply, Lifetime},
 };
+use raftnoded_base::limits::MAX_COUNTED;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -17,7 +18,7 @@ use super::{
     openapi::IdempotencyKey,
     request::{CommonOptions, Document, KeyPath, Steps, Ttl, Write},
 };
-use crate::{limits::MAX_COUNTED, service::budget::Account};
+use crate::service::budget::Account;
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

@@ -97,12 +97,10 @@ mod tests {
     use axum::response::IntoResponse;
     use futures::FutureExt;
     use http_body_util::BodyExt;
+    use raftnoded_base::process::memory::Pools;
 
     use super::*;
-    use crate::{
-        process::memory::Pools,
-        service::{Protocol, budget::Budget},
-    };
+    use crate::service::{Protocol, budget::Budget};
 
     #[tokio::test]
     async fn a_response_keeps_the_memory_for_its_body_until_its_end() {

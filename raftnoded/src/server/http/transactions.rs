@@ -11,6 +11,7 @@ use common::{
     json::{Transaction, TxnReply},
     types::{Operation, Txn},
 };
+use raftnoded_base::limits::MAX_REPLY;
 
 use super::{
     Gateway,
@@ -19,10 +20,7 @@ use super::{
     request::{CommonOptions, Document, NoOptions, Write, reserve},
     response::{self, attach},
 };
-use crate::{
-    limits::MAX_REPLY,
-    service::budget::{Account, Purpose, size},
-};
+use crate::service::budget::{Account, Purpose, size};
 
 /// Run a transaction
 ///

@@ -40,6 +40,7 @@ use common::{
     types::MAX_DELETE_BYTES,
 };
 use futures::future::join_all;
+use raftnoded_base::limits::MAX_COMMAND_BYTES;
 
 use super::{
     Failed, Outcome,
@@ -47,7 +48,6 @@ use super::{
     pipeline::{MAX_BYTES, MAX_STEPS, Window, only_read},
 };
 use crate::{
-    limits::MAX_COMMAND_BYTES,
     redis::{
         commands::{Call, Draft, Results, Steps, results_size},
         reply::{Reply, Version},

@@ -10,6 +10,7 @@ use common::{
     transport::{MAX_HANDSHAKE_BYTES, Socket},
     types::MAX_LISTED_CLIENTS,
 };
+use raftnoded_base::process::{connections::PendingLogin, patience::Patience};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -24,7 +25,6 @@ use super::{
     shedding::Shedding,
 };
 use crate::{
-    process::{connections::PendingLogin, patience::Patience},
     redis::{
         commands::{Draft, Steps, downgrade},
         reply::Reply,

@@ -8,6 +8,8 @@ use common::{
     protocol::{Feature, Payload, Query, SetNotifications, Step, TypedList, TypedPage},
     types::{Consistency, Count, Delete, Entry, List, ListNamespaces},
 };
+use raftnoded_base::limits::MAX_COMMAND_BYTES;
+use raftnoded_state::state_machine::page_after;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
@@ -17,14 +19,12 @@ use super::{
     existing,
 };
 use crate::{
-    limits::MAX_COMMAND_BYTES,
     redis::{
         commands::{Pattern, Scan, add_bookmark, cursor_of, find_bookmark, type_of},
         reply::Reply,
     },
     server::MAX_TIMEOUT,
     service::budget::Use,
-    state_machine::page_after,
 };
 
 /// The most memory that a page of a listing needs.

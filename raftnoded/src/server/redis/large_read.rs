@@ -15,13 +15,13 @@ use common::{
     protocol::{Answer, Feature, Lookup, Run, Step, StepResult},
     types::{Comparison, Get, Operator, Target},
 };
+use raftnoded_base::limits::{MAX_REPLY, max_local_reply};
+use raftnoded_state::state_machine::KnownElements;
 
 use super::{Outcome, TIMEOUT, connection::Connection, transaction::Watched};
 use crate::{
-    limits::{MAX_REPLY, max_local_reply},
     redis::{commands::results_size, reply::Reply},
     service::{Call, budget::Use},
-    state_machine::KnownElements,
 };
 
 /// How often a transaction reads again before feature level 5, because another client has changed what it has read.

@@ -20,6 +20,10 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use common::transport::Socket;
 use futures::future::poll_immediate;
+use raftnoded_base::{
+    limits::{MAX_BACKLOG, MAX_COMMAND_BYTES},
+    process::memory::{self, OVERDRAFT},
+};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt, Interest, ReadBuf},
     time::{Instant, sleep, timeout},
@@ -27,8 +31,6 @@ use tokio::{
 use tokio_util::io::poll_read_buf;
 
 use crate::{
-    limits::{MAX_BACKLOG, MAX_COMMAND_BYTES},
-    process::memory::{self, OVERDRAFT},
     redis::reply::{Reply, Version, head},
     service::budget::{ALLOWANCE, Usage, Use},
 };

@@ -9,6 +9,11 @@ use common::{
     protocol::{Message, TopicKind},
     types::MAX_KEY_BYTES,
 };
+use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES};
+use raftnoded_state::{
+    hub::{Lost, Subscriber, Topic, kind_of},
+    state_machine::notifications::namespace_of,
+};
 
 use super::{
     Outcome,
@@ -20,11 +25,8 @@ use super::{
     sources::{self, Source, Sources},
 };
 use crate::{
-    hub::{Lost, Subscriber, Topic, kind_of},
-    limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES},
     redis::{commands::Pattern, reply::Reply},
     service::budget::Use,
-    state_machine::notifications::namespace_of,
 };
 
 /// The memory of a subscription without its name.

@@ -40,15 +40,12 @@ mod waiting;
 use std::{io, sync::Arc, time::Duration};
 
 use common::transport::Socket;
+use raftnoded_base::process::{connections::Capacity, tasks};
 use tokio::{io::AsyncWriteExt, sync::Semaphore};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::Gateway;
-use crate::{
-    process::{connections::Capacity, tasks},
-    server::peer::Newcomer,
-    service::Identity,
-};
+use crate::{server::peer::Newcomer, service::Identity};
 use backend::{Backend, Backends};
 use connection::Connection;
 use outcome::{Failed, Outcome, existing};

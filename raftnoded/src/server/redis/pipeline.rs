@@ -2,7 +2,7 @@
 //!
 //! A write costs a log entry, and a read a round trip to a majority, however many commands it has. So one
 //! request runs at a time. Commands that arrive while it runs go together in the next one. Only if the members
-//! are apart, a few requests [overlap](crate::process::overlap).
+//! are apart, a few requests [overlap](raftnoded_base::process::overlap).
 //!
 //! The commands of one connection stay together and in order. A request may end after any step. Connections
 //! that got no result are the first in the next request, so an expensive pipeline cannot keep others waiting.
@@ -26,16 +26,14 @@ use common::{
     types::{Comparison, Consistency, GetMany},
 };
 use futures::{StreamExt, stream::FuturesUnordered};
+use raftnoded_base::process::{gather::gather, overlap::MAX_ROUNDS, tasks};
 use tokio::{
     sync::{Mutex, mpsc, oneshot},
     task::JoinSet,
 };
 
 use super::{TIMEOUT, attend::CHECK_EVERY};
-use crate::{
-    process::{gather::gather, overlap::MAX_ROUNDS, tasks},
-    service::{Service, budget::Budget, is_locked_by},
-};
+use crate::service::{Service, budget::Budget, is_locked_by};
 
 /// The maximum number of steps in a request, unless one command has more.
 pub(super) const MAX_STEPS: usize = 1000;

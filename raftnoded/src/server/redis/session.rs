@@ -4,10 +4,11 @@ use std::{net::SocketAddr, sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use common::transport::Socket;
+use raftnoded_base::limits::MAX_QUEUED_ARGUMENTS;
+use raftnoded_state::state_machine::Account;
 
 use super::{ARGUMENT_BYTES, messages::Subscriptions, sentinel::Sentinel, transaction::Watched};
 use crate::{
-    limits::MAX_QUEUED_ARGUMENTS,
     redis::{
         databases::Databases,
         reply::{Reply, Version},
@@ -15,7 +16,6 @@ use crate::{
     },
     server::Gateway,
     service::{Bounds, Stay},
-    state_machine::Account,
 };
 
 /// The size that a transaction counts for each command, in addition to its arguments.

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::protocol::{Message, TopicKind};
-
-use super::{sentinel, session::Session};
-use crate::{
+use raftnoded_state::{
     hub::{Subscriber, Topic},
-    redis::commands::Pattern,
     state_machine::notifications::{KEYEVENT, KEYSPACE, space_of},
 };
+
+use super::{sentinel, session::Session};
+use crate::redis::commands::Pattern;
 
 /// The end of the database in the channel of a notification.
 const SEPARATOR: &[u8] = b"__:";

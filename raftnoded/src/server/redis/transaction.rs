@@ -25,6 +25,8 @@ use common::{
         Quota, Revision, Target,
     },
 };
+use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_REPLY, MAX_WATCHED};
+use raftnoded_state::{hub::Guard, state_machine::cost::estimate::largest_reply};
 
 use super::{
     Backend, Failed, Outcome,
@@ -38,14 +40,11 @@ use super::{
     session::Transaction,
 };
 use crate::{
-    hub::Guard,
-    limits::{MAX_COMMAND_BYTES, MAX_REPLY, MAX_WATCHED},
     redis::{
         commands::{Draft, Results, Steps, results_size},
         reply::Reply,
     },
     service::{Service, budget::Use, returned_values},
-    state_machine::cost::estimate::largest_reply,
 };
 
 /// The size of a comparison without its names.

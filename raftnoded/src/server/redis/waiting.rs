@@ -29,6 +29,7 @@ use bytes::Bytes;
 use common::{Error, types::CollectionKind};
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
+use raftnoded_state::hub::Guard;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, sleep_until},
@@ -40,12 +41,9 @@ use super::{
     commands::replicas,
     connection::Connection,
 };
-use crate::{
-    hub::Guard,
-    redis::{
-        commands::{Awaited, Draft},
-        reply::Reply,
-    },
+use crate::redis::{
+    commands::{Awaited, Draft},
+    reply::Reply,
 };
 
 /// The longest pause of WAIT between two questions to the other members.

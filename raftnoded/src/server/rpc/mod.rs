@@ -16,17 +16,15 @@ use common::{
     },
 };
 use futures::{FutureExt, SinkExt, StreamExt, future::BoxFuture};
+use raftnoded_base::{process::connections::Capacity, tls::Keys};
 use tarpc::{client::RpcError, context::Context};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::RETRY_AFTER;
 use crate::{
-    process::connections::Capacity,
-    raft,
     server::peer::Newcomer,
     service::{Caller, Identity, Protocol, RpcConnection, Service, budget::Reserved},
-    tls::Keys,
 };
 use conversation::{Limits, serve_requests};
 
@@ -112,9 +110,9 @@ pub(super) async fn serve(
     let caller = Caller::new(&socket, Protocol::Rpc);
     // A closed member tells nothing without TLS.
     let may_redirect = caller.is_encrypted() || service.keys().is_none();
-    if may_redirect && raft::is_from_node(&mut socket).await? {
+    if may_redirect && raftnoded_raft::is_from_node(&mut socket).await? {
         let node = service.node();
-        let redirect = raft::redirect(socket, &node.name, &node.peer_address);
+        let redirect = raftnoded_raft::redirect(socket, &node.name, &node.peer_address);
         return tokio::time::timeout(HELLO_TIMEOUT, redirect).await?;
     }
     let mut connection: Connection<Hello, HelloReply> = framed(socket, MAX_HANDSHAKE_BYTES);

@@ -16,12 +16,11 @@ use std::{
 use foldhash::HashMap;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
+use raftnoded_base::process::deadline;
 use tokio::{
     task::coop::has_budget_remaining,
     time::{Sleep, sleep_until},
 };
-
-use crate::process::deadline;
 
 /// This many places keep the memory of their futures for the next requests, until the timer is due.
 const REUSED: usize = 32;

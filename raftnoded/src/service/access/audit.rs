@@ -23,6 +23,9 @@ use std::{
 use common::{Error, json, protocol::Outcome, token::TokenId, types::Grant};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use raftnoded_base::process::connections::LogLimit;
+use raftnoded_raft::{LateAnswer, ProposeError};
+use raftnoded_state::state_machine;
 use serde::Serialize;
 use tokio::{
     runtime::Handle,
@@ -32,10 +35,7 @@ use tokio::{
 use super::Accounts;
 use crate::{
     backup,
-    process::connections::LogLimit,
-    raft::{LateAnswer, ProposeError},
     service::{Caller, Identity, LocalNode, Protocol, internal, lifecycle::Lifecycle},
-    state_machine,
 };
 
 /// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.

@@ -33,6 +33,7 @@ use common::{
 };
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use raftnoded_state::state_machine::{self, Account, Author, KeyRange};
 use strum::{IntoStaticStr, VariantArray};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -41,7 +42,6 @@ use super::{
     lifecycle::Lifecycle,
     rules::{self, AnyQuery, RevokedLease},
 };
-use crate::state_machine::{self, Account, Author, KeyRange};
 use rights::{Checked, Rights};
 
 /// How long it may take to learn the latest users and rights.

@@ -1,8 +1,7 @@
 //! The rights that follow from the grants of a user.
 
 use common::types::Grant;
-
-use crate::state_machine::{DEFAULT_NAMESPACE, KeyRange};
+use raftnoded_state::state_machine::{DEFAULT_NAMESPACE, KeyRange};
 
 /// The grants of a user. Each method checks whether they are enough, and returns one that is missing.
 pub(crate) struct Rights<'a>(pub(crate) &'a [Grant]);

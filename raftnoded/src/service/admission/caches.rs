@@ -6,15 +6,13 @@
 use std::time::Instant;
 
 use common::{Error, protocol::Command};
+use raftnoded_base::process::disk::{Disk, Level};
+use raftnoded_state::state_machine::{self, Class};
 
-use crate::{
-    process::disk::{Disk, Level},
-    service::{
-        Replica, Service,
-        budget::RETRY_AFTER,
-        rules::{self, Cost, Place},
-    },
-    state_machine::{self, Class},
+use crate::service::{
+    Replica, Service,
+    budget::RETRY_AFTER,
+    rules::{self, Cost, Place},
 };
 
 /// Returns whether a write that adds data must wait until histories or caches have shrunk.

@@ -21,14 +21,12 @@ use common::{
     protocol::{Command, Feature},
     types::Tag,
 };
+use raftnoded_raft::{FreeSpace, Reservation};
+use raftnoded_state::state_machine::{self, Class, NetEffect};
 
 use super::{
     Replica,
     rules::{self, Cost, Shape},
-};
-use crate::{
-    raft::{FreeSpace, Reservation},
-    state_machine::{self, Class, NetEffect},
 };
 
 /// The growth that a rehearsal may try, although the process has no memory for it.

@@ -15,8 +15,9 @@ use common::{
     protocol::{Answer, End, Feature, Mutation, Step, StepResult},
     types::{CollectionKind, Element},
 };
+use raftnoded_state::hub::Credit;
 
-use crate::{hub::Credit, service::Service};
+use crate::service::Service;
 
 /// The sender of a step that may store a job, as far as the step shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use raftnoded_state::state_machine;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::{service::Service, state_machine};
+use crate::service::Service;
 
 /// How often a member looks for new schedules.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

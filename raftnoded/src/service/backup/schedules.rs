@@ -31,6 +31,7 @@ use common::{
     },
 };
 use futures::FutureExt;
+use raftnoded_state::state_machine;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -38,7 +39,6 @@ use super::{Pinned, pin, stock::Records, verification::read_backup};
 use crate::{
     backup::{self, Kind, Storage, StorageError},
     service::{Call, Identity, Replica, Service, internal},
-    state_machine,
 };
 
 /// How often a member looks for backups that are due.

@@ -5,6 +5,7 @@ use common::{
     protocol::{Command, Feature, Inventory, InventoryItem, Lineage, SetInventory},
     types::{BackupFile, RestorablePeriod, Schedule},
 };
+use raftnoded_state::state_machine;
 
 use super::schedules::{SHORT_RETRY_TIMEOUT, TIMEOUT};
 use crate::{
@@ -14,7 +15,6 @@ use crate::{
         retention::Policy,
     },
     service::{Call, Identity, Replica, Service},
-    state_machine,
 };
 
 /// All that the cluster knows about the files of a schedule.

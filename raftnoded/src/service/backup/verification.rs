@@ -8,6 +8,7 @@ use common::{
     protocol::Inventory,
     types::{BackupFile, VerifyBackupReply, VerifyBackupRequest},
 };
+use raftnoded_state::state_machine::{self, FormatError, Header, SnapshotError, Summary};
 use tokio_util::io::SyncIoBridge;
 
 use super::{losses::summary, stock::Stock};
@@ -18,7 +19,6 @@ use crate::{
         retention,
     },
     service::{Replica, Service},
-    state_machine::{self, FormatError, Header, SnapshotError, Summary},
 };
 
 /// Why a file has failed its check.

@@ -13,6 +13,7 @@ use std::{
 
 use common::Error;
 use futures::task::AtomicWaker;
+use raftnoded_base::process::memory::Pools;
 use strum::VariantArray;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -23,7 +24,7 @@ use super::{
     Budget, POOLS, Purpose, RETRY_AFTER, SMALL,
     memory::{HOLDERS, acquire, permits},
 };
-use crate::{process::memory::Pools, service::Protocol};
+use crate::service::Protocol;
 
 /// The memory for replies that one connection with concurrent requests may use.
 pub(super) const SHARE_BYTES: usize = 12 << 20;

@@ -15,13 +15,13 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftnoded_base::process::memory::OVERDRAFT;
 use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::{
     ALLOWANCE, Account, Budget,
     memory::{Demand, acquire},
 };
-use crate::process::memory::OVERDRAFT;
 
 /// How long a connection works before it lets other tasks run.
 const TIME_SLICE: Duration = Duration::from_millis(2);

@@ -33,7 +33,7 @@
 //! keep that pool from all protocols while they wait behind the flood in their own.
 //!
 //! Only Redis overdraws the buffers. The streams of etcd count there, too, but a new one is refused and never waits. Messages have a pool in
-//! [`hub`](crate::hub), and writes one in [`raft`](crate::raft). Nothing waits for these two.
+//! [`hub`](raftnoded_state::hub), and writes one in [`raft`](raftnoded_raft). Nothing waits for these two.
 //!
 //! # Caveats
 //!
@@ -56,11 +56,11 @@ use std::{
 
 use common::Error;
 use futures::future::join_all;
+use raftnoded_base::process::memory::{Pools, mappable};
 use strum::{IntoStaticStr, VariantArray};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::rules::Plan;
-use crate::process::memory::{Pools, mappable};
 use buffers::Buffers;
 use memory::MemoryPool;
 use threads::Threads;

@@ -6,10 +6,10 @@ use common::{
     types::WatchReply,
 };
 use postcard::ser_flavors::Size;
+use raftnoded_base::limits::{MAX_PARTS, Scale};
 use serde::Serialize;
 
 use super::ALLOWANCE;
-use crate::limits::{MAX_PARTS, Scale};
 
 /// How much larger a value can be in JSON: a control character becomes `\u0000`.
 pub const JSON_GROWTH: usize = 6;

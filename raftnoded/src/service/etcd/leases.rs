@@ -5,19 +5,17 @@ use common::{
     protocol::etcd::LeaseId,
     types::{Consistency, OperationKind},
 };
+use raftnoded_base::engine::Reader;
+use raftnoded_state::state_machine::{
+    Author, KeyRange, StoreError,
+    etcd::{self, LeaseState},
+};
 
-use crate::{
-    engine::Reader,
-    service::{
-        Call, Service,
-        access::{Need, Permit},
-        read::{Read, ReadView, Reading},
-        rules::{AnyQuery, Label, Place, Plan, QueryPayload, QueryRules},
-    },
-    state_machine::{
-        Author, KeyRange, StoreError,
-        etcd::{self, LeaseState},
-    },
+use crate::service::{
+    Call, Service,
+    access::{Need, Permit},
+    read::{Read, ReadView, Reading},
+    rules::{AnyQuery, Label, Place, Plan, QueryPayload, QueryRules},
 };
 
 /// A read of the leases in a namespace that a user may see, at a time of the cluster.

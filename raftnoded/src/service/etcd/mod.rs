@@ -30,13 +30,13 @@ use common::{
     protocol::etcd::{DEFAULT_NAMESPACE, Txn},
     types::{Member, NodeId, Revision, Role},
 };
+use raftnoded_state::state_machine::etcd::{self, Counts};
 
 use super::{
     Call, Identity, Other, Replica, Service,
     access::Need,
     budget::{ALLOWANCE, Account, Reserved, size},
 };
-use crate::state_machine::etcd::{self, Counts};
 
 pub(crate) use watches::{Update, WatchId, WatchOptions, Watches};
 

@@ -15,24 +15,24 @@ use common::{
     protocol::etcd::{self as protocol, Txn},
     types::Consistency,
 };
-
-use super::may_be_behind;
-use crate::{
+use raftnoded_base::{
     engine::{EngineError, Reader},
     limits::MAX_ETCD_REPLY,
-    service::{
-        Call, Service,
-        access::Permit,
-        budget::{Account, Purpose, Reserved, size},
-        read::{Read, ReadView, Reading, is_too_slow},
-        rules::{
-            AnyQuery, Plan, QueryPayload, QueryRules,
-            etcd::{check_parts, label_of, rights_of},
-        },
-    },
-    state_machine::{
-        StoreError,
-        etcd::{self, Counts, Limits},
+};
+use raftnoded_state::state_machine::{
+    StoreError,
+    etcd::{self, Counts, Limits},
+};
+
+use super::may_be_behind;
+use crate::service::{
+    Call, Service,
+    access::Permit,
+    budget::{Account, Purpose, Reserved, size},
+    read::{Read, ReadView, Reading, is_too_slow},
+    rules::{
+        AnyQuery, Plan, QueryPayload, QueryRules,
+        etcd::{check_parts, label_of, rights_of},
     },
 };
 

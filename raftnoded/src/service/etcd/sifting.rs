@@ -6,13 +6,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use common::types::Revision;
 use parking_lot::Mutex;
+use raftnoded_state::state_machine::{self, KeyRange, Sieve};
 use tokio::sync::{Notify, oneshot};
 
 use super::WatchOptions;
-use crate::{
-    service::Service,
-    state_machine::{self, KeyRange, Sieve},
-};
+use crate::service::Service;
 
 struct Request {
     options: Arc<WatchOptions>,

@@ -2,7 +2,7 @@
 //!
 //! They work in rounds. A round notes the published revision, its *target*. It then gives each watch that has been woken
 //! one page of its events up to the target, and ends with the progress that is due. A watch without events is parked
-//! in the [hub](crate::hub), and costs a round nothing. A page from the history takes long, so a round reads only one.
+//! in the [hub](raftnoded_state::hub), and costs a round nothing. A page from the history takes long, so a round reads only one.
 //! Before its first such page, a watch waits for a [shared scan](super::sifting).
 //!
 //! Watches with the same options and the same position are *twins*. They share one search, and park in the next round.
@@ -26,6 +26,11 @@ use common::{
     types::{Cursor, EventKind, Revision},
 };
 use futures::FutureExt;
+use raftnoded_base::limits::MAX_ETCD_EVENTS;
+use raftnoded_state::{
+    hub::{Compacted, Found, Parked, Selection, Woken},
+    state_machine::{self, Event, KeyRange, Sieve, etcd},
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until},
@@ -33,16 +38,11 @@ use tokio::{
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::may_be_behind;
-use crate::{
-    hub::{Compacted, Found, Parked, Selection, Woken},
-    limits::MAX_ETCD_EVENTS,
-    service::{
-        Call, Identity, Replica, Service,
-        access::Need,
-        budget::{Account, Purpose, Reserved},
-        watch::{BOUNDS, Watched},
-    },
-    state_machine::{self, Event, KeyRange, Sieve, etcd},
+use crate::service::{
+    Call, Identity, Replica, Service,
+    access::Need,
+    budget::{Account, Purpose, Reserved},
+    watch::{BOUNDS, Watched},
 };
 
 /// The size of a page from a history. Each page scans the rest of the history, so it is large.

@@ -19,12 +19,10 @@ use std::{
 
 use common::{Client, Error};
 use parking_lot::Mutex;
+use raftnoded_base::process::deadline;
 use tokio::{sync::watch, time::sleep};
 
-use crate::{
-    process::deadline,
-    service::{Replica, lifecycle::Lifecycle},
-};
+use crate::service::{Replica, lifecycle::Lifecycle};
 
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);

@@ -6,11 +6,9 @@ use common::{
     transport::names,
     types::{MemberStatus, Problem, ProblemCode, Role, ScrubStatus},
 };
+use raftnoded_base::process::{connections::Places, disk::Level, tasks};
 
-use crate::{
-    process::{connections::Places, disk::Level, tasks},
-    service::{Service, backup::schedules},
-};
+use crate::service::{Service, backup::schedules};
 
 /// How long a member may be without a leader before that is a problem. This is much longer than an election.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);

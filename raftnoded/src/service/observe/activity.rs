@@ -21,17 +21,15 @@ use common::{
 };
 use foldhash::HashMap;
 use parking_lot::RwLock;
+use raftnoded_base::process::metrics::Durations;
+use raftnoded_raft::{Content, EntryInfo};
+use raftnoded_state::state_machine::{self, Action, KeyRange, Proposal, Upkeep};
 
-use crate::{
-    process::metrics::Durations,
-    raft::{Content, EntryInfo},
-    service::{
-        Call, Identity, Replica, Service,
-        access::Need,
-        internal,
-        rules::{self, AnyQuery, Label, Place},
-    },
-    state_machine::{self, Action, KeyRange, Proposal, Upkeep},
+use crate::service::{
+    Call, Identity, Replica, Service,
+    access::Need,
+    internal,
+    rules::{self, AnyQuery, Label, Place},
 };
 
 /// The maximum number of namespaces that are counted. Others count when there is room again.
@@ -294,9 +292,9 @@ fn line(entry: EntryInfo) -> LogLine {
 #[cfg(test)]
 mod tests {
     use common::types::{Comparison, Get, Operation, Put, Target, Txn};
+    use raftnoded_state::state_machine::{Author, Policy};
 
     use super::*;
-    use crate::state_machine::{Author, Policy};
 
     #[test]
     fn kinds_are_their_positions() {

@@ -6,11 +6,8 @@ use common::{
     json::time::{date, rounded},
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo, Problem, ProblemCode},
 };
-
-use crate::{
-    engine::Reader,
-    state_machine::{StoreError, cut_histories, describe_histories, etcd},
-};
+use raftnoded_base::engine::Reader;
+use raftnoded_state::state_machine::{StoreError, cut_histories, describe_histories, etcd};
 
 /// etcd clients need this much of their history. Kubernetes pages through a listing, and resumes its watches in it.
 const NEEDED_HISTORY: Duration = Duration::from_secs(10 * 60);

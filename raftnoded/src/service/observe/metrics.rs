@@ -13,13 +13,13 @@ use common::{
     protocol::CacheInfo,
     types::{Grant, MemberStatus, NamespaceInfo, Problem, ProblemCode, Role, ScheduleInfo},
 };
+use raftnoded_base::process::metrics::{Metrics, samples};
+use raftnoded_raft::UpgradeStep;
+use raftnoded_state::state_machine;
 use strum::VariantArray;
 
-use crate::{
-    process::metrics::{Metrics, samples},
-    raft::UpgradeStep,
-    service::{Identity, Protocol, Service, access::Need, backup::schedules, budget::Gauges},
-    state_machine,
+use crate::service::{
+    Identity, Protocol, Service, access::Need, backup::schedules, budget::Gauges,
 };
 
 /// The maximum number of namespaces in one reply. Each adds up to seven time series to Prometheus.
@@ -142,7 +142,7 @@ impl Service {
         Ok(metrics.into_text())
     }
 
-    /// Returns the metrics of this member in the format of [`crate::process::metrics`].
+    /// Returns the metrics of this member in the format of [`raftnoded_base::process::metrics`].
     pub fn metrics(&self) -> String {
         let (status, problems) = self.status_and_problems();
         let mut metrics = Metrics::default();

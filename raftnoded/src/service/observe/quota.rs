@@ -14,13 +14,13 @@ use common::{
     types::{NamespaceInfo, Problem, ProblemCode, TokenInfo},
 };
 use parking_lot::Mutex;
+use raftnoded_base::engine::Reader;
+use raftnoded_state::state_machine::{
+    StoreError, access_list, caches, count_leases_and_sessions, namespaces,
+};
 
 use super::histories;
-use crate::{
-    engine::Reader,
-    service::lifecycle::Lifecycle,
-    state_machine::{StoreError, access_list, caches, count_leases_and_sessions, namespaces},
-};
+use crate::service::lifecycle::Lifecycle;
 
 /// The interval between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -6,14 +6,14 @@ use common::{
     Error, compat,
     types::{Disk, Grant, MemberDetails, MemberStatus, Problem},
 };
+use raftnoded_base::process::connections::Places;
+use raftnoded_raft::UpgradeStep;
+use raftnoded_state::state_machine::SUPPORTED_LEVEL;
 
 use crate::{
     config::Fsync,
     data_dir::formats::formats,
-    process::connections::Places,
-    raft::UpgradeStep,
     service::{Identity, Replica, Service, Unfit, access::Need},
-    state_machine::SUPPORTED_LEVEL,
 };
 
 /// A log sync that takes longer than this never ends.

@@ -4,9 +4,10 @@ use common::{
     Error,
     protocol::{CacheInfo, Notified},
 };
+use raftnoded_state::state_machine;
 
 use super::clients::Traffic;
-use crate::{service::Service, state_machine};
+use crate::service::Service;
 
 /// The figures of `INFO` that are not in the status.
 pub(crate) struct Summary {

@@ -9,13 +9,11 @@ use std::{
 
 use common::types::{Diagnostics, SlowRequest};
 use parking_lot::Mutex;
+use raftnoded_base::process::logging;
+use raftnoded_state::state_machine::{self, Author, Policy};
 
 use super::activity::Work;
-use crate::{
-    process::logging,
-    service::Service,
-    state_machine::{self, Author, Policy},
-};
+use crate::service::Service;
 
 /// How many slow requests are kept.
 const MAX_SLOW: usize = 256;

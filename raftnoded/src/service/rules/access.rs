@@ -9,15 +9,13 @@ use common::{
         is_user_name,
     },
 };
+use raftnoded_base::limits::MAX_GRANTS;
 
 use super::{
     Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
     Shape,
 };
-use crate::{
-    limits::MAX_GRANTS,
-    service::limits::{check_ttl, invalid},
-};
+use crate::service::limits::{check_ttl, invalid};
 
 /// The shortest TTL of a token.
 const MIN_TOKEN_TTL: Duration = Duration::from_secs(1);

@@ -4,14 +4,12 @@ use common::{
     protocol::{DescribeCaches, ListCaches, NoteReads, SetEviction, SetEvictionPolicy},
     types::Grant,
 };
+use raftnoded_base::limits::MAX_NOTED_KEYS;
 
 use super::{
     Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules, Shape,
 };
-use crate::{
-    limits::MAX_NOTED_KEYS,
-    service::limits::{check_key_bytes, check_name, invalid},
-};
+use crate::service::limits::{check_key_bytes, check_name, invalid};
 
 impl CommandPayload for SetEviction {
     const RULES: CommandRules<Self> = CommandRules {

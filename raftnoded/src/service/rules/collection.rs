@@ -12,18 +12,16 @@ use common::{
     },
     types::{Element, MAX_KEY_BYTES, OperationKind, ReadElements},
 };
+use raftnoded_base::limits::MAX_REPLY;
+use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{
     AnyCommand, AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place,
     Plan, QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
 };
-use crate::{
-    limits::MAX_REPLY,
-    service::limits::{
-        check_fixed, check_key, check_key_bytes, check_lifetime, check_name, check_size,
-        fields_size, invalid,
-    },
-    state_machine::cost::estimate::DataUse,
+use crate::service::limits::{
+    check_fixed, check_key, check_key_bytes, check_lifetime, check_name, check_size, fields_size,
+    invalid,
 };
 
 /// The overhead of each element and key in a request.

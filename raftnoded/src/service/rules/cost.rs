@@ -1,15 +1,13 @@
 //! The cost of a command, as far as it is known before the command enters the log.
 
 use common::protocol::{Command, Step};
+use raftnoded_base::limits::MAX_CHANGED;
+use raftnoded_state::state_machine::{
+    Class,
+    cost::estimate::{DataUse, UseCounts},
+};
 
 use super::{of_command, of_step};
-use crate::{
-    limits::MAX_CHANGED,
-    state_machine::{
-        Class,
-        cost::estimate::{DataUse, UseCounts},
-    },
-};
 
 /// The size of the records of a command, without its keys and values.
 const RECORDS: u64 = 256;

@@ -1,12 +1,10 @@
 //! Commands that delete keys.
 
 use common::types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind};
+use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
-use crate::{
-    service::limits::{check_fixed, check_key_bytes, check_name, check_prefix},
-    state_machine::cost::estimate::DataUse,
-};
+use crate::service::limits::{check_fixed, check_key_bytes, check_name, check_prefix};
 
 impl CommandPayload for Delete {
     const RULES: CommandRules<Self> = CommandRules {

@@ -5,11 +5,11 @@ use common::{
     protocol::{AddFloat, MoveKey},
     types::{Edit, Rename, ValueChange},
 };
+use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{Class, CommandPayload, CommandRules, Cost, Label, Place, Shape};
-use crate::{
-    service::limits::{OPERATION_BYTES, check_key, check_key_bytes, check_size, fields_size},
-    state_machine::cost::estimate::DataUse,
+use crate::service::limits::{
+    OPERATION_BYTES, check_key, check_key_bytes, check_size, fields_size,
 };
 
 /// The size of the largest HyperLogLog, rounded up.

@@ -7,16 +7,14 @@ use common::{
     },
     types::{ChangeAccess, Grant, MIN_LEASE_TTL, OperationKind},
 };
+use raftnoded_base::limits::{MAX_ETCD_LEASE_TTL, MAX_ETCD_PARTS, max_etcd_value};
+use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
 use super::{
     AnyCommand, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
     Prerequisite, QueryPayload, QueryRules, RevokedLease, Rights, Shape, Uses,
 };
-use crate::{
-    limits::{MAX_ETCD_LEASE_TTL, MAX_ETCD_PARTS, max_etcd_value},
-    service::limits::{check_key_bytes, check_name, check_size, check_ttl, invalid},
-    state_machine::{KeyRange, cost::estimate::DataUse},
-};
+use crate::service::limits::{check_key_bytes, check_name, check_size, check_ttl, invalid};
 
 impl CommandPayload for CreateNamespace {
     const RULES: CommandRules<Self> = CommandRules {

@@ -11,13 +11,13 @@ use common::{
         Change, MAX_HISTORY_BYTES, MAX_TTL, MIN_HISTORY_AGE, MIN_HISTORY_BYTES, OperationKind,
     },
 };
+use raftnoded_state::state_machine::KeyRange;
 
 use super::{
     AnyCommand, Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
     QueryPayload, QueryRules, Shape, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
-use crate::state_machine::KeyRange;
 
 /// A small undo may use the overdraft of a full cluster. The leader admits a large one by its plan.
 fn cost_of_undo() -> Cost {

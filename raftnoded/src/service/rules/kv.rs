@@ -5,15 +5,13 @@ use common::{
     protocol::{Browse, TypedList, WholeList, Window},
     types::{CloseView, Count, Get, GetMany, GetRevision, List, OpenView, OperationKind},
 };
+use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
 use super::{
     AnyQuery, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
     Shape, bloom::check_items,
 };
-use crate::{
-    service::limits::{check_key, check_prefix, invalid},
-    state_machine::{KeyRange, cost::estimate::DataUse},
-};
+use crate::service::limits::{check_key, check_prefix, invalid};
 
 impl QueryPayload for Get {
     const RULES: QueryRules<Self> = QueryRules {

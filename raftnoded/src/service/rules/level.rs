@@ -4,9 +4,10 @@ use common::{
     Error,
     types::{FeatureLevel, Grant},
 };
+use raftnoded_state::state_machine::SUPPORTED_LEVEL;
 
 use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place, Shape};
-use crate::{service::limits::invalid, state_machine::SUPPORTED_LEVEL};
+use crate::service::limits::invalid;
 
 /// The payload of [`RaiseLevel`](common::protocol::Command::RaiseLevel).
 impl CommandPayload for FeatureLevel {

@@ -47,6 +47,7 @@ use common::{
     protocol::{Command, Query, Step},
     types::{Get, Operation, OperationKind, ViewId},
 };
+use raftnoded_state::state_machine::Class;
 
 use super::{
     Bounds,
@@ -55,7 +56,6 @@ use super::{
         rights::{Checked, Rights},
     },
 };
-use crate::state_machine::Class;
 
 pub(crate) use any::{AnyCommand, AnyQuery};
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};

@@ -7,15 +7,13 @@ use common::{
         SetNamespace,
     },
 };
+use raftnoded_state::state_machine::KeyRange;
 
 use super::{
     Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
     Shape,
 };
-use crate::{
-    service::limits::{check_key_ttl, check_name, invalid},
-    state_machine::KeyRange,
-};
+use crate::service::limits::{check_key_ttl, check_name, invalid};
 
 /// The most namespaces whose notifications one command sets.
 const MAX_NOTIFIED: usize = 32;

@@ -6,12 +6,10 @@ use common::{
     protocol::{Dated, ExpiringWrite, TypedPut},
     types::{Increment, Lifetime, OperationKind, Put, Touch},
 };
+use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{AnyCommand, Class, CommandPayload, CommandRules, Cost, Label, Place, Shape};
-use crate::{
-    service::limits::{check_key, check_lifetime, check_size},
-    state_machine::cost::estimate::DataUse,
-};
+use crate::service::limits::{check_key, check_lifetime, check_size};
 
 impl CommandPayload for Put {
     const RULES: CommandRules<Self> = CommandRules {

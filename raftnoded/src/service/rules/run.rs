@@ -5,6 +5,7 @@ use common::{
     protocol::{Bookmark, Requeue, Run, Step},
     types::{Grant, MAX_KEY_BYTES},
 };
+use raftnoded_base::limits::Scale;
 
 use super::{
     Bounds, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, Shape, of_step,
@@ -12,7 +13,6 @@ use super::{
     txn::{check_comparisons, may_compare},
 };
 use crate::{
-    limits::Scale,
     redis::commands::Limits,
     service::limits::{OPERATION_BYTES, check_key, check_size},
 };

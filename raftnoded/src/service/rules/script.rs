@@ -5,14 +5,12 @@ use common::{
     protocol::{Effects, Script, Step},
     types::Grant,
 };
+use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
 use super::{
     Audit, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, Shape, of_step,
 };
-use crate::{
-    service::limits::{check_name, invalid},
-    state_machine::{KeyRange, cost::estimate::DataUse},
-};
+use crate::service::limits::{check_name, invalid};
 
 /// The overhead of each argument in a request.
 const ARGUMENT_BYTES: usize = 8;

@@ -8,15 +8,15 @@ use common::{
         Put, ScheduleChange, Touch, Txn, ValueChange,
     },
 };
+use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::*;
-use crate::state_machine::cost::estimate::DataUse;
 
 const BOUNDS: Bounds = Bounds {
     max_value_bytes: 1 << 20,
     max_connections: 1,
     max_in_flight: 1,
-    scale: crate::limits::Scale::SMALL,
+    scale: raftnoded_base::limits::Scale::SMALL,
 };
 
 fn edit(key: &'static str, change: ValueChange) -> Step {

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use raftnoded_base::engine::prefetch;
+
 use super::{Bounds, Compacted, Cursor, Found, Selection, large_changes::LargeChanges};
-use crate::engine::prefetch;
 use crate::state_machine::{Event, Purge};
 
 /// Events in the order of the log, oldest first.

@@ -13,11 +13,9 @@ use std::{collections::HashMap, sync::Arc};
 
 use common::protocol::End;
 use parking_lot::Mutex;
+use raftnoded_base::limits::{JOB_GROWTH, MAX_CREDIT};
 
-use crate::{
-    limits::{JOB_GROWTH, MAX_CREDIT},
-    state_machine::Popped,
-};
+use crate::state_machine::Popped;
 
 /// The most namespaces with credit. Then one of them loses it.
 const MAX_NAMESPACES: usize = 4096;

@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use common::{BloomFilter, HyperLogLog, protocol::Command, snapshot::SnapshotEncoder, types::*};
 use fuzzing::Answer;
+use raftnoded_base::engine::{Batch, Engine, Memory};
 
 use super::{layout::record::scan, *};
-use crate::engine::{Batch, Engine, Memory};
 
 const CLUSTER: u128 = 0xdead_beef;
 
@@ -14,7 +14,7 @@ const POLICY: Policy = Policy {
     create_namespaces: true,
     max_value_bytes: 100,
     room: None,
-    scale: crate::limits::Scale::SMALL,
+    scale: raftnoded_base::limits::Scale::SMALL,
 };
 
 fn target(name: &'static str) -> fuzzing::Target {

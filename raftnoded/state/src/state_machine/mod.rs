@@ -16,7 +16,7 @@
 //! ```
 //!
 //! Each layer imports only those below it, and never the names that this file exports. Most layers order their own
-//! files in the same way. A test in `raftnoded/src/lib.rs` checks the source against these tables.
+//! files in the same way. A test in `tests/structure` checks the source against these tables.
 //!
 //! | layer | job |
 //! | --- | --- |
@@ -51,7 +51,7 @@
 //!
 //! # Caveats
 //!
-//! - A [`Refusal`] is a reply, the same on all members. After an [`EngineError`](crate::engine::EngineError), the node
+//! - A [`Refusal`] is a reply, the same on all members. After an [`EngineError`](raftnoded_base::engine::EngineError), the node
 //!   must stop.
 //! - The service checks names and sizes before it proposes a command. The state machine checks only
 //!   what depends on the state.
@@ -169,5 +169,5 @@ pub use {commands::etcd, derived::notifications};
 
 /// The cost of a command, as the service sees it.
 pub mod cost {
-    pub use super::reads::estimate;
+    pub use crate::state_machine::reads::estimate;
 }

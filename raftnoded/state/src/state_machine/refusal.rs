@@ -16,8 +16,7 @@ use common::{
     protocol::{Fault, Outcome, StepResult},
     types::Rejection,
 };
-
-use crate::engine::EngineError;
+use raftnoded_base::engine::EngineError;
 
 /// The reply to a log entry. Every member comes to the same one.
 pub type Reply = Result<Outcome, Refusal>;

@@ -6,11 +6,11 @@
 //! - The name of a file stands for its entries, unless the names pass the date or go back there.
 
 use common::json::time::date_in_seconds;
+use raftnoded_base::limits::MAX_CLOCK_SKEW;
 
 use super::date_of;
 use crate::{
     backup::{Mark, log::LogFile},
-    limits::MAX_CLOCK_SKEW,
     program::offline::folder::Schedule,
 };
 

@@ -17,6 +17,11 @@ use std::collections::VecDeque;
 
 use common::{Error, types::BackupFile};
 use indicatif::{ProgressBar, ProgressStyle};
+use raftnoded_base::{limits::PIECE_KEYS, process::failure::Failure};
+use raftnoded_raft::{RawEntry, salvage::apply_stored};
+use raftnoded_state::state_machine::{
+    self, Action, Applier, Author, Decision, Proposal, SUPPORTED_LEVEL, SnapshotError, Upkeep,
+};
 
 use super::{
     folder::{Folder, Schedule},
@@ -24,17 +29,9 @@ use super::{
     scratch::{Scratch, Workplace, no_room},
     source::Source,
 };
-use crate::{
-    backup::{
-        Kind, Mark,
-        log::{self, LogContent, LogFile},
-    },
-    limits::PIECE_KEYS,
-    process::failure::Failure,
-    raft::{RawEntry, salvage::apply_stored},
-    state_machine::{
-        self, Action, Applier, Author, Decision, Proposal, SUPPORTED_LEVEL, SnapshotError, Upkeep,
-    },
+use crate::backup::{
+    Kind, Mark,
+    log::{self, LogContent, LogFile},
 };
 
 /// The number of entries that are decoded and applied at a time.

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::{
+use raftnoded_base::{
     engine::{Engine, Memory},
     process::failure::Failure,
-    program::offline::{Source, rejected},
-    state_machine,
 };
+use raftnoded_state::state_machine;
+
+use crate::program::offline::{Source, rejected};
 
 impl Source {
     /// Returns an engine with all records of the state.

@@ -3,17 +3,15 @@
 use std::{error::Error, path::Path};
 
 use common::types::Rejection;
+use raftnoded_base::engine::{Batch, EngineError, Reader, Writes, remains::Remains};
+use raftnoded_raft::{log::damaged::DamagedLog, salvage::for_each_command};
+use raftnoded_state::state_machine::{
+    self, Action, Applier, Position, Proposal, Refusal, SUPPORTED_LEVEL,
+    layout::{keys::Key, record},
+};
 
 use super::{Report, describe};
-use crate::{
-    data_dir::{damage::DamageFiles, identity::Identity},
-    engine::{Batch, EngineError, Reader, Writes, remains::Remains},
-    raft::{log::damaged::DamagedLog, salvage::for_each_command},
-    state_machine::{
-        self, Action, Applier, Position, Proposal, Refusal, SUPPORTED_LEVEL,
-        layout::{keys::Key, record},
-    },
-};
+use crate::data_dir::{damage::DamageFiles, identity::Identity};
 
 /// Applies the entries that the state lacks, committed or not.
 pub(super) fn replay(

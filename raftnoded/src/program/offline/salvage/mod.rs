@@ -22,6 +22,21 @@ use std::{
     path::Path,
 };
 
+use raftnoded_base::{
+    engine::{
+        Batch, EngineError, RawKey, Reader,
+        remains::{Gap, Loss, Remains},
+    },
+    process::failure::{DATA, Failure},
+};
+use raftnoded_state::state_machine::{
+    self, KeyRange,
+    layout::{
+        keys::{self, BULK, Key},
+        record::{self, NamespaceRecord},
+    },
+};
+
 use super::{
     Broken, Source,
     extract::{Wanted, print, settings, warn_of_omitted},
@@ -33,18 +48,6 @@ use crate::{
         compat,
         identity::{DataDirectory, Identity},
         open,
-    },
-    engine::{
-        Batch, EngineError, RawKey, Reader,
-        remains::{Gap, Loss, Remains},
-    },
-    process::failure::{DATA, Failure},
-    state_machine::{
-        self, KeyRange,
-        layout::{
-            keys::{self, BULK, Key},
-            record::{self, NamespaceRecord},
-        },
     },
 };
 use log::replay;

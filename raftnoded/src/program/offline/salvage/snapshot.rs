@@ -10,11 +10,8 @@ use std::{
 
 use bytes::{Buf, BytesMut};
 use common::snapshot::{FormatError, SnapshotEncoder, SnapshotReader};
-
-use crate::{
-    engine::{RawKey, Record, remains::Gap},
-    state_machine::{Header, LAYOUT_VERSION, records_of},
-};
+use raftnoded_base::engine::{RawKey, Record, remains::Gap};
+use raftnoded_state::state_machine::{Header, LAYOUT_VERSION, records_of};
 
 /// The first bytes of a block and of the trailer, and the size of the trailer.
 const BLOCK: u8 = 1;

@@ -7,6 +7,15 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::Bytes;
 use common::{snapshot::SnapshotReader, types::BackupFile};
+use raftnoded_base::{
+    engine::{
+        Batch,
+        remains::{Gap, Remains},
+    },
+    process::failure::Failure,
+};
+use raftnoded_raft::RawEntry;
+use raftnoded_state::state_machine;
 
 use super::{
     Report, load,
@@ -18,19 +27,12 @@ use crate::{
         Mark, is_base,
         log::{self, LogFile},
     },
-    engine::{
-        Batch,
-        remains::{Gap, Remains},
-    },
-    process::failure::Failure,
     program::offline::{
         Broken,
         folder::{Folder, read_ahead},
         limit::Limit,
         scratch::{Scratch, Workplace},
     },
-    raft::RawEntry,
-    state_machine,
 };
 
 /// A state with gaps, on its way from a base to a limit.

@@ -9,10 +9,10 @@ mod patterns;
 mod structs;
 
 use mlua::{IntoLua, LightUserData, Lua, LuaString, Table, Value, Variadic};
+use raftnoded_state::state_machine::script_id;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{hex, limits, sandbox::message_of};
-use crate::state_machine::script_id;
 
 /// The maximum size of a line that a script logs.
 const MAX_LOGGED: usize = 1024;

@@ -1,18 +1,14 @@
 //! The arguments of the commands that run between two runs.
 
 use common::protocol::{ListTopics, TopicKind};
+use raftnoded_base::limits::MAX_WATCHED;
+use raftnoded_state::hub::kind_of;
 
 use super::{Session, Unbatched, server};
-use crate::{
-    hub::kind_of,
-    limits::MAX_WATCHED,
-    redis::{
-        commands::{
-            Alone, Pattern, Plan, Scan, distinct, msetnx, option, syntax_error, unsupported,
-        },
-        reply::Reply,
-        request::Request,
-    },
+use crate::redis::{
+    commands::{Alone, Pattern, Plan, Scan, distinct, msetnx, option, syntax_error, unsupported},
+    reply::Reply,
+    request::Request,
 };
 
 pub(super) fn plan(session: &mut Session, command: Alone, request: Request) -> Plan<Unbatched> {

@@ -12,6 +12,7 @@ use common::{
     transport::{framed, tune},
     types::{Consistency, Entry, Get, GetReply, Query, QueryReply},
 };
+use raftnoded_base::process::{deadline, memory::Pools};
 use tarpc::{ClientMessage, Request, Response, context};
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -19,10 +20,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{
-    process::{deadline, memory::Pools},
-    service::{Protocol, budget::Budget},
-};
+use crate::service::{Protocol, budget::Budget};
 
 /// Longer than any operation takes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

@@ -26,15 +26,13 @@ use common::{
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_state::state_machine;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::is_local;
-use crate::{
-    engine::{EngineError, Reader},
-    service::{Call, Identity, Replica, Service},
-    state_machine,
-};
+use crate::service::{Call, Identity, Replica, Service};
 use shipper::Shipper;
 use task::Task;
 use upload::Links;

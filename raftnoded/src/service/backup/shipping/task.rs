@@ -11,6 +11,7 @@ use common::{
     types::{BackupFile, Member},
 };
 use parking_lot::Mutex;
+use raftnoded_state::state_machine;
 
 use super::{
     Job,
@@ -21,7 +22,6 @@ use super::{
 use crate::{
     backup::{is_base, log::LogFile},
     service::{Replica, Service, backup::schedules::hash_at},
-    state_machine,
 };
 
 /// The smallest size that causes an upload, however little log the member retains.

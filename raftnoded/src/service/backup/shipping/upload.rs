@@ -12,6 +12,8 @@ use common::{
     protocol::{ShipLog, ShipTask, Shipped},
 };
 use parking_lot::Mutex;
+use raftnoded_base::limits::BATCH_BYTES;
+use raftnoded_state::state_machine::{FormatError, Proposal};
 use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -20,7 +22,6 @@ use crate::{
         Archive, Storage,
         log::{LogFile, LogWriter},
     },
-    limits::BATCH_BYTES,
     service::{
         Replica, Service,
         backup::{
@@ -29,7 +30,6 @@ use crate::{
         },
         internal,
     },
-    state_machine::{FormatError, Proposal},
 };
 
 /// The size at which a file ends.

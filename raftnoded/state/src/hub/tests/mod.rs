@@ -10,9 +10,9 @@ use common::{
     protocol::Command,
     types::{DeleteNamespace, Operation, Put, Txn},
 };
+use raftnoded_base::engine::{Batch, Engine, Memory};
 
 use super::*;
-use crate::engine::{Batch, Engine, Memory};
 use crate::state_machine::{self, Applier, Author, Policy, Proposal};
 
 /// Returns a deadline that has passed.

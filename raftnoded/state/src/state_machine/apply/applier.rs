@@ -11,6 +11,7 @@ use common::{
     snapshot::Position,
     types::{Rejection, Tag},
 };
+use raftnoded_base::engine::{EngineError, Reader};
 
 use super::{
     retry::{
@@ -19,9 +20,6 @@ use super::{
     },
     upkeep,
 };
-use crate::engine::{EngineError, Reader};
-#[cfg(feature = "failpoints")]
-use crate::process::failpoint::{self, Switch};
 use crate::state_machine::commands::{self, access, etcd, eviction};
 use crate::state_machine::context::{Context, date, lookup};
 use crate::state_machine::derived::events::Applied;
@@ -30,6 +28,8 @@ use crate::state_machine::layout::proposal::{Action, Proposal};
 use crate::state_machine::layout::record;
 use crate::state_machine::refusal::{Refusal, Reply};
 use crate::state_machine::store::Store;
+#[cfg(feature = "failpoints")]
+use raftnoded_base::process::failpoint::{self, Switch};
 
 /// Applies log entries, in their order, to one batch.
 pub struct Applier<'a> {
@@ -57,13 +57,13 @@ impl<'a> Applier<'a> {
         self.store.notifications.enable();
     }
 
-    /// See [`Batch::interrupt_at`](crate::engine::Batch::interrupt_at). An applier that was interrupted must be
+    /// See [`Batch::interrupt_at`](raftnoded_base::engine::Batch::interrupt_at). An applier that was interrupted must be
     /// dropped.
     pub fn interrupt_at(&mut self, work: u64) {
         self.store.batch.interrupt_at(work);
     }
 
-    /// See [`Batch::work`](crate::engine::Batch::work).
+    /// See [`Batch::work`](raftnoded_base::engine::Batch::work).
     pub fn work(&self) -> u64 {
         self.store.batch.work()
     }

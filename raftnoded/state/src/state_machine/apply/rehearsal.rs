@@ -21,10 +21,10 @@ use common::{
     protocol::{Command, Effects, Feature, Run, Script, Step, StepResult, TextChange, TypedPage},
     types::{Count, Delete, List},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
+use raftnoded_base::limits::{INDEX_WORK, MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
 
 use super::{applier::Applier, retry};
-use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::{INDEX_WORK, MAX_ENTRY, MAX_REPLY, Scale, ScriptLimits};
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::commands::script::{self, ScriptId};
 use crate::state_machine::commands::{self, run};

@@ -16,8 +16,8 @@ use common::{
         Revision, SetGrants, TokenInfo,
     },
 };
+use raftnoded_base::engine::{EngineError, Reader};
 
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::layout::keys::{self, Due, Key};
 use crate::state_machine::layout::record::{self, GranteeRecord, TokenRecord, scan};
 use crate::state_machine::layout::time;

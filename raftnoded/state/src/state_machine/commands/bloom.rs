@@ -19,8 +19,8 @@ use common::{
         Put, PutReply, Rejection,
     },
 };
+use raftnoded_base::engine::EngineError;
 
-use crate::engine::EngineError;
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::parts;

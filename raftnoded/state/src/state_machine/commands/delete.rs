@@ -9,10 +9,10 @@ use common::{
     protocol::{Feature, Outcome},
     types::{Delete, DeletePrefix, DeleteReply, WatchTarget},
 };
+use raftnoded_base::engine::{EngineError, Record};
+use raftnoded_base::limits::{INDEX_WORK, MAX_REPLY, PIECE_BYTES, PIECE_RECORD_BYTES};
 
 use super::large_change;
-use crate::engine::{EngineError, Record};
-use crate::limits::{INDEX_WORK, MAX_REPLY, PIECE_BYTES, PIECE_RECORD_BYTES};
 use crate::state_machine::context::bits;
 use crate::state_machine::context::{lookup, meter::check_reply};
 use crate::state_machine::derived::history::{self, recorder, retention};

@@ -7,12 +7,12 @@ use common::{
     HyperLogLog,
     types::{Edit, EditReply, Rejection, ValueChange, ValueType},
 };
+use raftnoded_base::limits::SKETCH_WORK;
 
 use super::{
     collections::{bitmap, hash},
     put,
 };
-use crate::limits::SKETCH_WORK;
 use crate::state_machine::context::lookup;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;

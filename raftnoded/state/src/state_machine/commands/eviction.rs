@@ -1,11 +1,11 @@
 //! Chooses the keys that a [cache] evicts, and removes them.
 
 use bytes::Bytes;
-
-use crate::engine::{EngineError, Reader};
-use crate::limits::{
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{
     EVICT_AHEAD_DIVISOR, EVICT_AHEAD_KEYS, MAX_CHANGED, MAX_EVICTED, PREFETCH_FROM,
 };
+
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::cache::{self, Amount, BY_AGE, BY_DATE, BY_END};
 use crate::state_machine::layout::entry::{self, Found};

@@ -11,8 +11,8 @@
 //! | steps on one collection are joined | | yes | no |
 
 use common::protocol::Feature;
+use raftnoded_base::limits::MAX_REPLY;
 
-use crate::limits::MAX_REPLY;
 use crate::state_machine::context::meter::check_limit;
 use crate::state_machine::refusal::{Refusal, StoreError};
 use crate::state_machine::store::{Store, net};

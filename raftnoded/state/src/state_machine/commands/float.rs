@@ -5,9 +5,9 @@
 
 use bytes::Bytes;
 use common::protocol::{AddFloat, Fault};
+use raftnoded_base::limits::{FLOAT_PLACES, MAX_FLOAT_TEXT};
 
 use super::{collections::hash, put};
-use crate::limits::{FLOAT_PLACES, MAX_FLOAT_TEXT};
 use crate::state_machine::context::lookup;
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::{Store, write::Content};

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::types::{DeleteReply, DescribeLeaseReply, LeaseInfo, ListLeasesReply};
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::ETCD_LEASE_KEYS;
 
-use crate::engine::{EngineError, Reader};
-use crate::limits::ETCD_LEASE_KEYS;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Due, Key, NamespaceId};

@@ -5,8 +5,8 @@
 //! raftnode 0.1 rejects unknown keys. All changes between two releases share one level.
 
 use common::{protocol::Feature, types::FeatureLevel};
+use raftnoded_base::engine::EngineError;
 
-use crate::engine::EngineError;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::{keys::Key, namespace, record};
 use crate::state_machine::store::Store;

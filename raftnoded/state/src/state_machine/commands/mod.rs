@@ -55,8 +55,8 @@ mod txn;
 pub(super) mod undo;
 
 use common::protocol::{Command, Outcome};
+use raftnoded_base::engine::EngineError;
 
-use crate::engine::EngineError;
 use crate::state_machine::derived::erasure;
 use crate::state_machine::refusal::{Reply, StoreError};
 use crate::state_machine::store::Store;

@@ -11,9 +11,9 @@ use common::{
         SetNamespace,
     },
 };
+use raftnoded_base::engine::RawKey;
 
 use super::collections::hash;
-use crate::engine::RawKey;
 use crate::state_machine::derived::quota::{self, Hidden};
 use crate::state_machine::derived::{cache, erasure};
 use crate::state_machine::layout::keys::Key;

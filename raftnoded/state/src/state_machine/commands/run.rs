@@ -8,6 +8,8 @@ use common::{
     },
     types::{Rejection, Touch},
 };
+use raftnoded_base::engine::Reader;
+use raftnoded_base::limits::{MAX_KEPT_READS, RUN_WORK, Scale};
 
 use super::{
     bloom,
@@ -16,8 +18,6 @@ use super::{
     executor::{Mode, execute},
     float, moves, put, script, txn,
 };
-use crate::engine::Reader;
-use crate::limits::{MAX_KEPT_READS, RUN_WORK, Scale};
 use crate::state_machine::context::{bits, elements::State, lookup, meter::Meter};
 use crate::state_machine::layout::{globals::clock, proposal::Policy, record::Life};
 use crate::state_machine::reads::filter;

@@ -19,10 +19,10 @@ use common::{
         Schedule, ScheduleChange, ScheduleSettings,
     },
 };
+use raftnoded_base::engine::{EngineError, Reader, Record};
+use raftnoded_base::limits::{BACKUP_CLAIM_TTL, WRONG_CLOCK_MS};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{EngineError, Reader, Record};
-use crate::limits::{BACKUP_CLAIM_TTL, WRONG_CLOCK_MS};
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record;

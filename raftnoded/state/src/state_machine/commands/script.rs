@@ -4,9 +4,9 @@
 //! They are a cache, as in Redis: a client sends a text again if it is missing.
 
 use common::protocol::{Feature, TextChange};
+use raftnoded_base::engine::{EngineError, Reader, Slice};
+use raftnoded_base::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS, SCRIPT_OVERHEAD};
 
-use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::{MAX_STORED_SCRIPTS, MIN_STORED_SCRIPTS, SCRIPT_OVERHEAD};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};
 use crate::state_machine::store::Store;

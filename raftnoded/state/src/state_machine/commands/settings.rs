@@ -8,9 +8,9 @@ use common::{
     protocol::{Command, Configure, Description, Fault, Losses, SettingsPreview},
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
 };
+use raftnoded_base::engine::Reader;
 
 use super::{collections::hash, etcd, eviction};
-use crate::engine::Reader;
 use crate::state_machine::commands;
 use crate::state_machine::derived::cache;
 use crate::state_machine::derived::history::{self, describe_histories};

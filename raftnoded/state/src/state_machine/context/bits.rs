@@ -7,13 +7,13 @@ use common::{
     protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitLookup, BitSpan, Fault, Feature},
     types::{Element, Entry, ValueType},
 };
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{MAX_BITMAP_READ, SEARCH_WORK};
 
 use super::{
     elements::{Elements, State},
     meter::{Meter, check_limit, check_reply},
 };
-use crate::engine::{EngineError, Reader};
-use crate::limits::{MAX_BITMAP_READ, SEARCH_WORK};
 use crate::state_machine::layout::{collection, entry::Found, globals::level, record::scan};
 use crate::state_machine::refusal::StoreError;
 
@@ -229,7 +229,7 @@ fn value_of(
         .transpose()
 }
 
-/// Returns up to `limit` bytes from the start of a [short bitmap](crate::limits::SHORT_BITMAP), if the entry is one.
+/// Returns up to `limit` bytes from the start of a [short bitmap](raftnoded_base::limits::SHORT_BITMAP), if the entry is one.
 #[inline]
 pub(crate) fn start_of(
     reader: &dyn Reader,

@@ -4,10 +4,10 @@ use common::{
     protocol::Feature,
     types::{FeatureLevel, Rejection},
 };
+use raftnoded_base::engine::{Batch, EngineError, RawKey, Reader, Slice};
+use raftnoded_base::limits::{PIECE_KEYS, RUN_WORK};
 
 use super::{locks::Locks, meter::Meter};
-use crate::engine::{Batch, EngineError, RawKey, Reader, Slice};
-use crate::limits::{PIECE_KEYS, RUN_WORK};
 use crate::state_machine::layout::globals::{clock, level};
 use crate::state_machine::layout::keys::Key;
 use crate::state_machine::layout::proposal::Policy;

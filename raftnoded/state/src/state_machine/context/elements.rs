@@ -7,10 +7,10 @@ use common::{
     protocol::{End, Fault, Selection, Span},
     types::{CollectionKind, Element, Score, StreamId},
 };
+use raftnoded_base::engine::{self, RawKey, Reader, Slice};
+use raftnoded_base::limits::FEW_VALUES;
 
 use super::{current::Context, meter::Meter};
-use crate::engine::{self, RawKey, Reader, Slice};
-use crate::limits::FEW_VALUES;
 use crate::state_machine::layout::collection::{self, NAMED, ORDERED, Record};
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::Key;

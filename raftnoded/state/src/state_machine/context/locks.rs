@@ -3,7 +3,8 @@
 //! The locks are on the batch through which they read, so no command or query can forget them. They fail with
 //! [`EngineError::Locked`]. That is no reply, so it is not kept for retries.
 
-use crate::engine::{Batch, EngineError, Reader};
+use raftnoded_base::engine::{Batch, EngineError, Reader};
+
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::{LargeChange, large_changes};
 use crate::state_machine::layout::record;

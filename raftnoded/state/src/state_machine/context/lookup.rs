@@ -1,8 +1,9 @@
 //! Finds the entries of a command, and counts the work.
 
+use raftnoded_base::engine::{Batch, EngineError, Prefetched, Reader};
+use raftnoded_base::limits::PREFETCH_FROM;
+
 use super::{bits, current::Context};
-use crate::engine::{Batch, EngineError, Prefetched, Reader};
-use crate::limits::PREFETCH_FROM;
 use crate::state_machine::layout::{entry::Found, keys::Key, namespace, record};
 
 /// Fewer lookups cost less than a scan of RocksDB.

@@ -11,17 +11,17 @@
 //! # Invariants
 //!
 //! - The cost depends only on the command and the state. That sets it apart from the
-//!   [work of a batch](crate::engine::Batch::work), which depends on how a member has grouped the log entries.
+//!   [work of a batch](raftnoded_base::engine::Batch::work), which depends on how a member has grouped the log entries.
 
 use std::{cell::Cell, collections::BTreeMap};
 
 use common::{protocol::Answer, types::Rejection};
-
-use crate::engine::RawKey;
-use crate::limits::{
+use raftnoded_base::engine::RawKey;
+use raftnoded_base::limits::{
     BYTE_WORK, HASH_WORK, HELD_BYTES, MAX_REPLY, READ_WORK, SEARCH_WORK, WRITE_WORK,
     max_local_reply,
 };
+
 use crate::state_machine::layout::proposal::Policy;
 
 /// The cost of a command or a step so far. The default has the limits of a small member.

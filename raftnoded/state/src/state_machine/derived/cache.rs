@@ -36,10 +36,10 @@ use std::{collections::BTreeSet, ops::Bound};
 
 use bytes::Bytes;
 use common::protocol::{CacheInfo, CacheInfos, EvictionPolicy, Feature, NoteReads};
+use raftnoded_base::engine::{Batch, EngineError, RawKey, Reader};
+use raftnoded_base::limits::{CACHED_KEY_BYTES, MAX_CHANGED, PIECE_KEYS};
 
 use super::parts;
-use crate::engine::{Batch, EngineError, RawKey, Reader};
-use crate::limits::{CACHED_KEY_BYTES, MAX_CHANGED, PIECE_KEYS};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry::Found;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};

@@ -4,8 +4,7 @@
 //! disks each know the size of theirs, and all divide it by the [one table](Class::overdraft) here.
 
 use common::types::{Condition, Lifetime, Put};
-
-use crate::limits::{MAX_CONTENDER_BYTES, MAX_OWNER_BYTES};
+use raftnoded_base::limits::{MAX_CONTENDER_BYTES, MAX_OWNER_BYTES};
 
 /// The purpose of a write. A later class may use more of an overdraft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

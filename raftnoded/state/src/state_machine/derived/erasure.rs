@@ -15,12 +15,12 @@
 
 use bytes::Bytes;
 use common::protocol::Feature;
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::SWEEP_DELAY;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
 use super::events::{Erased, Events};
-use crate::engine::{EngineError, Reader};
-use crate::limits::SWEEP_DELAY;
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::{globals::clock, keys::Key, proposal::Upkeep, record};
 

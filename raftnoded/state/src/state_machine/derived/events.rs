@@ -23,8 +23,8 @@ use common::{
     protocol::{Answer, Bookmark, End, Message, Mutation, Step, StepResult, etcd::Pair},
     types::{self, CollectionKind, EventKind, PreviousValue, WatchTarget},
 };
+use raftnoded_base::engine::{EngineError, RawKey, Slice, Writes};
 
-use crate::engine::{EngineError, RawKey, Slice, Writes};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::keys::Key;

@@ -9,7 +9,8 @@
 //!   [etcd lease](crate::state_machine::commands::etcd) are an exception. So are those of a running undo, whose
 //!   expiry is [postponed](crate::state_machine::commands::large_change::postpone) before any read can see them.
 
-use crate::engine::{EngineError, RawKey};
+use raftnoded_base::engine::{EngineError, RawKey};
+
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Due, Key, NamespaceId};
 use crate::state_machine::layout::lease;

@@ -18,9 +18,9 @@ use common::{
     },
     types::{CollectionKind, EventKind, Lifetime, ValueChange},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
 
 use super::events::{Events, Names};
-use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::layout::{keys::Key, record};
 
 /// The most notifications of one log entry. Beyond that, their subscribers learn that they have missed some.

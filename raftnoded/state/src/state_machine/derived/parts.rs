@@ -11,9 +11,9 @@
 
 use bytes::Bytes;
 use common::types::CollectionKind;
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{BUSY_WORK, SHORT_COLLECTION};
 
-use crate::engine::{EngineError, Reader};
-use crate::limits::{BUSY_WORK, SHORT_COLLECTION};
 use crate::state_machine::context::Context;
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;

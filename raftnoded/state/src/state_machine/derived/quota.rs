@@ -18,15 +18,15 @@ use common::{
     protocol::Feature,
     types::{NamespaceSettings, Put, Quota, Rejection},
 };
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{
+    INDEX_WORK, MIN_QUOTA_OVERDRAFT_BYTES, MIN_QUOTA_OVERDRAFT_KEYS, OVERDRAFT_DIVISOR,
+    QUOTA_LOOKUPS,
+};
 
 use super::{
     cache::{self, Amount},
     class::Class,
-};
-use crate::engine::{EngineError, Reader};
-use crate::limits::{
-    INDEX_WORK, MIN_QUOTA_OVERDRAFT_BYTES, MIN_QUOTA_OVERDRAFT_KEYS, OVERDRAFT_DIVISOR,
-    QUOTA_LOOKUPS,
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::entry::{self, Found, size};

@@ -21,12 +21,12 @@ use common::{
     protocol::{End, StreamCounters},
     types::{CollectionKind, Element, Score, StreamId},
 };
+use raftnoded_base::engine::{EngineError, RawKey, Slice};
+use raftnoded_base::limits::SHORT_BITMAP;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::{keys::Key, record};
-use crate::engine::{EngineError, RawKey, Slice};
-use crate::limits::SHORT_BITMAP;
 
 /// The records that are found by name.
 pub(crate) const NAMED: u8 = 0;

@@ -3,13 +3,14 @@
 //! No deadline in an index precedes its last sweep. Scans start there, because an LSM tree would otherwise walk over
 //! its own tombstones.
 
+use raftnoded_base::engine::{EngineError, Reader, Record, Scan};
+
 use super::{
     globals::clock,
     keys::{self, Due, Key},
     record::{self, scan},
     time::Epoch,
 };
-use crate::engine::{EngineError, Reader, Record, Scan};
 
 /// An index of deadlines. Dates have their own, because an outage moves them against the clock.
 #[derive(Clone, Copy)]

@@ -8,6 +8,7 @@ use common::{
     protocol::etcd::Pair,
     types::{Collection, CollectionKind, Condition, Current, Entry, Rejection, ValueType},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -17,7 +18,6 @@ use super::{
     record::{self, EntryHead, Life},
     time::Epoch,
 };
-use crate::engine::{EngineError, Reader, Slice};
 
 /// A stored entry. It may have expired.
 pub struct Found {
@@ -171,7 +171,7 @@ impl Found {
             .filter(|it| it.kind == CollectionKind::Bitmap)
     }
 
-    /// Returns the record of a [short bitmap](crate::limits::SHORT_BITMAP), if it is one.
+    /// Returns the record of a [short bitmap](raftnoded_base::limits::SHORT_BITMAP), if it is one.
     pub(crate) fn short_bitmap(&self) -> Option<&Record> {
         self.collection().filter(|it| it.value_size().is_some())
     }

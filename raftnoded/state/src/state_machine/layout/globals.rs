@@ -5,6 +5,8 @@ use common::{
     snapshot::{LAYOUT_VERSION, Position},
     types::FeatureLevel,
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
+use raftnoded_base::process::failure::{DATA, Failure};
 
 use super::{
     keys::{self, Key},
@@ -12,8 +14,6 @@ use super::{
     record::{self, scan},
     time::Epoch,
 };
-use crate::engine::{Batch, EngineError, Reader, Slice};
-use crate::process::failure::{DATA, Failure};
 
 /// The highest level of this program.
 pub const SUPPORTED_LEVEL: FeatureLevel = 5;

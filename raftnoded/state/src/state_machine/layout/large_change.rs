@@ -6,13 +6,13 @@ use common::{
     protocol::Revert,
     types::{self, UndoReply, WatchTarget},
 };
+use raftnoded_base::engine::{EngineError, Lock, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::{
     keys::{self, Key, NamespaceId},
     record::{self, Life},
 };
-use crate::engine::{EngineError, Lock, Reader};
 use crate::state_machine::range::KeyRange;
 
 /// The changes that one log entry reverts, in the order of the history.

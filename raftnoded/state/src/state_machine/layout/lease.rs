@@ -5,6 +5,7 @@ use common::{
     protocol::Feature,
     types::{Grant, Rejection},
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader, Scan};
 
 use super::{
     globals::level,
@@ -12,7 +13,6 @@ use super::{
     record::{self, LeaseRecord, scan},
     user::{self, Author},
 };
-use crate::engine::{Batch, EngineError, Reader, Scan};
 use crate::state_machine::refusal::StoreError;
 
 pub(crate) fn find(reader: &dyn Reader, id: u64) -> Result<Option<LeaseRecord>, EngineError> {

@@ -5,13 +5,13 @@ use common::{
     protocol::Feature,
     types::{FeatureLevel, NamespaceSettings, Rejection},
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader};
+use raftnoded_base::limits::MANY_KEYS;
 
 use super::{
     keys::{Key, NamespaceId},
     record::{self, DroppedRecord, NamespaceRecord},
 };
-use crate::engine::{Batch, EngineError, Reader};
-use crate::limits::MANY_KEYS;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 

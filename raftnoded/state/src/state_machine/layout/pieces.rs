@@ -3,8 +3,9 @@
 //! RocksDB copies a record whole at each flush and compaction, and caches no large block. Records of 8 MiB
 //! took hundreds of MiB there.
 
+use raftnoded_base::engine::{Batch, EngineError, Reader, Record, Slice, join};
+
 use super::keys::Key;
-use crate::engine::{Batch, EngineError, Reader, Record, Slice, join};
 
 /// The size of each piece except the last one, which is shorter and may be empty.
 const PIECE: usize = 256 << 10;
@@ -48,8 +49,9 @@ pub fn delete(batch: &mut Batch<'_>, key: impl Fn(u32) -> Key<'static>, size: u6
 
 #[cfg(test)]
 mod tests {
+    use raftnoded_base::engine::Memory;
+
     use super::*;
-    use crate::engine::Memory;
 
     #[test]
     fn pieces_are_read_back_and_deleted() {

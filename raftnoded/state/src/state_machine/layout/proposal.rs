@@ -18,10 +18,10 @@ use common::{
     types::{FeatureLevel, Tag},
 };
 use postcard::ser_flavors::Size;
+use raftnoded_base::limits::{MAX_CHANGED, MAX_WORK, Scale};
 use serde::{Deserialize, Serialize};
 
 use super::{globals::SUPPORTED_LEVEL, large_change::Decision, user::Author};
-use crate::limits::{MAX_CHANGED, MAX_WORK, Scale};
 
 /// The highest version of this format.
 pub const COMMAND_VERSION: u8 = FIRST_COMMAND_VERSION + SUPPORTED_LEVEL;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use raftnoded_base::engine::{EngineError, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::{keys::Key, record};
-use crate::engine::{EngineError, Reader};
 
 /// The date at which the clock was zero, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

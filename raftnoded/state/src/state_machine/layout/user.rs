@@ -3,13 +3,13 @@
 use std::{cell::OnceCell, collections::BTreeMap};
 
 use common::types::{Grant, KeyName};
+use raftnoded_base::engine::{EngineError, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::{
     keys::{self, Key},
     record::{self, GranteeRecord, scan},
 };
-use crate::engine::{EngineError, Reader};
 
 /// The author of a command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,9 +4,9 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
 use common::protocol::{Browse, BrowseItem, BrowsePage, Window};
+use raftnoded_base::engine::Reader;
 
 use super::kv::live;
-use crate::engine::Reader;
 use crate::state_machine::context::bits;
 use crate::state_machine::layout::{entry::Found, globals::revision, keys::NamespaceId, namespace};
 use crate::state_machine::range::KeyRange;

@@ -11,9 +11,9 @@ use common::{
     protocol::Feature,
     types::{DeletePrefix, FeatureLevel},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
+use raftnoded_base::limits::{MAX_DELETION_BYTES, MAX_REPLY, ScriptLimits};
 
-use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::{MAX_DELETION_BYTES, MAX_REPLY, ScriptLimits};
 use crate::state_machine::layout::globals::level;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::namespace;

@@ -7,9 +7,9 @@ use common::{
     BloomFilter, BloomLayer,
     types::{BLOOM_BLOCK_BYTES, BloomBlock, Entry, Get, ReadBlocks},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
 use siphasher::sip128::SipHasher24;
 
-use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::context::bits;
 use crate::state_machine::layout::entry::{self, FilterRecord, Found};
 use crate::state_machine::layout::globals::clock;

@@ -8,10 +8,10 @@ use common::{
     protocol::{End, TypedPage},
     types::{CollectionKind, Count, Entry, Get, List, ListReply, MAX_GET_KEYS, Rejection},
 };
+use raftnoded_base::engine::{Batch, Engine, EngineError, Reader, Record, Slice};
+use raftnoded_base::limits::MAX_PAGE;
 
 use super::{filter, usage};
-use crate::engine::{Batch, Engine, EngineError, Reader, Record, Slice};
-use crate::limits::MAX_PAGE;
 use crate::state_machine::context::elements::State;
 use crate::state_machine::context::locks::{require_unlocked, respecting_locks};
 use crate::state_machine::context::meter::{Meter, check_reply};

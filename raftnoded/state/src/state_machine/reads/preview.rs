@@ -7,9 +7,9 @@ use common::{
     protocol::{Feature, PreviewDelete},
     types::{DeletePreview, Irreversible, MAX_UNDO_KEYS},
 };
+use raftnoded_base::engine::{Reader, Scan};
+use raftnoded_base::limits::PIECE_KEYS;
 
-use crate::engine::{Reader, Scan};
-use crate::limits::PIECE_KEYS;
 use crate::state_machine::derived::history::{
     self,
     kept::Kept,

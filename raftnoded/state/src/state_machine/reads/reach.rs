@@ -4,8 +4,8 @@
 //! a scratch state, to which those steps were applied.
 
 use common::{protocol::Feature, types::UndoReach};
+use raftnoded_base::engine::Reader;
 
-use crate::engine::Reader;
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history::{
     self, kept, limits,

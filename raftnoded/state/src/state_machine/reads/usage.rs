@@ -1,8 +1,8 @@
 //! Describes namespaces, with the counts that users see.
 
 use common::types::NamespaceInfo;
+use raftnoded_base::engine::{EngineError, Reader};
 
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::derived::quota::{self, Hidden};
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key};

@@ -6,9 +6,9 @@ use common::{
     protocol::WholePage,
     types::{CollectionKind, Element, List},
 };
+use raftnoded_base::engine::{Reader, Stretch};
 
 use super::kv;
-use crate::engine::{Reader, Stretch};
 use crate::state_machine::context::elements::to_usize;
 use crate::state_machine::layout::collection::{self, NAMED, ORDERED, Record};
 use crate::state_machine::layout::entry::Found;

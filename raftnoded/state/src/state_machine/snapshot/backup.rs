@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::protocol::Feature;
+use raftnoded_base::engine::{EngineError, RawKey, Reader, Slice};
 
-use crate::engine::{EngineError, RawKey, Reader, Slice};
 use crate::state_machine::apply::retry::blank;
 use crate::state_machine::commands::collections::group;
 use crate::state_machine::derived::history::{self, kept};

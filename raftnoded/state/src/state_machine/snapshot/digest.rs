@@ -5,9 +5,9 @@
 
 use std::ops::Bound;
 
+use raftnoded_base::engine::{EngineError, RawKey, Reader};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{EngineError, RawKey, Reader};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::scan;
 

@@ -3,9 +3,9 @@
 use std::{collections::BTreeSet, io::Read, vec};
 
 use common::snapshot::SnapshotReader;
+use raftnoded_base::engine::{EngineError, Record};
 
 use super::{SnapshotError, read, records_of};
-use crate::engine::{EngineError, Record};
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::keys::{BULK, Key, NamespaceId};
 use crate::state_machine::layout::record::{self, NamespaceRecord};

@@ -24,8 +24,8 @@ use common::{
     snapshot::{LAYOUT_VERSION, SnapshotEncoder, SnapshotReader},
     types::FeatureLevel,
 };
+use raftnoded_base::engine::{Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError};
 
-use crate::engine::{Aborted, Draft, Engine, EngineError, Reader, Record, ReplaceError};
 use crate::state_machine::commands::schedule;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals::{SUPPORTED_LEVEL, applied, membership};

@@ -3,9 +3,9 @@
 use std::ops::Bound;
 
 use common::snapshot::{Header, SnapshotEncoder};
+use raftnoded_base::engine::{RawKey, View};
 
 use super::{SnapshotError, backup::Filter, header_of};
-use crate::engine::{RawKey, View};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::{keys, record::scan};
 

@@ -8,7 +8,7 @@
 //! cache order -> counts for quotas -> expiry -> parts and the record -> history -> notifications -> events
 //! ```
 //!
-//! A test in `raftnoded/src/lib.rs` looks for other writes of entries.
+//! A test in `tests/structure` looks for other writes of entries.
 //!
 //! A [`Store`] has the state of these parts. So it can also undo a refused transaction in all of them at once.
 //!

@@ -9,9 +9,9 @@
 use std::ops::Bound;
 
 use common::protocol::Feature;
+use raftnoded_base::engine::{EngineError, RawKey};
 
 use super::state::Store;
-use crate::engine::{EngineError, RawKey};
 use crate::state_machine::derived::quota::{self, Wanted};
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, NamespaceRecord};

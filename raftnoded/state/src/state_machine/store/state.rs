@@ -3,8 +3,8 @@
 use std::ops::{Deref, DerefMut};
 
 use common::{Error, protocol::Feature};
+use raftnoded_base::engine::{EngineError, Reader};
 
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::cache::Caches;
 use crate::state_machine::derived::events::{Applied, Events};

@@ -5,9 +5,9 @@ use common::{
     protocol::Feature,
     types::{EventKind, Lifetime, NamespaceSettings, Put, PutReply, Rejection, ValueType},
 };
+use raftnoded_base::engine::{EngineError, RawKey, Slice};
 
 use super::state::Store;
-use crate::engine::{EngineError, RawKey, Slice};
 use crate::state_machine::context::{Context, bits, lookup};
 use crate::state_machine::derived::history::{self, kept::Kept};
 use crate::state_machine::derived::{class::Class, expiry, parts, quota};

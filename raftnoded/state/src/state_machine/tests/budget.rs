@@ -1,13 +1,11 @@
 //! Commands that cost much more than their size.
 
+use raftnoded_base::{engine::EngineError, limits::MANY_KEYS};
+
 use super::*;
-use crate::{
-    engine::EngineError,
-    limits::MANY_KEYS,
-    state_machine::{
-        cost::estimate::{self, DataUse, UseCounts},
-        layout::keys::Key,
-    },
+use crate::state_machine::{
+    cost::estimate::{self, DataUse, UseCounts},
+    layout::keys::Key,
 };
 
 const MIB: usize = 1 << 20;
@@ -44,7 +42,7 @@ fn entry(command: &Command) -> Proposal {
         create_namespaces: true,
         max_value_bytes: MIB as u64,
         room: None,
-        scale: crate::limits::Scale::SMALL,
+        scale: raftnoded_base::limits::Scale::SMALL,
     };
     Proposal::decode(&encode(command, None, policy, Author::default())).unwrap()
 }

@@ -244,7 +244,7 @@ fn the_history_of_a_cache_yields_before_its_keys() {
 #[test]
 fn a_large_namespace_becomes_a_cache_in_steps() {
     let mut store = Store::new(TestEngine::memory());
-    let count = crate::limits::PIECE_KEYS * 2 + 5;
+    let count = raftnoded_base::limits::PIECE_KEYS * 2 + 5;
     store.apply(&[raise(3)]);
     store.apply(&Vec::from_iter(
         (0..count).map(|key| put(CACHE, key.to_string().as_bytes(), b"")),
@@ -272,7 +272,7 @@ fn a_large_namespace_becomes_a_cache_in_steps() {
 #[test]
 fn reading_ahead_in_a_large_cache_keeps_the_order() {
     let mut store = Store::new(TestEngine::memory());
-    let full = crate::limits::PREFETCH_FROM;
+    let full = raftnoded_base::limits::PREFETCH_FROM;
     store.apply(&[
         raise(2),
         create(CACHE),

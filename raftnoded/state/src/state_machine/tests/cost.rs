@@ -3,8 +3,9 @@
 use std::ops::Bound;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use raftnoded_base::engine::{EngineError, Memory, Reader, Scan, Slice};
+
 use super::*;
-use crate::engine::{EngineError, Memory, Reader, Scan, Slice};
 
 /// The number of stored records of each kind. No command may read as many.
 const MANY: u64 = 5_000;

@@ -11,10 +11,10 @@ use common::{
         },
     },
 };
+use raftnoded_base::limits::ETCD_LEASE_KEYS;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::{super::etcd, *};
-use crate::limits::ETCD_LEASE_KEYS;
 
 const SPACE: &str = "etcd";
 
@@ -215,7 +215,10 @@ fn a_first_page_reads_few_keys_if_an_earlier_count_or_the_other_keys_help() {
         let Some(Answer::Range(page)) = answers.unwrap().pop() else {
             panic!("no page");
         };
-        (page.count, work.get() / crate::limits::ETCD_VISIT_WORK)
+        (
+            page.count,
+            work.get() / raftnoded_base::limits::ETCD_VISIT_WORK,
+        )
     };
     fill(&mut it, "pods", 400);
     fill(&mut it, "a", 2);

@@ -4,9 +4,9 @@ use common::{
     Error,
     protocol::{ListChanges, PurgeHistory, SetHistory, Undo},
 };
+use raftnoded_base::limits::{MANY_KEYS, RESERVED_HISTORY_BYTES};
 
 use super::*;
-use crate::limits::{MANY_KEYS, RESERVED_HISTORY_BYTES};
 
 const DEFAULT: &str = DEFAULT_NAMESPACE;
 const HOUR: u64 = 3_600_000;
@@ -398,7 +398,7 @@ fn without_room_a_history_stops_growing_and_says_so() {
 
 #[test]
 fn chunks_are_cut_to_suit_value_files_from_level_5_on() {
-    use crate::limits::{BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, LARGE_VALUE_BYTES};
+    use raftnoded_base::limits::{BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, LARGE_VALUE_BYTES};
 
     // Returns the replaced entries of each chunk, after a key has got values of these sizes with pauses between them.
     let chunks = |level, pause, sizes: &[usize]| {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use raftnoded_base::engine::Reader;
+
 use super::{
     super::{
         commands::collections::group::{self, GroupRecord},
@@ -27,7 +29,6 @@ use super::{
     },
     *,
 };
-use crate::engine::Reader;
 
 /// An entry, by namespace and key.
 type Place = (u32, Vec<u8>);

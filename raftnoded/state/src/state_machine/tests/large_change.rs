@@ -294,7 +294,7 @@ fn a_delete_stops_recording_when_space_runs_out() {
     let mut store = filled();
     let revision = store.start_large(delete_prefix("a/"));
     store.step_large(revision, 200);
-    while store.kept().bytes <= 2 * crate::limits::RESERVED_HISTORY_BYTES {
+    while store.kept().bytes <= 2 * raftnoded_base::limits::RESERVED_HISTORY_BYTES {
         assert!(store.step_large(revision, 200).is_none());
     }
     store.relieve(true);

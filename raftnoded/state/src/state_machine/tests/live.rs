@@ -3,9 +3,9 @@
 use std::ops::Bound;
 
 use parking_lot::Mutex;
+use raftnoded_base::engine::{Aborted, EngineError, Record, ReplaceError, Scan, Slice, View};
 
 use super::*;
-use crate::engine::{Aborted, EngineError, Record, ReplaceError, Scan, Slice, View};
 
 /// An engine that changes before one of the lookups.
 struct Meddled {

@@ -45,6 +45,8 @@ use common::{
     snapshot::{Part, SNAPSHOT_VERSION},
     types::*,
 };
+use raftnoded_base::engine::testing::{TestEngine, engines};
+use raftnoded_base::engine::{Batch, Engine, EngineError, Reader, Slice, Writes};
 
 use super::{
     Event, LargeChange,
@@ -56,8 +58,6 @@ use super::{
     },
     *,
 };
-use crate::engine::testing::{TestEngine, engines};
-use crate::engine::{Batch, Engine, EngineError, Reader, Slice, Writes};
 
 const CLUSTER: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 
@@ -96,7 +96,7 @@ impl Request {
             create_namespaces: self.create_namespaces,
             max_value_bytes: MAX_VALUE_BYTES,
             room: None,
-            scale: crate::limits::Scale::SMALL,
+            scale: raftnoded_base::limits::Scale::SMALL,
         }
     }
 
@@ -135,7 +135,7 @@ impl Store {
             now: 0,
             epoch: 0,
             room: None,
-            max_small_keys: crate::limits::PIECE_KEYS,
+            max_small_keys: raftnoded_base::limits::PIECE_KEYS,
             events: Vec::new(),
         };
         let mut batch = Batch::new(&**store.engine());

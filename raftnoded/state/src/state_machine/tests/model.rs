@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::json::Fields;
+use raftnoded_base::engine::Reader;
 
 use super::time::after;
 use super::*;
-use crate::engine::Reader;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Life {

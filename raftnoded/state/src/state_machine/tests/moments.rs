@@ -1,9 +1,9 @@
 //! The revision of a time, across outages, jumps of the date and restores.
 
 use common::Error;
+use raftnoded_base::limits::MAX_DATE_JUMPS;
 
 use super::*;
-use crate::limits::MAX_DATE_JUMPS;
 
 const MINUTE: u64 = 60_000;
 

@@ -9,7 +9,7 @@ const POLICY: Policy = Policy {
     create_namespaces: true,
     max_value_bytes: 300,
     room: None,
-    scale: crate::limits::Scale::SMALL,
+    scale: raftnoded_base::limits::Scale::SMALL,
 };
 
 const AUTHOR: Author = Author {

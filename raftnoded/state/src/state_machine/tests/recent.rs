@@ -3,12 +3,10 @@
 use std::ops::Bound;
 
 use proptest::{collection::vec, prelude::*};
+use raftnoded_base::engine::{Record, join};
 
 use super::*;
-use crate::{
-    engine::{Record, join},
-    state_machine::layout::keys::{Key, Slot},
-};
+use crate::state_machine::layout::keys::{Key, Slot};
 
 const MINUTE: u64 = 60_000;
 

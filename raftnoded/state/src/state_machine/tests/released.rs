@@ -63,10 +63,10 @@ impl Input {
             create_namespaces: true,
             max_value_bytes: 10_000,
             room: None,
-            scale: crate::limits::Scale::SMALL,
+            scale: raftnoded_base::limits::Scale::SMALL,
         });
         policy.room = self.room;
-        policy.scale = crate::limits::Scale::new(self.scale.unwrap_or(1));
+        policy.scale = raftnoded_base::limits::Scale::new(self.scale.unwrap_or(1));
         if let (Some(copies), Some(Command::Put(put))) = (self.copies, &self.command) {
             let copy = |number: u32| Put {
                 key: [&put.key, number.to_string().as_bytes()].concat().into(),
@@ -109,14 +109,14 @@ fn with_decision(engine: &dyn Engine, last: Option<Position>, input: &str) -> St
         return input.to_owned();
     };
     // A replay stores its position only at the end.
-    let mut view = crate::engine::Batch::new(engine);
+    let mut view = raftnoded_base::engine::Batch::new(engine);
     for (key, value) in Applier::new(engine).unwrap().finish(last).writes.iter() {
         view.put(key, value.unwrap().clone());
     }
     let all = crate::state_machine::large_changes(&view).unwrap();
     let found = all.iter().find(|it| it.revision == plan);
     let revert = found.and_then(LargeChange::unplanned).expect(input);
-    let keys = crate::limits::PIECE_KEYS;
+    let keys = raftnoded_base::limits::PIECE_KEYS;
     let decision = Box::new(match plan_revert(&view, revert, 0, EPOCH + now, keys) {
         Ok(plan) => plan.accept(true),
         Err(error) => Decision::Refuse(error.into()),

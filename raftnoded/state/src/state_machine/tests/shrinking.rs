@@ -3,12 +3,12 @@
 use std::ops::Bound;
 
 use common::protocol::{Answer, Delivery, GroupChange, Mutation, Retained, Span, Start, Trim};
+use raftnoded_base::limits::SHRINK_ELEMENTS;
 
 use super::{
     collections::{alone, elements, mutate},
     *,
 };
-use crate::limits::SHRINK_ELEMENTS;
 
 const LENGTH: u64 = SHRINK_ELEMENTS as u64 + 500;
 

@@ -3,8 +3,9 @@
 use std::io::{self, Read};
 use std::ops::Bound;
 
+use raftnoded_base::engine::{RawKey, Scan};
+
 use super::*;
-use crate::engine::{RawKey, Scan};
 
 /// Creates a store whose snapshot has several blocks, one of them with a very large value.
 fn large(mut store: Store) -> Store {

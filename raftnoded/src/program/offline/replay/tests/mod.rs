@@ -17,15 +17,15 @@ use common::{
         Count, Delete, DeleteNamespace, DeletePrefix, FeatureLevel, Lifetime, Put, WatchTarget,
     },
 };
+use raftnoded_base::engine::{Batch, Engine, Memory};
+use raftnoded_state::state_machine::{Policy, Position, SnapshotWriter};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
 use super::*;
 use crate::{
     backup::{file_name, log::LogWriter},
-    engine::{Batch, Engine, Memory},
     program::offline::{Choice, CommandLine, Found, Outcome, Search},
-    state_machine::{Policy, Position, SnapshotWriter},
 };
 
 const CLUSTER: u128 = 7;

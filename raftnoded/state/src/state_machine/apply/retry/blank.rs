@@ -3,8 +3,9 @@
 //! A blank reply keeps its place and its length. So its command is never applied again, and all totals, buckets and
 //! pieces stay valid. An earlier release that restores a backup finds another fingerprint, and rejects the retry.
 
+use raftnoded_base::engine::{EngineError, Reader, Record, Slice};
+
 use super::{recent, session, values::Values};
-use crate::engine::{EngineError, Reader, Record, Slice};
 use crate::state_machine::layout::keys::{Key, Slot};
 use crate::state_machine::layout::{pieces, record};
 use crate::state_machine::refusal::StoredReply;

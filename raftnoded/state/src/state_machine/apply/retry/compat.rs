@@ -6,11 +6,11 @@ use common::{
     protocol::{Command, Feature},
     types::{ONCE_RETENTION, Rejection},
 };
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{LEVEL0_REMOVED_REPLIES, LEVEL0_REPLY_BYTES, MAX_ONCE_BYTES};
 use serde::{Deserialize, Serialize};
 
 use super::{decode_reply, encode_reply, once_recent};
-use crate::engine::{EngineError, Reader};
-use crate::limits::{LEVEL0_REMOVED_REPLIES, LEVEL0_REPLY_BYTES, MAX_ONCE_BYTES};
 use crate::state_machine::commands;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::record::{self, scan};

@@ -7,9 +7,9 @@ use common::{
     protocol::{Command, ExpiringWrite, Lookup, Mutation, Outcome, Step, TypedPut},
     types::Operation,
 };
+use raftnoded_base::engine::{EngineError, Reader};
 
 use super::values::Values;
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::derived::erasure::{Erasure, Mark};
 
 /// The namespace and the keys from which a result has its values, if they are known.

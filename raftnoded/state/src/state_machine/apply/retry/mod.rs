@@ -27,9 +27,9 @@ use common::{
     protocol::{Command, Feature},
     types::{Rejection, Tag},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
 use serde::Serialize;
 
-use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::commands::{self, run};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::{keys::Key, record};

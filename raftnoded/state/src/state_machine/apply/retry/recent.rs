@@ -13,14 +13,14 @@
 //! - No reply is removed early. Instead, new ids are rejected; see [`has_room`].
 
 use common::types::ONCE_RETENTION;
-use serde::{Deserialize, Serialize};
-use siphasher::sip::SipHasher13;
-
-use crate::engine::{EngineError, Reader, Scan, Slice, join};
-use crate::limits::{
+use raftnoded_base::engine::{EngineError, Reader, Scan, Slice, join};
+use raftnoded_base::limits::{
     FULL_BUCKET, LARGE_REPLY_WEIGHT, MAX_KEPT_BY_ALL, MAX_KEPT_PER_USER, MIN_KEPT_PER_USER,
     REPLY_BUCKETS, REPLY_RECORD_BYTES, REPLY_TABLE_MS, SMALL_BUCKET_REPLY,
 };
+use serde::{Deserialize, Serialize};
+use siphasher::sip::SipHasher13;
+
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::globals::clock;
 use crate::state_machine::layout::keys::{self, Key, Slot};

@@ -24,10 +24,10 @@ use common::{
     protocol::{Command, Feature},
     types::{Rejection, SESSION_WINDOW},
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader};
+use raftnoded_base::limits::{LARGE_SESSION_REPLY, MAX_SESSION_BYTES, SMALL_SESSION_REPLY};
 
 use super::{decode_reply, kept_reply};
-use crate::engine::{Batch, EngineError, Reader};
-use crate::limits::{LARGE_SESSION_REPLY, MAX_SESSION_BYTES, SMALL_SESSION_REPLY};
 use crate::state_machine::commands;
 use crate::state_machine::layout::keys::{Due, Key};
 use crate::state_machine::layout::record::{self, SessionRecord};

@@ -8,9 +8,9 @@ use common::{
     protocol::{Feature, Outcome},
     types::{DeleteReply, KeyName, MAX_UNDO_KEYS, UndoEffect},
 };
+use raftnoded_base::engine::EngineError;
 
 use super::outcome;
-use crate::engine::EngineError;
 use crate::state_machine::commands::{
     delete,
     large_change::postpone,

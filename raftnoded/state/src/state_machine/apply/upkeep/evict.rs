@@ -4,10 +4,10 @@ use common::{
     protocol::{EvictionPolicy, Feature},
     types::FeatureLevel,
 };
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::MAX_EVICTED;
 
 use super::reclaim;
-use crate::engine::{EngineError, Reader};
-use crate::limits::MAX_EVICTED;
 use crate::state_machine::commands::eviction;
 use crate::state_machine::derived::cache::{self, Amount};
 use crate::state_machine::layout::keys::NamespaceId;

@@ -1,7 +1,8 @@
 //! Removes what the [deadlines] show as due.
 
-use crate::engine::EngineError;
-use crate::limits::PIECE_BYTES;
+use raftnoded_base::engine::EngineError;
+use raftnoded_base::limits::PIECE_BYTES;
+
 use crate::state_machine::apply::retry::{self, session::Sessions};
 use crate::state_machine::commands::{access, large_change::postpone, lease};
 use crate::state_machine::layout::deadlines::{self, Index};

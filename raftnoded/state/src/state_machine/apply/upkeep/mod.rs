@@ -22,8 +22,9 @@ pub(crate) mod reclaim;
 pub(crate) mod relief;
 mod sweep;
 
+use raftnoded_base::engine::EngineError;
+
 use super::retry::session::Sessions;
-use crate::engine::EngineError;
 use crate::state_machine::context::{date, meter::Meter};
 use crate::state_machine::derived::history::{kept, large, limits};
 use crate::state_machine::layout::proposal::Upkeep;

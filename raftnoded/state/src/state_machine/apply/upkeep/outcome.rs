@@ -4,9 +4,9 @@
 //! the large change. The real one is here, because a large change may outlast the session of its client.
 
 use common::Error;
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::KEPT_OUTCOMES;
 
-use crate::engine::{EngineError, Reader};
-use crate::limits::KEPT_OUTCOMES;
 use crate::state_machine::layout::keys::{self, Key};
 use crate::state_machine::layout::large_change::{LargeChange, large_changes};
 use crate::state_machine::layout::record::{self, scan};

@@ -1,9 +1,9 @@
 //! Removes records that no read shows any more, a few in each log entry.
 
 use bytes::Bytes;
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::KEPT_RECORD_BYTES;
 
-use crate::engine::{EngineError, Reader};
-use crate::limits::KEPT_RECORD_BYTES;
 use crate::state_machine::apply::retry::recent;
 use crate::state_machine::commands::collections;
 use crate::state_machine::derived::{history::kept, parts};

@@ -16,9 +16,10 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{MAX_EVICTED, RESERVED_HISTORY_BYTES};
+
 use super::{evict::unlocked_caches, reclaim::has_much_dropped};
-use crate::engine::{EngineError, Reader};
-use crate::limits::{MAX_EVICTED, RESERVED_HISTORY_BYTES};
 use crate::state_machine::derived::cache::{self, Amount, BY_AGE};
 use crate::state_machine::derived::history::{
     self, HistoryRecord, kept,

@@ -1,10 +1,10 @@
 //! The steps of a [sweep](crate::state_machine::derived::erasure).
 
 use bytes::Bytes;
+use raftnoded_base::engine::{EngineError, RawKey};
+use raftnoded_base::limits::{SWEEP_BYTES, SWEEP_RECORDS};
 
 use super::reclaim;
-use crate::engine::{EngineError, RawKey};
-use crate::limits::{SWEEP_BYTES, SWEEP_RECORDS};
 use crate::state_machine::apply::retry::blank;
 use crate::state_machine::derived::erasure::{Erasure, Mark, Sweep};
 use crate::state_machine::layout::keys::{self, Key};

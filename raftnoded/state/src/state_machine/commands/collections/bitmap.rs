@@ -10,12 +10,12 @@ use common::{
     protocol::{Answer, BITMAP_BLOCK_BYTES, BitField, BitOperator, Feature, MAX_BITS},
     types::{CollectionKind, Edit, Element, Lifetime, Put, ValueType},
 };
+use raftnoded_base::limits::SMALL_BITMAP;
 
 use super::{
     metered, number,
     writer::{Target, Writer},
 };
-use crate::limits::SMALL_BITMAP;
 use crate::state_machine::commands::put::check_size;
 use crate::state_machine::context::bits::{Bits, block_of};
 use crate::state_machine::context::elements::State;

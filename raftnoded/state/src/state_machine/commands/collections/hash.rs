@@ -9,13 +9,13 @@ use common::{
     protocol::{Feature, SetLargeHashes},
     types::{CollectionKind, Element, Lifetime, Rejection, ValueType},
 };
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{FIELDS_WORK, MANY_FIELDS};
 
 use super::{
     metered, set,
     writer::{Target, Writer},
 };
-use crate::engine::{EngineError, Reader};
-use crate::limits::{FIELDS_WORK, MANY_FIELDS};
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::put::{self, check_size};
 use crate::state_machine::context::{lookup, meter::Meter};

@@ -5,12 +5,12 @@ use common::{
     protocol::{Answer, End, Fault, Feature},
     types::Element,
 };
+use raftnoded_base::limits::MANY_ELEMENTS;
 
 use super::{
     number,
     writer::{Target, Writer},
 };
-use crate::limits::MANY_ELEMENTS;
 use crate::state_machine::context::elements::{Elements, ranks, to_usize};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;

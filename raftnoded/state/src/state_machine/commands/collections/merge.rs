@@ -8,12 +8,12 @@ use common::{
     protocol::End,
     types::{CollectionKind, Element},
 };
+use raftnoded_base::limits::{MAX_MERGED, MERGE_STEP};
 
 use super::{
     group, stream,
     writer::{Target, Writer},
 };
-use crate::limits::{MAX_MERGED, MERGE_STEP};
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::layout::collection::{Added, Record};

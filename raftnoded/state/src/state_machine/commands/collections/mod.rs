@@ -47,8 +47,8 @@ use common::{
     },
     types::{CollectionKind, Element, Lifetime, StreamId},
 };
+use raftnoded_base::engine::Reader;
 
-use crate::engine::Reader;
 use crate::state_machine::context::meter::{Meter, check_answer};
 use crate::state_machine::context::{
     bits::{self, Bits},

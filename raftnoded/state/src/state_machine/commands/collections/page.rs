@@ -5,9 +5,11 @@ use common::{
     protocol::{Answer, End},
     types::{CollectionKind, ElementPage, ReadElements, Rejection},
 };
+use raftnoded_base::engine::{RawKey, Reader};
+use raftnoded_base::limits::{
+    CURSOR_BYTES, MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES, SHORT_SCAN,
+};
 
-use crate::engine::{RawKey, Reader};
-use crate::limits::{CURSOR_BYTES, MAX_PAGE, MAX_SCAN, PAGE_BYTES, SCAN_BYTES, SHORT_SCAN};
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::layout::{collection, globals::clock, namespace};

@@ -22,10 +22,10 @@ use common::{
     protocol::{Answer, Lookup, OnCollection, Patched, Reread, StepResult},
     types::Element,
 };
+use raftnoded_base::limits::HASH_WORK;
 use siphasher::sip::SipHasher13;
 
 use super::look_up;
-use crate::limits::HASH_WORK;
 use crate::state_machine::context::{elements::State, meter::Meter};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::{protocol::Sample, types::Element};
+use raftnoded_base::limits::{SAMPLE_NEIGHBOURS, SHORT_SAMPLE};
 
-use crate::limits::{SAMPLE_NEIGHBOURS, SHORT_SAMPLE};
 use crate::state_machine::context::elements::{Elements, Records, skip, to_usize};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;

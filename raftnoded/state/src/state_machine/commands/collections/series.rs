@@ -9,12 +9,12 @@ use common::{
     protocol::{Answer, End, GroupChange, Mutation, OnCollection, Step},
     types::CollectionKind,
 };
+use raftnoded_base::limits::{MAX_REPLY, SERIES_ELEMENTS, SERIES_WORK};
 
 use super::{
     bitmap, group, list, metered, number, set, stream,
     writer::{Target, Writer},
 };
-use crate::limits::{MAX_REPLY, SERIES_ELEMENTS, SERIES_WORK};
 use crate::state_machine::context::{elements::to_usize, meter::check_answer};
 use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;

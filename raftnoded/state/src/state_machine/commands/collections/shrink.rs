@@ -8,12 +8,12 @@ use common::{
     protocol::{Answer, End, Fault, GroupChange, Mutation, OnCollection, Span},
     types::CollectionKind,
 };
+use raftnoded_base::limits::{SHRINK_BYTES, SHRINK_ELEMENTS};
 
 use super::{
     group, metered, stream,
     writer::{Target, Writer},
 };
-use crate::limits::{SHRINK_BYTES, SHRINK_ELEMENTS};
 use crate::state_machine::context::elements::{ranks, skip, to_usize};
 use crate::state_machine::layout::collection;
 use crate::state_machine::refusal::StoreError;

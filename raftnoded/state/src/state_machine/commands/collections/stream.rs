@@ -5,9 +5,9 @@ use common::{
     protocol::{Answer, End, Fault, NewId, Retained, Selection, Span, Trim},
     types::{Element, StreamId},
 };
+use raftnoded_base::limits::MANY_ELEMENTS;
 
 use super::{group, number, set, writer::Writer};
-use crate::limits::MANY_ELEMENTS;
 use crate::state_machine::refusal::StoreError;
 
 pub(super) fn append(

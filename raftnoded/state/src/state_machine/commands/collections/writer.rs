@@ -7,8 +7,8 @@ use common::{
     protocol::{End, Feature, Mutation, OnCollection, StreamCounters},
     types::{CollectionKind, Element, Lifetime, Put},
 };
+use raftnoded_base::engine::{RawKey, Slice};
 
-use crate::engine::{RawKey, Slice};
 use crate::state_machine::context::elements::{Elements, State};
 use crate::state_machine::context::meter::Meter;
 use crate::state_machine::derived::class::Class;

@@ -9,13 +9,13 @@ use common::{
     protocol::etcd::{Keys, Pair},
     types::Revision,
 };
+use raftnoded_base::engine::{EngineError, RawKey, Reader, Record};
+use raftnoded_base::limits::ETCD_VISIT_WORK;
 
 use super::{
     Space,
     counts::{Counts, Listing},
 };
-use crate::engine::{EngineError, RawKey, Reader, Record};
-use crate::limits::ETCD_VISIT_WORK;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::layout::keys;
 use crate::state_machine::layout::record::scan;

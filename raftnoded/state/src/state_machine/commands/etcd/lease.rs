@@ -5,7 +5,7 @@
 //!
 //! A native lease hides its keys when it ends, and their events come later. A listing and a watch would then disagree.
 //! So the keys of these leases live until they are removed, and the lease exists until then, too. All its keys go in one
-//! revision, unless they are more than [`ETCD_LEASE_KEYS`](crate::limits::ETCD_LEASE_KEYS) or too large for the history.
+//! revision, unless they are more than [`ETCD_LEASE_KEYS`](raftnoded_base::limits::ETCD_LEASE_KEYS) or too large for the history.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use common::{
     Rejection,
     protocol::etcd::{Answer, LeaseId},
 };
+use raftnoded_base::engine::{EngineError, Reader};
 
 use super::Space;
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::commands::lease as native;
 use crate::state_machine::context::{locks::require_unlocked, meter::check_reply};
 use crate::state_machine::layout::keys::{self, Key};

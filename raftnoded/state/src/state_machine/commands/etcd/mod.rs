@@ -31,9 +31,9 @@ use common::{
     },
     types::{Change, Moment, NamespaceInfo, Revision},
 };
+use raftnoded_base::engine::{EngineError, Reader};
 
 use super::access;
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::commands;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{self, Key};

@@ -8,10 +8,10 @@ use common::{
     protocol::etcd::{Content, Field, Keys, Page, Pair, Range, Test},
     types::Revision,
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
+use raftnoded_base::limits::ETCD_VISIT_WORK;
 
 use super::{FIRST_REVISION, Space, count::Counter, counts::Counts};
-use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::ETCD_VISIT_WORK;
 use crate::state_machine::commands::txn::compares;
 use crate::state_machine::layout::entry::pair;
 use crate::state_machine::layout::keys::{self, Key};

@@ -12,13 +12,13 @@ use common::{
     },
     types::{self, DeletePrefix, Revision},
 };
+use raftnoded_base::engine::Reader;
+use raftnoded_base::limits::{ETCD_DELETE_WORK, MAX_REPLY};
 
 use super::{
     Space, lease,
     range::{Limits, State},
 };
-use crate::engine::Reader;
-use crate::limits::{ETCD_DELETE_WORK, MAX_REPLY};
 use crate::state_machine::commands::delete;
 use crate::state_machine::commands::executor::{Mode, execute};
 use crate::state_machine::context::lookup;

@@ -17,9 +17,9 @@
 pub(crate) mod postpone;
 
 use common::{protocol::Outcome, types::WatchTarget};
+use raftnoded_base::engine::EngineError;
+use raftnoded_base::limits::MAX_LARGE_CHANGES;
 
-use crate::engine::EngineError;
-use crate::limits::MAX_LARGE_CHANGES;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::large_change::{LargeChange, Task};
 use crate::state_machine::layout::record::NamespaceRecord;

@@ -8,9 +8,9 @@ use common::{
     protocol::{Revert, Undo},
     types::{EventKind, MAX_UNDO_KEYS, Put, UndoEffect, UndoReply},
 };
+use raftnoded_base::engine::Reader;
+use raftnoded_base::limits::{LEVEL1_UNDO_KEY_BYTES, PIECE_KEYS};
 
-use crate::engine::Reader;
-use crate::limits::{LEVEL1_UNDO_KEY_BYTES, PIECE_KEYS};
 use crate::state_machine::commands::{delete, undo};
 use crate::state_machine::derived::history::log::{CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::collection::Record;

@@ -14,9 +14,9 @@ use common::{
     protocol::{Revert, Reverted},
     types::{MoveObstacle, Moved, UndoNote},
 };
+use raftnoded_base::engine::EngineError;
 
 use super::tally::Plan;
-use crate::engine::EngineError;
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Replaced, STOP, Visited};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;

@@ -6,8 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use raftnoded_base::engine::EngineError;
+
 use super::scope::{self, KeyHash, Role, Scope};
-use crate::engine::EngineError;
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, Replaced, STOP};
 use crate::state_machine::layout::{entry, keys::Key};
 use crate::state_machine::range::KeyRange;

@@ -36,10 +36,10 @@ pub(crate) mod tally;
 mod trails;
 
 use common::protocol::{Feature, Outcome, Revert, Reverted, Undo};
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{MAX_PLAN_WORK, PIECE_KEYS};
 
 use super::large_change::{self, postpone};
-use crate::engine::{EngineError, Reader};
-use crate::limits::{MAX_PLAN_WORK, PIECE_KEYS};
 use crate::state_machine::context::{Context, locks::require_unlocked};
 use crate::state_machine::derived::history::{
     limits,

@@ -6,12 +6,12 @@
 //! that is not locked has the revision of the piece's own log entry, because watchers are already past that of the undo.
 
 use common::types::{KeyName, MoveObstacle, Put};
+use raftnoded_base::engine::{EngineError, Reader};
 
 use super::{
     restore::{self, PastEntry},
     trails,
 };
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::commands::{large_change::postpone, moves};
 use crate::state_machine::context::{Context, lookup};
 use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Place, STOP};

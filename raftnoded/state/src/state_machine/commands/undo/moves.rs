@@ -16,6 +16,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::types::{KeyName, MoveObstacle, Moved, UndoEffect, UndoNote};
+use raftnoded_base::engine::EngineError;
+use raftnoded_base::limits::PIECE_BYTES;
 
 use super::{
     move_back, parts,
@@ -24,8 +26,6 @@ use super::{
     tally::Tally,
     trails::{self, Trail},
 };
-use crate::engine::EngineError;
-use crate::limits::PIECE_BYTES;
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Replaced, STOP};
 use crate::state_machine::derived::history::recorder;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use common::{protocol::Feature, types::Put};
+use raftnoded_base::engine::{EngineError, Reader};
 
 use super::scope::Scope;
-use crate::engine::{EngineError, Reader};
 use crate::state_machine::commands::collections::merge;
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::history::kept::{self, Kept};

@@ -7,6 +7,8 @@ use common::{
     protocol::{Feature, Newer, Revert},
     types::{UndoEffect, UndoNote, WatchTarget},
 };
+use raftnoded_base::engine::EngineError;
+use raftnoded_base::limits::HELD_BYTES;
 
 use super::{
     last_states::LastStates,
@@ -17,8 +19,6 @@ use super::{
     tally::{Plan, Tally},
     trails,
 };
-use crate::engine::EngineError;
-use crate::limits::HELD_BYTES;
 use crate::state_machine::commands::put;
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::class::is_contender;

@@ -4,10 +4,10 @@
 
 use bytes::Bytes;
 use common::{protocol::Feature, types::Put};
+use raftnoded_base::engine::{EngineError, Slice};
+use raftnoded_base::limits::{PIECE_BYTES, PIECE_CHANGE_BYTES};
 
 use super::parts;
-use crate::engine::{EngineError, Slice};
-use crate::limits::{PIECE_BYTES, PIECE_CHANGE_BYTES};
 use crate::state_machine::commands::{delete, large_change::postpone};
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::history::kept::Kept;

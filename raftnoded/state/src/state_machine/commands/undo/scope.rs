@@ -11,9 +11,9 @@ use common::{
     Error,
     protocol::{Revert, Reverted},
 };
+use raftnoded_base::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
-use crate::engine::EngineError;
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, STOP, Visited};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::moment::revision_at;

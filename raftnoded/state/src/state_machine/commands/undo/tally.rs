@@ -11,9 +11,9 @@ use common::{
     Error,
     types::{MAX_NOTED_SKIPS, MAX_UNDO_AUTHORS, MAX_UNDO_KEYS, UndoEffect, UndoNote, UndoPreview},
 };
+use raftnoded_base::limits::{MAX_PLAN_BYTES, MAX_PLAN_WORK};
 
 use super::scope::{self, Scope};
-use crate::limits::{MAX_PLAN_BYTES, MAX_PLAN_WORK};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::class::Class;
 use crate::state_machine::derived::history::log::{Head, Log};

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use common::types::KeyName;
+use raftnoded_base::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
 use super::scope::{self, KeyHash, Scope};
-use crate::engine::EngineError;
 use crate::state_machine::derived::history::log::{
     CONTINUE, Change, Link, Log, Place, Replaced, Stamp,
 };

@@ -19,6 +19,10 @@
 use std::ops::{Bound, Range};
 
 use common::protocol::Feature;
+use raftnoded_base::engine::{EngineError, RawKey, Reader, Slice};
+use raftnoded_base::limits::{
+    KEPT_RECORD_BYTES, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -28,8 +32,6 @@ use super::{
     recorder::Recorder,
     retention::{self, Item, Space, Verdict},
 };
-use crate::engine::{EngineError, RawKey, Reader, Slice};
-use crate::limits::{KEPT_RECORD_BYTES, MAX_SPARED_PARTS, RELEASED_PARTS, RESERVED_HISTORY_BYTES};
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::parts;
 use crate::state_machine::layout::collection::Added;

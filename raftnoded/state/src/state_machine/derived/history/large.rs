@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use raftnoded_base::engine::{EngineError, Reader};
+use raftnoded_base::limits::{CHUNK_OVERHEAD, LARGE_CHUNK_BYTES, MAX_SPARED, RESERVED_CHUNKS};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -15,8 +17,6 @@ use super::{
     recorder::{Recorder, Waiting},
     retention::{self, Item, Verdict},
 };
-use crate::engine::{EngineError, Reader};
-use crate::limits::{CHUNK_OVERHEAD, LARGE_CHUNK_BYTES, MAX_SPARED, RESERVED_CHUNKS};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::LargeChange;

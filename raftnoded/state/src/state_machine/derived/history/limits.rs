@@ -10,6 +10,8 @@ use common::{
     protocol::Feature,
     types::{DEFAULT_HISTORY_AGE, SHARED_HISTORY_BYTES},
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
+use raftnoded_base::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
 
 use super::{
     HistoryRecord, kept,
@@ -18,8 +20,6 @@ use super::{
     recorder::Recorder,
     retention::{self, Item, Shortage, Space, Verdict},
 };
-use crate::engine::{Batch, EngineError, Reader, Slice};
-use crate::limits::{RESERVED_HISTORY_BYTES, TRIM_BYTES, TRIM_CHUNKS};
 use crate::state_machine::context::{Context, date::Today};
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::keys::{Key, NamespaceId};

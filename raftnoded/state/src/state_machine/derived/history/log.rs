@@ -20,11 +20,11 @@ use common::{
     transport::Appender,
     types::{EventKind, KeyName, Moment},
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
+use raftnoded_base::limits::CHUNK_OVERHEAD;
 use serde::{Deserialize, Serialize};
 
 use super::{Break, HistoryRecord};
-use crate::engine::{Batch, EngineError, Reader, Slice};
-use crate::limits::CHUNK_OVERHEAD;
 use crate::state_machine::derived::history;
 use crate::state_machine::layout::globals;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};

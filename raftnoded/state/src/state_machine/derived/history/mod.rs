@@ -46,9 +46,9 @@ use common::{
     protocol::Feature,
     types::{DEFAULT_HISTORY_BYTES, HistoryInfo},
 };
+use raftnoded_base::engine::{EngineError, Reader, Record, Slice};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::{EngineError, Reader, Record, Slice};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::layout::{namespace, record};

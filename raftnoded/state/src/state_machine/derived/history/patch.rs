@@ -1,12 +1,12 @@
-//! The past contents of [short bitmaps](crate::limits::SHORT_BITMAP).
+//! The past contents of [short bitmaps](raftnoded_base::limits::SHORT_BITMAP).
 //!
 //! A change of some bits records only the bytes that it overwrites. A reader starts from the current bitmap, and takes
 //! those changes back. Any other change ends the chain, so it records all blocks. Each [patch](record::patch) needs
 //! only later ones, and trimming never removes those first. Events have the same patches.
 
 use common::{transport::Appender, types::ValueType};
+use raftnoded_base::engine::{EngineError, Reader, Slice};
 
-use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::context::{bits::Bits, meter::Meter};
 use crate::state_machine::layout::{
     collection::Record,

@@ -11,14 +11,14 @@
 //!
 //! A version may leave the history in other ways. Its place in the queue is then removed when it reaches the front.
 
+use raftnoded_base::engine::EngineError;
+use raftnoded_base::limits::{LATEST_VERSIONS, RELEASED_PARTS, VERSIONS_FRACTION};
 use siphasher::sip::SipHasher13;
 
 use super::{
     HistoryRecord,
     kept::{Kept, Position},
 };
-use crate::engine::EngineError;
-use crate::limits::{LATEST_VERSIONS, RELEASED_PARTS, VERSIONS_FRACTION};
 use crate::state_machine::context::Context;
 use crate::state_machine::layout::{keys::Key, record};
 

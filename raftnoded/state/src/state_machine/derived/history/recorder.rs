@@ -9,6 +9,11 @@ use common::{
     protocol::Feature,
     types::{EventKind, KeyName},
 };
+use raftnoded_base::engine::{Batch, EngineError, RawKey, Slice};
+use raftnoded_base::limits::{
+    BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE,
+    DEFAULT_ROOM, ENTRY_HEAD_BYTES, LARGE_VALUE_BYTES, MIN_BUSY_CHUNKS, RESERVED_HISTORY_BYTES,
+};
 
 use super::{
     HistoryRecord,
@@ -16,11 +21,6 @@ use super::{
     large, limits,
     log::{self, Head, Link, Stamp},
     retention::{self, Item, Space, Verdict},
-};
-use crate::engine::{Batch, EngineError, RawKey, Slice};
-use crate::limits::{
-    BUSY_CHUNK_BYTES, BUSY_CHUNK_MS, CHANGE_BYTES, CHUNK_BYTES, CHUNK_OVERHEAD, CHUNKS_PER_AGE,
-    DEFAULT_ROOM, ENTRY_HEAD_BYTES, LARGE_VALUE_BYTES, MIN_BUSY_CHUNKS, RESERVED_HISTORY_BYTES,
 };
 use crate::state_machine::context::Context;
 use crate::state_machine::derived::history;

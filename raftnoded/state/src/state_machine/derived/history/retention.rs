@@ -30,8 +30,9 @@
 //! - `apply` passes only what is in the log entry, never the shortage of this member.
 //! - Stored logs are replayed, so a verdict at a released feature level never changes.
 
+use raftnoded_base::limits::{LARGE_FRACTION, MAX_REVISION_BYTES, RESERVED_HISTORY_BYTES};
+
 use super::HistoryRecord;
-use crate::limits::{LARGE_FRACTION, MAX_REVISION_BYTES, RESERVED_HISTORY_BYTES};
 
 /// Something that a history may keep.
 #[derive(Clone, Copy, Debug)]

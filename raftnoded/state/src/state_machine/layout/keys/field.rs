@@ -3,7 +3,7 @@
 
 use std::mem;
 
-use crate::engine::RawKey;
+use raftnoded_base::engine::RawKey;
 
 /// The size of the longest key without a field of variable length: a piece of a [`Recent`](super::Key::Recent) reply.
 const MAX_FIXED: usize = 38;

@@ -10,7 +10,8 @@ mod field;
 
 use std::{fmt, ops::Bound};
 
-use crate::engine::{EngineError, RawKey};
+use raftnoded_base::engine::{EngineError, RawKey};
+
 use crate::state_machine::range::KeyRange;
 use field::{Encoder, Field};
 

@@ -9,10 +9,10 @@ use common::{
     types::{Grant, NamespaceSettings, ValueType},
 };
 use postcard::ser_flavors::Size;
+use raftnoded_base::engine::{Batch, EngineError, Reader, Scan, Slice, join};
 use serde::{Deserialize, Deserializer, Serialize, de::DeserializeOwned};
 
 use super::keys::{Key, NamespaceId, Range};
-use crate::engine::{Batch, EngineError, Reader, Scan, Slice, join};
 
 const FORM: u8 = 0;
 

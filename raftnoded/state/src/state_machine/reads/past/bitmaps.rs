@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::{EngineError, RawKey, Reader};
-use crate::limits::MAX_BITMAP_READ;
+use raftnoded_base::engine::{EngineError, RawKey, Reader};
+use raftnoded_base::limits::MAX_BITMAP_READ;
+
 use crate::state_machine::context::bits;
 use crate::state_machine::derived::{events::Event, history::patch};
 use crate::state_machine::layout::{entry::Found, keys::Key, namespace, record};

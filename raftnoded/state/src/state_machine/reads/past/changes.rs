@@ -10,14 +10,14 @@ use common::{
     protocol::ListChanges,
     types::{Cursor, EventKind, HistoryPage, KeyName, Moved, PastChange, Rejection},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
+use raftnoded_base::limits::MAX_BITMAP_READ;
 
 use super::{
     bitmaps::{self, Rewinder},
     sieve::Sieve,
     values::Values,
 };
-use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::MAX_BITMAP_READ;
 use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::events::Event;
 use crate::state_machine::derived::history::{

@@ -13,13 +13,13 @@ use common::{
     protocol::Diff,
     types::{DiffEntry, DiffPage, Difference, Rejection},
 };
+use raftnoded_base::engine::{EngineError, Reader, Slice};
 
 use super::{
     changes::{MAX_CHANGES, UNSENT_FACTOR},
     moment::revision_at,
     values::Values,
 };
-use crate::engine::{EngineError, Reader, Slice};
 use crate::state_machine::context::{bits, locks::require_unlocked};
 use crate::state_machine::derived::history::log::{CONTINUE, Head, Log, Old};
 use crate::state_machine::layout::{entry::Found, keys::Key, record, user};

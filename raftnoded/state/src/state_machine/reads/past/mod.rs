@@ -26,10 +26,10 @@ use common::{
     protocol::TypedPage,
     types::{BloomBlock, Count, ElementPage, Entry, Get, List, Moment, ReadBlocks},
 };
+use raftnoded_base::engine::{Batch, EngineError, Reader, Slice};
+use raftnoded_base::limits::MAX_PAGE;
 
 use super::{filter, kv};
-use crate::engine::{Batch, EngineError, Reader, Slice};
-use crate::limits::MAX_PAGE;
 use crate::state_machine::context::{bits, locks::require_unlocked};
 use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Old, STOP};
 use crate::state_machine::layout::entry::{Found, not_a_filter};

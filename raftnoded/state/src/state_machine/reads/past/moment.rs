@@ -10,9 +10,9 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use common::{Error, types::Moment};
+use raftnoded_base::engine::EngineError;
+use raftnoded_base::limits::{MAX_CLOCK_SKEW, MAX_DATE_JUMPS};
 
-use crate::engine::EngineError;
-use crate::limits::{MAX_CLOCK_SKEW, MAX_DATE_JUMPS};
 use crate::state_machine::context::date;
 use crate::state_machine::derived::history::log::{CONTINUE, Head, Log, STOP};
 use crate::state_machine::refusal::StoreError;

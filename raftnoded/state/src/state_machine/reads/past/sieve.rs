@@ -5,7 +5,8 @@
 
 use std::ops::{Bound, Range};
 
-use crate::engine::{RawKey, Reader};
+use raftnoded_base::engine::{RawKey, Reader};
+
 use crate::state_machine::derived::history::log::{CONTINUE, Log};
 use crate::state_machine::layout::keys::{self, Key, NamespaceId};
 use crate::state_machine::range::KeyRange;

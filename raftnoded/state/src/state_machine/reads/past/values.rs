@@ -8,8 +8,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::engine::{EngineError, Reader, Slice};
-use crate::limits::MAX_BITMAP_READ;
+use raftnoded_base::engine::{EngineError, Reader, Slice};
+use raftnoded_base::limits::MAX_BITMAP_READ;
+
 use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Replaced, STOP};
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::{entry::Found, record};

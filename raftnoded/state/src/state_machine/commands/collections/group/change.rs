@@ -10,12 +10,12 @@ use common::{
     },
     types::{Element, StreamId},
 };
+use raftnoded_base::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES, SHRINK_ELEMENTS};
 
 use super::{
     ALL, ConsumerRecord, GROUPS, GroupRecord, PendingRecord, Time, before, find, get, groups,
     pending_place, require, since,
 };
-use crate::limits::{CLAIM_ATTEMPTS, DELIVERY_BYTES, SHRINK_ELEMENTS};
 use crate::state_machine::commands::collections::{
     group, number,
     writer::{Target, Writer},

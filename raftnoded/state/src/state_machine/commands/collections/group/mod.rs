@@ -30,9 +30,9 @@ use common::{
     protocol::{End, Fault, StreamCounters},
     types::StreamId,
 };
+use raftnoded_base::engine::{EngineError, RawKey, Reader};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::engine::{EngineError, RawKey, Reader};
 use crate::state_machine::context::elements::{self, Elements, State};
 use crate::state_machine::layout::collection;
 use crate::state_machine::layout::keys::Key;

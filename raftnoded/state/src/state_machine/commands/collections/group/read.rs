@@ -9,14 +9,14 @@ use common::{
     },
     types::{CollectionKind, Element, ElementPage, Rejection, StreamId},
 };
+use raftnoded_base::engine::Reader;
+use raftnoded_base::limits::{MAX_PAGE, PAGE_BYTES};
 use serde::{Deserialize, Serialize};
 
 use super::{
     ALL, CONSUMERS, ConsumerRecord, GroupRecord, PendingRecord, find, get, groups, named, require,
     since,
 };
-use crate::engine::Reader;
-use crate::limits::{MAX_PAGE, PAGE_BYTES};
 use crate::state_machine::commands::collections::page::start_page;
 use crate::state_machine::context::elements::{Elements, State, to_usize};
 use crate::state_machine::context::meter::Meter;

@@ -1,0 +1,665 @@
+//! The handle of openraft, with the log, the state and the peers that it drives.
+//!
+//! [`Consensus`] answers the questions that every other part has: who leads, who the members are, and what is applied.
+//! It also lends them the layers below. It knows none of those parts, and has none of their state.
+
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use common::{
+    Error,
+    protocol::{Feature, Witness},
+    types::{Election, FeatureLevel, Latencies, Leader, Member, Role, SnapshotTransfer},
+};
+use openraft::{
+    Raft, ServerState, async_runtime::WatchReceiver, metrics::RaftServerMetrics, raft::ReadPolicy,
+};
+use raftnoded_base::{
+    engine::Engine,
+    process::{failure::Failure, tasks::essential},
+    tls::Keys,
+};
+use raftnoded_state::{hub::Hub, state_machine};
+use tokio::sync::{Semaphore, watch};
+
+use super::{batching::Batcher, reads::ReadIndex, settings::Settings, term_proof::TermProof};
+use crate::{
+    peer::{
+        date::Date,
+        leadership::{ElectionTotals, Leadership, quorum_age},
+        network::{Context, Factory},
+        standby::{Standby, keep_standby_connections},
+        table::Peers,
+        terms::TermClient,
+    },
+    space::{free::FreeSpace, policy::HANG_TIMEOUT},
+    storage::{
+        clock::Clock,
+        invariants,
+        log::LogStore,
+        machine::{self, Machine, Progress, RaftHandle, files::SnapshotFiles},
+    },
+    timing::{Timeouts, Timing, stretch},
+    types::{
+        AppliedMembers, LogId, MemberId, MemberInfo, StoredMembership, TypeConfig,
+        blocking::run_blocking,
+        errors::{ReadError, StopReason, StopSender},
+        majority::is_majority,
+        server_metrics::ServerMetrics,
+    },
+};
+
+/// The state of consensus on this member.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub role: Role,
+    pub term: u64,
+    pub leader: Option<u64>,
+    /// The index of the last log entry.
+    pub last_log: u64,
+    pub committed: u64,
+    pub applied: u64,
+    /// The last index in the latest snapshot.
+    pub snapshot: u64,
+    /// The last index removed from the log.
+    pub purged: u64,
+    /// For a leader, the time since a majority replied.
+    pub since_quorum: Option<Duration>,
+}
+
+/// Raft on this member.
+pub struct Consensus {
+    settings: Settings,
+    raft: RaftHandle,
+    server_metrics: ServerMetrics,
+    batcher: Batcher,
+    read_index: ReadIndex,
+    log: LogStore,
+    files: SnapshotFiles,
+    engine: Arc<dyn Engine>,
+    hub: Hub,
+    progress: Arc<Progress>,
+    space: Arc<FreeSpace>,
+    clock: Clock,
+    date: Date,
+    peers: Peers,
+    timing: Arc<Timing>,
+    leadership: Arc<Leadership>,
+    /// The feature level of the state when it was last read. It never falls.
+    known_level: AtomicU8,
+    stop: StopSender,
+}
+
+impl Consensus {
+    /// Replays the log, and starts openraft.
+    pub(crate) async fn start(
+        settings: Settings,
+        log: LogStore,
+        mut machine: Machine,
+        files: SnapshotFiles,
+        space: Arc<FreeSpace>,
+    ) -> Result<Arc<Self>, Failure> {
+        let id = settings.member;
+        let progress = machine.progress();
+        let clock = machine.clock();
+        let peers = Peers::default();
+        let timing = Arc::new(Timing::new(id.node, settings.election_timeout));
+        log.report_to(Arc::clone(&timing));
+        let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
+        let stop = watch::Sender::new(None);
+        let context = Arc::new(Context {
+            id,
+            keys: settings.keys.clone(),
+            in_flight: settings.append_in_flight.max(1),
+            timing: Arc::clone(&timing),
+            peers: peers.clone(),
+            standby: Standby::default(),
+            leadership: Arc::clone(&leadership),
+            progress: Arc::clone(&progress),
+            engine: machine.engine(),
+            log: log.clone(),
+            sends_origins: false.into(),
+            stop: stop.clone(),
+            snapshot_slot: Semaphore::new(1),
+        });
+        let factory = Factory::new(Arc::clone(&context));
+        let config = Arc::new(settings.to_config()?);
+        let (engine, hub) = (machine.engine(), machine.hub());
+        let replayed = machine::replay::replay(log.clone(), &mut machine).await;
+        replayed
+            .map_err(|error| start_failure(error).for_lack_of_space(progress.ran_out_of_space()))?;
+        machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
+        let raft = Raft::new(id.node, config, factory, log.clone(), machine);
+        let raft = stretch::scope(Arc::clone(&timing), raft).await;
+        let raft = raft.map_err(start_failure)?;
+        // With a disk that hangs, the member must still start, and say so.
+        let _ = tokio::time::timeout(timing.timeouts().silence(), published(&raft, &log)).await;
+        let server_metrics = ServerMetrics::start(raft.server_metrics());
+        let following = Arc::clone(&leadership).follow(
+            raft.clone(),
+            server_metrics.clone(),
+            peers.clone(),
+            Arc::clone(&timing),
+        );
+        essential("leadership", following);
+        let standby = keep_standby_connections(Arc::clone(&context), server_metrics.clone());
+        essential("standby connections", standby);
+        let date = Date::default();
+        let own_log = log.clone();
+        let new_proof = move || {
+            let state = Arc::clone(&context.engine);
+            let context = Arc::clone(&context);
+            TermProof::new(
+                id.node,
+                own_log.clone(),
+                Arc::clone(&context.progress),
+                move || {
+                    state_machine::level(&*state).is_ok_and(|it| Feature::Witnesses.at_level(it))
+                },
+                move |id, info| TermClient::new(&context, id, info),
+            )
+        };
+        Ok(Arc::new(Self {
+            batcher: Batcher::start(
+                raft.clone(),
+                clock.clone(),
+                date.clone(),
+                Arc::clone(&space),
+                Arc::clone(&engine),
+                Arc::clone(&leadership),
+            ),
+            read_index: ReadIndex::start(raft.clone(), Arc::clone(&leadership), new_proof),
+            settings,
+            raft,
+            server_metrics,
+            log,
+            files,
+            engine,
+            progress,
+            space,
+            clock,
+            date,
+            peers,
+            timing,
+            leadership,
+            hub,
+            known_level: AtomicU8::new(0),
+            stop,
+        }))
+    }
+
+    /// Returns the leader that this member hears, itself included.
+    pub fn leader(&self) -> Option<Leader> {
+        let id = self.leadership.leader()?;
+        let membership = self.server_state().membership_config;
+        Some(membership.get_node(&id)?.to_leader(id))
+    }
+
+    /// Returns the members, including those of a change in progress. The voters are those before
+    /// that change: until it is complete, the cluster needs a majority of them.
+    pub fn members(&self) -> Vec<Member> {
+        let metrics = self.server_state();
+        let committed = &metrics.committed_membership_config;
+        let latest = &metrics.membership_config;
+        let configs = committed.membership().get_joint_config();
+        let configs = match configs.first() {
+            Some(voters) if !voters.is_empty() => configs,
+            _ => latest.membership().get_joint_config(),
+        };
+        let voters = configs.first();
+        let all: BTreeMap<_, _> = committed.nodes().chain(latest.nodes()).collect();
+        let members = all.into_iter().map(|(id, info)| {
+            let voter = voters.is_some_and(|voters| voters.contains(id));
+            info.to_member(*id, voter)
+        });
+        members.collect()
+    }
+
+    /// Returns the voters after the change in progress, if there is one. Until it is complete, the cluster needs a
+    /// majority of them, too.
+    pub fn next_voters(&self) -> Option<Vec<u64>> {
+        let latest = self.server_state().membership_config;
+        let next = latest.membership().get_joint_config().last()?;
+
+        let voters = self.members().into_iter().filter(|member| member.voter);
+        let is_change = voters.map(|member| member.id).ne(next.iter().copied());
+        is_change.then(|| next.iter().copied().collect())
+    }
+
+    /// Returns the index of the last membership in the log.
+    pub(crate) fn membership_index(&self) -> Option<u64> {
+        let latest = self.server_state().membership_config;
+        latest.log_id().map(|id| id.index())
+    }
+
+    /// Returns the highest member id in the log, even if that member is removed or not committed yet.
+    pub(crate) fn highest_id(&self) -> u64 {
+        let latest = self.server_state().membership_config;
+        let ids = latest.nodes().map(|(id, _)| *id);
+        ids.fold(self.applied_members().highest_id, u64::max)
+    }
+
+    pub fn view(&self) -> View {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let index = |id: Option<LogId>| id.map_or(0, |id| id.index());
+        View {
+            role: match metrics.state {
+                ServerState::Leader => Role::Leader,
+                ServerState::Candidate => Role::Candidate,
+                ServerState::Learner => Role::Learner,
+                _ => Role::Follower,
+            },
+            term: metrics.current_term,
+            // Another task tracks the leader, and may still have that of the previous term.
+            leader: self
+                .leadership
+                .leader()
+                .filter(|id| metrics.current_leader == Some(*id)),
+            last_log: metrics.last_log_index.unwrap_or(0),
+            committed: index(metrics.cluster_committed),
+            applied: index(metrics.last_applied),
+            snapshot: index(metrics.snapshot),
+            purged: index(metrics.purged),
+            since_quorum: quorum_age(self.node_id(), &metrics),
+        }
+    }
+
+    /// Returns the snapshots in transfer.
+    pub fn transfers(&self) -> Vec<SnapshotTransfer> {
+        self.peers.transfers()
+    }
+
+    /// Returns the latest elections that this member noticed, oldest first.
+    pub fn elections(&self) -> Vec<Election> {
+        self.leadership.latest_elections()
+    }
+
+    /// Returns how long each batch of log entries took to apply.
+    pub fn apply_durations(&self) -> Latencies {
+        self.progress.apply_durations.load()
+    }
+
+    /// Returns the memory of the writes that wait for replication, in bytes.
+    pub fn waiting_bytes(&self) -> usize {
+        self.batcher.waiting_bytes()
+    }
+
+    /// Returns the leader changes since the start of this member.
+    pub fn election_totals(&self) -> ElectionTotals {
+        self.leadership.election_totals()
+    }
+
+    /// Waits until the state contains an index. Returns whether it does.
+    pub async fn wait_for_applied(&self, index: u64, until: Instant) -> bool {
+        let mut applied = self.progress.applied.subscribe();
+        let reached = applied.wait_for(|applied| *applied >= index);
+        let waited = tokio::time::timeout_at(until.into(), reached).await;
+        matches!(waited, Ok(Ok(_)))
+    }
+
+    /// Waits until the leader differs from `before`, or until the timeout.
+    pub async fn leader_changed(&self, before: Option<u64>, timeout: Duration) {
+        // A node that joins can hear a leader before it knows that member. Its caller sees no leader, and would spin.
+        let heard = self.leadership.leader();
+        let before = before.or_else(|| heard.filter(|_| self.leader().is_none()));
+        let _ = tokio::time::timeout(timeout, self.leadership.changed(before)).await;
+    }
+
+    /// Waits for another membership.
+    pub async fn membership_changed(&self) {
+        let mut metrics = self.server_metrics.clone();
+        let before = *metrics.borrow_watched().membership_config.log_id();
+        while metrics.changed().await.is_ok() {
+            if *metrics.borrow_watched().membership_config.log_id() != before {
+                return;
+            }
+        }
+        // Consensus has stopped.
+        std::future::pending().await
+    }
+
+    /// Returns the current term.
+    pub fn term(&self) -> u64 {
+        self.raft.metrics().borrow_watched().current_term
+    }
+
+    /// Returns the highest index that reads are certain to show.
+    pub fn applied(&self) -> u64 {
+        *self.progress.applied.borrow()
+    }
+
+    /// Returns the cluster's clock in milliseconds.
+    pub fn clock(&self) -> u64 {
+        self.clock.now()
+    }
+
+    /// Returns the date of the cluster.
+    pub fn date(&self) -> &Date {
+        &self.date
+    }
+
+    /// Returns whether the date has jumped after the last log entry.
+    pub fn has_new_jump(&self) -> bool {
+        let clock = &self.clock;
+        let date = &self.date;
+        date.has_jumped() && clock.due_jump(clock.now(), date.millis()).is_some()
+    }
+
+    /// Returns the time until the leader must write a tick of the clock, if something has a deadline or the date has
+    /// jumped.
+    pub fn until_tick(&self) -> Option<Duration> {
+        if self.has_new_jump() {
+            return Some(Duration::ZERO);
+        }
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let left = self.clock.until_tick().ok()??;
+        let is_due =
+            state_machine::is_date_outdated(&*self.engine, self.clock(), self.date.millis());
+        Some(if is_due.ok()? { Duration::ZERO } else { left })
+    }
+
+    /// Returns the bytes of the state on disk.
+    pub fn state_bytes(&self) -> u64 {
+        self.progress.snapshot_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn applied_members(&self) -> AppliedMembers {
+        self.progress.members.lock().clone()
+    }
+
+    /// Writes the first log entry of a new cluster, whose members have the ids 1, 2, ... All
+    /// founders write the same.
+    pub async fn initialize(&self, founders: Vec<MemberInfo>) -> Result<(), Failure> {
+        let founders: BTreeMap<u64, MemberInfo> = (1..).zip(founders).collect();
+        self.raft.initialize(founders).await.map_err(start_failure)
+    }
+
+    /// Returns the current vote, leader and memberships.
+    pub(crate) fn server_state(&self) -> RaftServerMetrics<TypeConfig> {
+        self.server_metrics.borrow_watched().clone()
+    }
+
+    /// Returns whether consensus runs and has not stopped because of a fault.
+    pub(crate) fn is_running(&self) -> bool {
+        self.raft.metrics().borrow_watched().running_state.is_ok()
+    }
+
+    /// Returns the keys of this member, if the cluster is closed.
+    pub(crate) fn keys(&self) -> Option<&Keys> {
+        self.settings.keys.as_deref()
+    }
+
+    /// Returns the access revision of the state, or a later one that is being applied.
+    pub fn access_revision(&self) -> u64 {
+        self.progress.access.load(Ordering::Acquire)
+    }
+
+    /// Waits until a read of the engine is linearizable.
+    pub async fn read_barrier(&self) -> Result<(), ReadError> {
+        self.read_index.wait().await
+    }
+
+    /// Returns the timeouts that suit the current conditions.
+    pub fn timeouts(&self) -> Timeouts {
+        self.timing.timeouts()
+    }
+
+    /// Returns [`Timeouts::allowance`] without a lock.
+    pub fn allowance(&self) -> Duration {
+        self.timing.allowance()
+    }
+
+    /// Returns how many batches of requests should be in progress at a time.
+    pub fn overlap(&self) -> usize {
+        self.leadership.overlap()
+    }
+
+    /// Notes that another member has answered a request, to learn its distance.
+    pub fn note_answer(&self, id: u64, sent: Instant) {
+        self.peers.answered(id, sent);
+    }
+
+    /// Returns whether this member was elected and knows of no later leader.
+    pub fn leads(&self) -> bool {
+        self.server_metrics.borrow_watched().current_leader == Some(self.node_id())
+    }
+
+    /// Returns whether this member leads, but no majority has replied for longer than an election
+    /// takes. A write would only time out.
+    pub fn has_lost_quorum(&self) -> bool {
+        self.leadership.has_lost_quorum()
+    }
+
+    /// Returns this member with its latest term. The log has each vote before another member learns of it.
+    pub fn own_term(&self) -> Option<Witness> {
+        Some(Witness {
+            cluster: self.id().cluster,
+            id: self.node_id(),
+            term: self.log.vote()?.leader_id.term,
+        })
+    }
+
+    /// Returns an index that includes everything that was acknowledged or read before the `follower` looked up its term.
+    pub async fn read_index(&self, follower: Witness) -> Result<u64, ReadError> {
+        if follower.cluster != self.id().cluster {
+            return Err(ReadError::NotLeader);
+        }
+
+        // The lease proves nothing here. It only is the way to get the commit index without a round.
+        let witnesses = [self.node_id(), follower.id];
+        if let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
+            && committed.committed_leader_id().term == follower.term
+            && is_majority(&self.server_state().membership_config, &witnesses)
+        {
+            return Ok(committed.index());
+        }
+        self.read_barrier().await?;
+        Ok(self.applied())
+    }
+
+    /// Returns the members of the latest membership, which may not be committed yet, with the
+    /// addresses where this member reaches them.
+    pub(crate) fn effective_members(&self) -> BTreeMap<u64, MemberInfo> {
+        self.reachable_members(&self.server_state().membership_config)
+    }
+
+    /// Returns the members of a membership with the addresses where this member reaches them.
+    pub(crate) fn reachable_members(
+        &self,
+        membership: &StoredMembership,
+    ) -> BTreeMap<u64, MemberInfo> {
+        let members = membership.nodes().map(|(id, info)| {
+            let mut info = info.clone();
+            if let Some(address) = self.peers.address(*id) {
+                info.peer_address = address;
+            }
+            if *id == self.node_id() {
+                // The membership may not have it yet.
+                info.key = self.keys().map(Keys::key);
+            }
+            (*id, info)
+        });
+        members.collect()
+    }
+
+    pub(crate) fn not_leader(&self) -> Error {
+        let leader = self.leader().filter(|leader| leader.id != self.node_id());
+        Error::NotLeader { leader }
+    }
+
+    /// Waits until a majority confirms that this member leads, and until it has applied everything that
+    /// was committed before.
+    pub(crate) async fn confirm_leadership(&self) -> Result<(), Error> {
+        match tokio::time::timeout(self.timeouts().commit(), self.read_barrier()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ReadError::NotLeader)) => Err(self.not_leader()),
+            Ok(Err(ReadError::Stopped)) => Err(Error::ShuttingDown),
+            Ok(Err(ReadError::NoQuorum)) | Err(_) => Err(Error::NoLeader {
+                reason: "no majority confirms that this member leads".to_owned(),
+            }),
+        }
+    }
+
+    /// Returns the feature level of the state.
+    pub fn level(&self) -> FeatureLevel {
+        // If the state cannot be read, the member stops when it applies the next entry.
+        let level = state_machine::level(&*self.engine).unwrap_or(0);
+        level.max(self.known_level.fetch_max(level, Ordering::Relaxed))
+    }
+
+    /// Returns whether the state has a feature level. It reads the state only until it does.
+    pub fn has_level(&self, level: FeatureLevel) -> bool {
+        level <= self.known_level.load(Ordering::Relaxed) || level <= self.level()
+    }
+
+    /// Returns whether the level of the state has a feature.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.has_level(feature.level())
+    }
+
+    pub(crate) fn hub(&self) -> &Hub {
+        &self.hub
+    }
+
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.log.waiting() >= HANG_TIMEOUT
+    }
+
+    pub(crate) fn purged(&self) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let purged = metrics.borrow_watched().purged;
+        purged.map(|id| id.index())
+    }
+
+    /// Asks openraft to purge the log up to an index. It does so when no follower is reading those entries.
+    pub(crate) async fn purge_log(&self, upto: u64) -> Result<(), Error> {
+        invariants::check_purge(upto, self.progress.durable());
+        let asked = self.raft.trigger().purge_log(upto).await;
+        asked.map_err(|_| Error::ShuttingDown)
+    }
+
+    /// Gives [`must_stop`](Self::must_stop) its reason.
+    pub(crate) fn request_stop(&self, reason: StopReason) {
+        self.stop.send_replace(Some(reason));
+    }
+
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        self.stop.borrow().is_some()
+    }
+
+    /// Waits until consensus has stopped because of a fault, and returns the reason.
+    pub async fn stopped(&self) -> Failure {
+        let mut metrics = self.server_metrics.clone();
+        while metrics.changed().await.is_ok() {}
+        let reason = match &self.raft.metrics().borrow_watched().running_state {
+            Err(fatal) => fatal.to_string(),
+            Ok(()) => "the consensus task ended".to_owned(),
+        };
+        Failure::new(1, format!("consensus stopped: {reason}"))
+            .for_lack_of_space(self.progress.ran_out_of_space())
+    }
+
+    /// Waits until other members have a reason for this one to stop.
+    pub async fn must_stop(&self) -> StopReason {
+        let mut reason = self.stop.subscribe();
+        let reason = reason.wait_for(Option::is_some).await.ok();
+        match reason.and_then(|reason| reason.clone()) {
+            Some(reason) => reason,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Stops consensus and closes the log.
+    pub async fn shutdown(&self) -> io::Result<()> {
+        // An earlier fault was reported by `stopped`.
+        let _ = self.raft.shutdown().await;
+        let log = self.log.clone();
+        run_blocking(move || log.close()).await?
+    }
+
+    pub fn node_id(&self) -> u64 {
+        self.id().node
+    }
+
+    pub fn log(&self) -> &LogStore {
+        &self.log
+    }
+
+    /// Returns the bytes of log that stay after a snapshot.
+    pub fn log_retain(&self) -> u64 {
+        self.settings.compaction.retain
+    }
+
+    pub fn free_space(&self) -> &Arc<FreeSpace> {
+        &self.space
+    }
+
+    pub(crate) fn id(&self) -> MemberId {
+        self.settings.member
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn raft(&self) -> &RaftHandle {
+        &self.raft
+    }
+
+    pub(crate) fn server_metrics(&self) -> &ServerMetrics {
+        &self.server_metrics
+    }
+
+    pub(crate) fn batcher(&self) -> &Batcher {
+        &self.batcher
+    }
+
+    pub(crate) fn files(&self) -> &SnapshotFiles {
+        &self.files
+    }
+
+    pub(crate) fn engine(&self) -> &Arc<dyn Engine> {
+        &self.engine
+    }
+
+    pub(crate) fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    pub(crate) fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    pub(crate) fn timing(&self) -> &Arc<Timing> {
+        &self.timing
+    }
+
+    pub(crate) fn leadership(&self) -> &Arc<Leadership> {
+        &self.leadership
+    }
+}
+
+fn start_failure(error: impl std::fmt::Display) -> Failure {
+    let message = format!("cannot start from the log and state on disk: {error}");
+    Failure::new(1, message)
+}
+
+/// Waits until the metrics of openraft show the stored state. Until its task has run, they name term 0 and no members.
+async fn published(raft: &RaftHandle, log: &LogStore) {
+    let term = log.vote().map_or(0, |vote| vote.leader_id.term);
+    let mut metrics = raft.metrics();
+    while metrics.borrow_and_update().current_term < term {
+        // A fault is reported by `Consensus::stopped`.
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,336 @@
+//! Elects a new leader at once when the leader's process has died, instead of after the election
+//! timeout.
+//!
+//! Every member keeps an idle connection to its leader ([`Channel::Watch`]). The kernel closes it
+//! when the process ends. Then the member connects again, and only two results prove that the
+//! process is gone: the connection is refused, or another process answers. A timeout or a broken
+//! connection proves nothing, so a suspended process, a dead machine and a network partition still
+//! take the election timeout.
+//!
+//! With that proof, a member drops the leader's lease (its promise of pre-vote not to vote for
+//! anybody else) and runs for leader, pre-vote first. Members without proof refuse, so a mistake
+//! changes nothing, not even the term. Safety depends on votes, terms and logs as always, and reads
+//! use the read index and not the lease.
+//!
+//! The survivors run in the order of their ids, one election apart, so that they do not split the
+//! votes. A member does not wait for one with a shorter log, which cannot win. Nor does it wait for one that is
+//! much farther away than its own majority, so a near member wins. If the pre-votes of two members with equal logs cross
+//! anyway, the one with the lower id refuses once.
+//!
+//! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
+//! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.
+
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use futures::StreamExt;
+use openraft::{async_runtime::WatchReceiver, raft::TransferLeaderRequest};
+use tokio::{sync::watch, time::Instant};
+
+use super::{consensus::Consensus, keyring::Keyring};
+use crate::{
+    peer::{
+        leadership::LeaderTerm,
+        protocol::{self, Channel, ControlConnection, Expected, Reply, Request},
+    },
+    timing::{Timeouts, distance},
+    types::{LogId, StoredMembership, Vote},
+};
+
+/// The least time between the turns of two survivors: more than an election takes in a fast cluster.
+const TURN: Duration = Duration::from_millis(15);
+
+/// The first and the longest pause between two attempts. Other members may get their proof later.
+const FIRST_PAUSE: Duration = Duration::from_millis(3);
+const MAX_PAUSE: Duration = Duration::from_millis(40);
+
+/// How long another member's election is left alone in a fast cluster.
+const ELECTION: Duration = Duration::from_millis(100);
+
+/// The pause after a call that proves nothing.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The pause after a connection that broke at once: the kernel may still accept connections for a
+/// process that is ending.
+const ENDING_PAUSE: Duration = Duration::from_millis(1);
+const ENDING_CALLS: u32 = 20;
+
+/// How long to wait for proof after another member has won the election. A leader that was
+/// suspended and replaced may be killed later.
+const LATE_PROOF: Duration = Duration::from_millis(100);
+
+/// Replaces a leader whose process has died.
+pub(crate) struct Failover {
+    consensus: Arc<Consensus>,
+    keyring: Arc<Keyring>,
+    /// The last log ids of the members that asked for votes.
+    vote_requests: watch::Sender<BTreeMap<u64, Option<LogId>>>,
+}
+
+impl Failover {
+    pub(crate) fn new(consensus: &Arc<Consensus>, keyring: &Arc<Keyring>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            keyring: Arc::clone(keyring),
+            vote_requests: watch::Sender::default(),
+        })
+    }
+
+    /// Notes that another member runs for leader, with a log that ends at `last`.
+    pub(crate) fn note_vote_request(&self, from: u64, last: Option<LogId>) {
+        self.vote_requests.send_modify(|all| {
+            all.insert(from, last);
+        });
+    }
+
+    /// Watches the leader's process, and runs for leader when it has died. Ends with consensus.
+    pub(crate) async fn watch_leader_process(self: Arc<Self>) {
+        let mut metrics = self.consensus.server_metrics().clone();
+        loop {
+            let (leader, vote) = {
+                let metrics = metrics.borrow_watched();
+                (metrics.current_leader, metrics.vote)
+            };
+            let other =
+                leader.filter(|leader| *leader != self.consensus.node_id() && vote.is_committed());
+            let Some(leader) = other else {
+                if metrics.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            let mut changes = self.consensus.server_metrics().clone();
+            let vote_changed = async {
+                while changes.changed().await.is_ok() {
+                    if changes.borrow_watched().vote != vote {
+                        return true;
+                    }
+                }
+                false
+            };
+            let failover = Arc::clone(&self);
+            let mut death = Box::pin(async move { failover.process_death(leader).await });
+            let proof = tokio::select! {
+                changed = vote_changed => {
+                    if !changed {
+                        return;
+                    }
+                    // The history of elections should name the right cause.
+                    let leadership = self.consensus.leadership().clone();
+                    tokio::spawn(async move {
+                        if tokio::time::timeout(LATE_PROOF, death).await.is_ok() {
+                            leadership.process_ended(LeaderTerm::from(&vote));
+                        }
+                    });
+                    continue;
+                }
+                proof = &mut death => proof,
+            };
+            self.consensus
+                .leadership()
+                .process_ended(LeaderTerm::from(&vote));
+            let term = vote.leader_id().term;
+            tracing::warn!(leader, proof, term, "the leader's process is gone");
+            self.run_for_leader(leader, &vote).await;
+        }
+    }
+
+    /// Waits until the process of a member is certainly gone. Returns the proof.
+    async fn process_death(&self, leader: u64) -> &'static str {
+        let mut known = None;
+        let mut ending = 0;
+        loop {
+            let pause = match self.call_leader(leader).await {
+                Ok((Reply::Welcome { boot, .. }, mut connection)) => {
+                    match known.replace(boot) {
+                        None => tracing::info!(leader, "connected to the leader"),
+                        Some(known) if known != boot => return "another process answers",
+                        Some(_) => {}
+                    }
+                    ending = 0;
+                    while let Some(Ok(_)) = connection.next().await {}
+                    Duration::ZERO
+                }
+                // A process that has taken part never returns to this state.
+                Ok((Reply::NotReady, _)) if known.is_some() => return "a new process answers",
+                Err(error) if known.is_some() => match error.kind() {
+                    io::ErrorKind::ConnectionRefused => return "connection refused",
+                    io::ErrorKind::ConnectionReset
+                    | io::ErrorKind::UnexpectedEof
+                    | io::ErrorKind::BrokenPipe
+                        if ending < ENDING_CALLS =>
+                    {
+                        ending += 1;
+                        ENDING_PAUSE
+                    }
+                    _ => RETRY_PAUSE,
+                },
+                Ok(_) | Err(_) => RETRY_PAUSE,
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Waits for the address of a member. A new follower knows its leader before it has the membership.
+    async fn wait_for_address(&self, id: u64) -> io::Result<String> {
+        let mut metrics = self.consensus.server_metrics().clone();
+        loop {
+            let membership = metrics.borrow_watched().membership_config.clone();
+            // Another task updates the table of peers, so it may lag.
+            let listed = || Some(membership.get_node(&id)?.peer_address.clone());
+            if let Some(address) = self.consensus.peers().address(id).or_else(listed) {
+                return Ok(address);
+            }
+            metrics.changed().await.map_err(io::Error::other)?;
+        }
+    }
+
+    async fn call_leader(&self, leader: u64) -> io::Result<(Reply, ControlConnection)> {
+        let address = self.wait_for_address(leader).await?;
+        let request = Request::Open {
+            from: self.consensus.id(),
+            to: leader,
+            channel: Channel::Watch,
+        };
+        let expected = self
+            .keyring
+            .key_of(leader)
+            .map_or(Expected::Certified, Expected::Key);
+        let call = protocol::call(
+            self.consensus.keys(),
+            &address,
+            expected,
+            request,
+            Timeouts::CALL,
+        );
+        let (connection, reply) = call.await?;
+        Ok((reply, protocol::open(connection)))
+    }
+
+    /// Returns the voters that are much farther from this member than its majority is. They would be slower leaders.
+    fn distant_survivors(&self, membership: &StoredMembership, dead: u64) -> Vec<u64> {
+        let survivors = membership.voter_ids().filter(|id| *id != dead);
+        let mut trips = self.consensus.timing().round_trips(survivors);
+        let Some(own) = distance::to_majority(&trips, membership.voter_ids().count()) else {
+            return Vec::new();
+        };
+
+        trips.retain(|_, trip| distance::is_much_longer(*trip, own));
+        trips.into_keys().collect()
+    }
+
+    /// Runs for leader until there is a settled one, or until the election timeout takes over.
+    async fn run_for_leader(&self, dead: u64, vote: &Vote) {
+        self.consensus.timing().expect_election();
+        // On any member but the named one, this request only drops the lease.
+        let drop_lease = TransferLeaderRequest::new(*vote, dead, None);
+        if self
+            .consensus
+            .raft()
+            .handle_transfer_leader(drop_lease)
+            .await
+            .is_err()
+        {
+            return;
+        }
+        self.vote_requests.send_modify(BTreeMap::clear);
+        let began = Instant::now();
+        let mut metrics = self.consensus.server_metrics().clone();
+        let mut requests = self.vote_requests.subscribe();
+        let mut seen = *vote;
+        let mut not_before = began;
+        let mut pause = FIRST_PAUSE;
+        while began.elapsed() < self.consensus.timeouts().reply() {
+            let timeouts = self.consensus.timeouts();
+            let (now, membership) = {
+                let metrics = metrics.borrow_watched();
+                (metrics.vote, metrics.membership_config.clone())
+            };
+            let is_voter = membership
+                .voter_ids()
+                .any(|id| id == self.consensus.node_id());
+            let (own, committed) = {
+                let data = self.consensus.raft().data_metrics();
+                let data = data.borrow_watched();
+                (data.last_log, data.local_committed)
+            };
+            if !is_voter || is_settled(self.consensus.node_id(), vote, &now, committed) {
+                return;
+            }
+            // The metrics show a vote only after its sync.
+            let is_voting = self.consensus.log().vote() != Some(now);
+            if is_voting || (now != *vote && now.is_committed()) {
+                tokio::time::sleep(FIRST_PAUSE).await;
+                continue;
+            }
+            let distant = self.distant_survivors(&membership, dead);
+            let turn = {
+                let requests = requests.borrow_and_update();
+                let can_win = |id: u64| requests.get(&id).is_none_or(|last| *last >= own);
+                if now != seen {
+                    seen = now;
+                    if can_win(now.leader_id().voted_for) {
+                        not_before = Instant::now() + ELECTION + timeouts.allowance();
+                    }
+                }
+                let first = membership
+                    .voter_ids()
+                    .filter(|id| *id < self.consensus.node_id() && *id != dead && can_win(*id))
+                    .filter(|id| !distant.contains(id))
+                    .count();
+                not_before
+                    + TURN.max(timeouts.allowance()) * u32::try_from(first).unwrap_or(u32::MAX)
+            };
+            let wait = if Instant::now() < turn {
+                turn
+            } else {
+                tracing::debug!(term = now.leader_id().term, "running for leader");
+                if self.consensus.raft().trigger().elect(true).await.is_err() {
+                    return;
+                }
+                // Another attempt discards the pre-votes that this one has collected.
+                let next = Instant::now() + pause.max(timeouts.round_trip() * 5 / 4);
+                pause = (pause * 3 / 2).min(MAX_PAUSE);
+                next
+            };
+            tokio::select! {
+                () = tokio::time::sleep_until(wait) => {}
+                changed = metrics.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+                _ = requests.changed(), if Instant::now() < turn => {}
+            }
+        }
+    }
+}
+
+/// Returns whether a member has nothing left to do about the dead leader of `old`: it follows another leader, or a later
+/// one has committed an entry.
+fn is_settled(own_id: u64, old: &Vote, now: &Vote, committed: Option<LogId>) -> bool {
+    let follows = now != old && now.is_committed() && now.leader_id().voted_for != own_id;
+    follows || committed.is_some_and(|id| id.committed_leader_id().term > old.leader_id().term)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::log_id;
+
+    #[test]
+    fn the_winner_runs_until_it_has_committed_an_entry() {
+        let old = Vote::new_committed(2, 3);
+        let won = Vote::new_committed(3, 1);
+        let deposed = Vote::new(4, 2);
+        let before = Some(log_id(2, 7));
+        let after = Some(log_id(3, 8));
+        for now in [old, won, deposed] {
+            assert!(!is_settled(1, &old, &now, before), "{now}");
+        }
+        // A later candidate may be the target of a transfer.
+        for now in [won, deposed] {
+            assert!(is_settled(1, &old, &now, after), "{now}");
+        }
+        assert!(is_settled(2, &old, &won, before));
+    }
+}

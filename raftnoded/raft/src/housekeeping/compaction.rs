@@ -1,0 +1,155 @@
+//! Limits the log in bytes: takes a snapshot when enough log has been written since the last one,
+//! and purges the entries that it covers, except some for members that lag a little, and those that a member
+//! needs [after its snapshot](super::retention).
+//!
+//! openraft's own policies count entries, and an entry has between 60 bytes and some megabytes.
+//!
+//! The memory engine writes its whole state for a snapshot. It takes the next one when the log
+//! since the last one is at least as large, so snapshots cost at most as much as the log. RocksDB
+//! writes only what changed, so it is flushed after a fixed amount of log.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use common::{Error, types::Lag};
+use raftnoded_base::process::disk::Level;
+
+use super::retention::Retention;
+use crate::{
+    core::{consensus::Consensus, replication::Replication},
+    peer::catch_up::CatchUp,
+};
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// openraft silently drops a request for a snapshot while it builds another one. It is repeated
+/// after this time, or after the shorter one if a client waits.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How often a waiting client's snapshot is checked.
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// Takes snapshots, and purges the log.
+pub struct Compactor {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+}
+
+impl Compactor {
+    pub(crate) fn new(consensus: &Arc<Consensus>, replication: &Arc<Replication>) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+        })
+    }
+
+    /// [Compacts](Self::compact) for an operator. Members whose last snapshot has failed get another one at once.
+    pub async fn trigger_snapshot(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+        self.consensus
+            .peers()
+            .all_catch_ups(|it| it.resume(Instant::now()));
+        self.compact(until).await
+    }
+
+    /// Takes a snapshot and purges the log. Returns the last index in the snapshot, and the last
+    /// one purged.
+    pub(crate) async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
+        let began = Instant::now();
+        let goal = self.consensus.applied();
+        let durable = || self.consensus.progress().durable();
+        while durable() <= goal {
+            let asked = self.consensus.raft().trigger().snapshot().await;
+            asked.map_err(|_| Error::ShuttingDown)?;
+            let again = Instant::now() + FAST_RETRY_INTERVAL;
+            while durable() <= goal && Instant::now() < again {
+                if Instant::now() >= until {
+                    let timeout = began.elapsed();
+                    return Err(Error::DeadlineExceeded { timeout });
+                }
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        }
+        // A member that has no room for the log may have room for the snapshot, if keys were deleted since.
+        let is_stuck = |lag: &Lag| {
+            lag.matched < Some(goal) && self.consensus.peers().disk(lag.id) >= Level::Full
+        };
+        // One that is only slow catches up in this time.
+        let patience = until.min(began + Lag::MAX_BEHIND);
+        while self.replication.lags().iter().any(is_stuck) && Instant::now() < patience {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
+        let mut retain = self.consensus.settings().compaction.retain;
+        for lag in self.replication.lags().into_iter().filter(is_stuck) {
+            self.consensus
+                .peers()
+                .catch_up(lag.id, CatchUp::release_log);
+            retain = 0;
+        }
+        let upto = || self.consensus.peers().spare_needed(self.purgeable(retain));
+        while self.purge(upto()).await? && Instant::now() < wait_until {
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Ok((durable().saturating_sub(1), self.consensus.purged()))
+    }
+
+    /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
+    fn purgeable(&self, retain: u64) -> Option<u64> {
+        let durable = self.consensus.progress().durable();
+        self.consensus
+            .log()
+            .purgeable(retain)
+            .min(durable.checked_sub(1))
+    }
+
+    /// Requests a purge up to an index. Returns whether there was anything.
+    async fn purge(&self, upto: Option<u64>) -> Result<bool, Error> {
+        let Some(upto) = upto else {
+            return Ok(false);
+        };
+        if self.consensus.purged() >= Some(upto) {
+            return Ok(false);
+        }
+        self.consensus.purge_log(upto).await?;
+        Ok(true)
+    }
+
+    /// Compacts the log whenever it is due, until consensus stops.
+    pub(crate) async fn compact_regularly(self: Arc<Self>) {
+        let compaction = self.consensus.settings().compaction;
+        let mut asked: Option<Instant> = None;
+        let mut before = 0;
+        let mut retention = Retention::new(&self.consensus, &self.replication);
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let durable = self.consensus.progress().durable();
+            if durable > before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
+                asked = None;
+            }
+            before = durable;
+            let size = self.consensus.state_bytes();
+            let behind = self.consensus.log().bytes_from(durable);
+            let is_due = asked.is_none()
+                && self.consensus.applied() >= durable
+                && behind >= compaction.due(size);
+            let fits = is_due
+                && self
+                    .consensus
+                    .free_space()
+                    .has(self.consensus.engine().persist_bytes());
+            self.consensus
+                .free_space()
+                .set_snapshot_postponed(is_due && !fits);
+            if fits && self.consensus.raft().trigger().snapshot().await.is_ok() {
+                asked = Some(Instant::now());
+            }
+            let upto = retention.retain(self.purgeable(compaction.retain));
+            if !self.consensus.is_running() || self.purge(upto).await.is_err() {
+                return;
+            }
+        }
+    }
+}

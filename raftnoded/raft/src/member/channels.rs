@@ -1,0 +1,308 @@
+//! The receiving side of Raft: entries, votes and handovers.
+//!
+//! openraft trusts each request. So entries reach it only if they fit on this member, and do not contradict its log.
+
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use common::{protocol::Feature, transport::Connection};
+use futures::{FutureExt, SinkExt, StreamExt, future::ready};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use raftnoded_state::state_machine::Position;
+
+use crate::{
+    core::{consensus::Consensus, contact::Contact, failover::Failover},
+    integrity::comparison::entry::LogCheck,
+    peer::{
+        leadership::LeaderTerm,
+        protocol::{ControlReply, ControlRequest},
+    },
+    timing::stretch,
+    types::{
+        Entry, TypeConfig, Vote,
+        codec::{Append, AppendReply, AppendResult},
+    },
+};
+
+/// Passes the requests of other members to openraft.
+pub(crate) struct Channels {
+    consensus: Arc<Consensus>,
+    contact: Arc<Contact>,
+    failover: Arc<Failover>,
+    log_check: Arc<LogCheck>,
+}
+
+impl Channels {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        contact: &Arc<Contact>,
+        failover: &Arc<Failover>,
+        log_check: &Arc<LogCheck>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            contact: Arc::clone(contact),
+            failover: Arc::clone(failover),
+            log_check: Arc::clone(log_check),
+        })
+    }
+
+    /// Returns whether openraft may see a request.
+    fn accepts(&self, append: &Append) -> bool {
+        let request = &append.request;
+        if has_gap(request) {
+            tracing::warn!("refused entries whose indexes are not consecutive");
+            return false;
+        }
+        // The leader pauses as for a full disk, while the comparison finds out who differs.
+        if let Some(contradiction) = self.consensus.log().contradiction(append) {
+            self.log_check.note_contradiction(contradiction);
+            return false;
+        }
+        let committed = request.leader_commit.map(|id| id.index());
+        if let Some(index) = committed {
+            self.contact.note_commit(request.vote.leader_id.term, index);
+        }
+        let entries = new_entries(request, self.consensus.log().last_index());
+        self.consensus.free_space().can_store(entries, committed)
+    }
+
+    /// Returns whether the leader should send each commit at once.
+    fn awaits_commits(&self) -> bool {
+        self.consensus.hub().is_awaited() && self.consensus.has(Feature::AwaitedCommits)
+    }
+
+    pub(super) async fn serve_append(
+        self: &Arc<Self>,
+        from: u64,
+        connection: Connection<Append, AppendReply>,
+    ) -> io::Result<()> {
+        let (mut replies, requests) = connection.split();
+        let has_refused = Arc::new(AtomicBool::new(false));
+        let refused = Arc::clone(&has_refused);
+        let channels = Arc::clone(self);
+        let consensus = Arc::clone(&self.consensus);
+        let requests = requests
+            .take_while(|request| {
+                if let Err(error) = request {
+                    tracing::debug!(%error, "append connection broken");
+                }
+                ready(request.is_ok())
+            })
+            .filter_map(|request| ready(request.ok()))
+            .take_while(move |append| {
+                let accepts = channels.accepts(append);
+                refused.store(!accepts, Ordering::Relaxed);
+                ready(accepts)
+            })
+            .map(move |append| with_proven_commit(append.request, consensus.log().last()));
+        // openraft's stream panics when it is polled after its end.
+        let mut results = Box::pin(self.consensus.raft().stream_append(requests).fuse());
+        while let Some(result) = results.next().await {
+            let mut next = Some(result);
+            // One write to the socket for all replies that are ready.
+            while let Some(result) = next {
+                let result = result.map_err(io::Error::other)?;
+                let rejected = result.is_err();
+                if !rejected {
+                    self.consensus.peers().heard_leader(from);
+                }
+                let reply = AppendReply {
+                    disk: self.consensus.free_space().level(),
+                    result: match result.into() {
+                        AppendResult::Matching(last) if self.awaits_commits() => {
+                            AppendResult::Awaited(last)
+                        }
+                        AppendResult::HintedConflict(entry, _)
+                            if !self.consensus.has(Feature::ConflictHints) =>
+                        {
+                            AppendResult::Conflict(entry)
+                        }
+                        result => result,
+                    },
+                };
+                replies.feed(reply).await?;
+                if rejected {
+                    return replies.flush().await;
+                }
+                next = results.next().now_or_never().flatten();
+            }
+            replies.flush().await?;
+        }
+        if has_refused.load(Ordering::Relaxed) {
+            let reply = AppendReply {
+                disk: self.consensus.free_space().level(),
+                result: AppendResult::DiskFull,
+            };
+            replies.send(reply).await?;
+        }
+        Ok(())
+    }
+
+    /// Answers control requests until the caller closes the connection.
+    pub(super) async fn serve_control(
+        &self,
+        from: u64,
+        own_name: &str,
+        mut connection: Connection<ControlRequest, ControlReply>,
+    ) -> io::Result<()> {
+        while let Some(request) = connection.next().await {
+            let reply = match request? {
+                ControlRequest::Vote { .. } if self.consensus.applied_members().removed(from) => {
+                    ControlReply::Removed {
+                        by: own_name.to_owned(),
+                    }
+                }
+                ControlRequest::Vote {
+                    vote,
+                    last,
+                    transfer,
+                    pre_vote,
+                } => {
+                    let last = last.map(Into::into);
+                    let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote.into(), last);
+                    bug!(
+                        CarelessVote,
+                        request.last_log_id =
+                            Some(crate::types::log_id(request.vote.leader_id.term, 0))
+                    );
+                    if transfer {
+                        request.leadership_transfer_from =
+                            handing_over(&request.vote, self.consensus.log().vote());
+                    }
+                    self.failover.note_vote_request(from, last);
+                    // Two members with equal logs that ask each other would split the votes. The lower id goes first.
+                    let is_rival = pre_vote
+                        && self.consensus.node_id() < from
+                        && self.consensus.peers().pre_vote_crosses(
+                            from,
+                            request.vote.leader_id.term,
+                            last,
+                        );
+                    let response = if pre_vote {
+                        self.consensus.raft().pre_vote(request).await
+                    } else {
+                        self.consensus.raft().vote(request).await
+                    };
+                    response.map_or(ControlReply::Failed, |response| ControlReply::Vote {
+                        vote: response.vote.into(),
+                        last: response.last_log_id.map(Into::into),
+                        granted: response.vote_granted && !is_rival,
+                    })
+                }
+                ControlRequest::Term => match self.consensus.own_term() {
+                    Some(own) => ControlReply::Term(own.term),
+                    None => ControlReply::Failed,
+                },
+                ControlRequest::Transfer { from, to, last } => {
+                    let vote: Vote = from.into();
+                    // Every member gets this request, and the named one runs for leader.
+                    self.consensus
+                        .leadership()
+                        .handed_over(LeaderTerm::from(&vote));
+                    if self.consensus.log().vote() == Some(vote) {
+                        self.consensus.timing().expect_election();
+                    }
+                    let request = TransferLeaderRequest::new(vote, to, last.map(Into::into));
+                    // The successor waits for the sync of its log, for one election timeout.
+                    let handling = self.consensus.raft().handle_transfer_leader(request);
+                    match stretch::scope(Arc::clone(self.consensus.timing()), handling).await {
+                        Ok(Ok(())) => ControlReply::Done,
+                        _ => ControlReply::Failed,
+                    }
+                }
+            };
+            connection.send(reply).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the vote of the leader that has handed over to a candidate, if that is this member's `own` vote.
+///
+/// openraft ignores the lease only for a candidate that names this vote, so a delayed handover cannot depose a later
+/// leader. The request has just a flag. But the candidate runs in the term after that leader's, and a term has one leader.
+fn handing_over(candidate: &Vote, own: Option<Vote>) -> Option<Vote> {
+    let term = candidate.leader_id.term.checked_sub(1)?;
+    own.filter(|own| own.committed && own.leader_id.term == term)
+}
+
+/// Returns the entries of a request after the end of the log. A new leader also sends entries that the
+/// follower has, to find the place where the logs differ.
+fn new_entries(request: &AppendEntriesRequest<TypeConfig>, last: u64) -> &[Entry] {
+    let entries = &request.entries;
+    &entries[entries.partition_point(|entry| entry.log_id.index() <= last)..]
+}
+
+/// Returns whether a request skips or repeats an index. No leader does that, and the log could not store it.
+fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut next = request
+        .prev_log_id
+        .map_or(Some(0), |id| id.index().checked_add(1));
+    for entry in &request.entries {
+        let index = entry.log_id.index();
+        if next != Some(index) {
+            return true;
+        }
+        next = index.checked_add(1);
+    }
+    false
+}
+
+/// Limits the commit index of a request to its own entries, until the log has an entry of that leader. `last` is the end
+/// of the log.
+///
+/// openraft remembers a commit index beyond the log, and applies it to the entries of any later leader. But a leader that
+/// runs from an old image counts the entries of another history, which this member will refuse.
+fn with_proven_commit(
+    mut request: AppendEntriesRequest<TypeConfig>,
+    last: Option<Position>,
+) -> AppendEntriesRequest<TypeConfig> {
+    if last.is_none_or(|last| last.term < request.vote.leader_id.term) {
+        let end = request.entries.last().map(|entry| entry.log_id);
+        request.leader_commit = request.leader_commit.min(end.or(request.prev_log_id));
+    }
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{Payload, log_id};
+
+    #[test]
+    fn the_entries_of_a_request_must_follow_each_other() {
+        let request = |previous: Option<u64>, indexes: &[u64]| AppendEntriesRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: previous.map(|index| log_id(1, index)),
+            entries: Vec::from_iter(indexes.iter().map(|index| Entry {
+                log_id: log_id(1, *index),
+                payload: Payload::Blank,
+            })),
+            leader_commit: None,
+        };
+        assert!(!has_gap(&request(None, &[0, 1])));
+        assert!(!has_gap(&request(Some(5), &[6, 7])));
+        assert!(has_gap(&request(Some(5), &[6, 8])));
+        assert!(has_gap(&request(Some(5), &[7])));
+        assert!(has_gap(&request(Some(u64::MAX), &[0])));
+    }
+
+    #[test]
+    fn a_handover_counts_only_for_the_leader_of_the_term_before() {
+        let leader = Vote::new_committed(4, 1);
+        let candidate = Vote::new(5, 2);
+        assert_eq!(handing_over(&candidate, Some(leader)), Some(leader));
+        let others = [3, 5, 6].map(|term| Vote::new_committed(term, 3));
+        for own in others.into_iter().chain([Vote::new(4, 1)]) {
+            assert_eq!(handing_over(&candidate, Some(own)), None, "{own}");
+        }
+        assert_eq!(handing_over(&candidate, None), None);
+        assert_eq!(handing_over(&Vote::new(0, 2), Some(leader)), None);
+    }
+}

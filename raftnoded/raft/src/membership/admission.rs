@@ -1,0 +1,160 @@
+//! Decides the role of a new node, and whose place it takes. This is a pure function.
+//!
+//! A replacement may fail before it votes, and the operator then tries another node. That one supersedes it:
+//!
+//! ```text
+//! before   1 n1   2 n2   3 n3 (dead)   4 n3 (dead, was to replace 3)
+//! after    1 n1   2 n2   3 n3 (dead)   5 n3 (is to replace 3)
+//! ```
+
+use std::collections::BTreeSet;
+
+use common::Error;
+
+use super::{invalid, plan::ClusterView};
+use crate::types::{MemberInfo, TargetRole};
+
+/// How a node is added.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Admission {
+    pub(super) target: TargetRole,
+    /// The learners that are removed in the same change.
+    pub(super) superseded: BTreeSet<u64>,
+}
+
+/// Decides how to add a `node` that asks for its target role, perhaps in the place of a member.
+pub(super) fn admit(
+    view: &ClusterView,
+    node: &MemberInfo,
+    replaced: Option<u64>,
+) -> Result<Admission, Error> {
+    let Some(named) = replaced else {
+        check_unique(view, node, &BTreeSet::new())?;
+        return Ok(Admission {
+            target: node.target,
+            superseded: BTreeSet::new(),
+        });
+    };
+
+    // A replacement without a vote stands for the member that it was to replace.
+    let voters = view.voters();
+    let original = view.replaced_by(named);
+    let of = original
+        .filter(|_| !voters.contains(&named))
+        .unwrap_or(named);
+    let old = view.member(of)?;
+
+    // A running voter goes only if the request names it, or its successor has its name.
+    if of != named && view.alive.contains(&of) && old.name != node.name {
+        let name = &old.name;
+        return Err(invalid(format!(
+            "member {named} was to replace {name}, which is up. Remove member {named} to keep {name}, or replace \
+             {name} itself"
+        )));
+    }
+
+    // All attempts to fill that place will be gone, so the node may have their name and their addresses.
+    let members = view.members.keys().copied();
+    let attempts = members.filter(|id| view.replaced_by(*id) == Some(of));
+    let leaving = BTreeSet::from_iter(attempts.chain([of]).chain(original));
+    check_unique(view, node, &leaving)?;
+
+    let target = match (voters.contains(&of), node.target) {
+        (true, TargetRole::Learner) => {
+            return Err(invalid(format!(
+                "member {of} votes, and a node that stays a learner cannot replace it"
+            )));
+        }
+        (true, _) => TargetRole::Replacement { of },
+        (false, _) if old.target == TargetRole::Learner => TargetRole::Learner,
+        (false, wanted) => wanted,
+    };
+    let superseded = &leaving - &voters;
+    Ok(Admission { target, superseded })
+}
+
+/// Fails if a member that is not `leaving` has the name or an address of a node.
+fn check_unique(
+    view: &ClusterView,
+    node: &MemberInfo,
+    leaving: &BTreeSet<u64>,
+) -> Result<(), Error> {
+    for (id, info) in view.members.iter().filter(|(id, _)| !leaving.contains(id)) {
+        let pairs = [
+            (&info.name, &node.name),
+            (&info.peer_address, &node.peer_address),
+            (&info.client_address, &node.client_address),
+        ];
+        if let Some((what, _)) = pairs.into_iter().find(|(known, new)| known == new) {
+            return Err(Error::MemberExists {
+                what: what.clone(),
+                name: info.name.clone(),
+                id: *id,
+            });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(name: &str, target: TargetRole) -> MemberInfo {
+        MemberInfo {
+            name: name.to_owned(),
+            client_address: format!("{name}:7420"),
+            peer_address: format!("{name}:7421"),
+            target,
+            ..MemberInfo::default()
+        }
+    }
+
+    /// Returns a cluster in which member 4 is to replace member 3.
+    fn replacing(voters: &[u64]) -> ClusterView {
+        let founders = ["n1", "n2", "n3"].map(|name| node(name, TargetRole::Voter));
+        let replacement = node("n3", TargetRole::Replacement { of: 3 });
+        ClusterView {
+            version: None,
+            me: 1,
+            configs: vec![voters.iter().copied().collect()],
+            members: (1..)
+                .zip(founders.into_iter().chain([replacement]))
+                .collect(),
+            alive: BTreeSet::new(),
+            caught_up: BTreeSet::new(),
+            acknowledging: BTreeSet::new(),
+        }
+    }
+
+    #[test]
+    fn a_second_replacement_supersedes_one_without_a_vote() {
+        let admission = |of, superseded: &[u64]| {
+            Ok(Admission {
+                target: TargetRole::Replacement { of },
+                superseded: superseded.iter().copied().collect(),
+            })
+        };
+        let n3 = node("n3", TargetRole::Voter);
+        let joining = replacing(&[1, 2, 3]);
+        for named in [3, 4] {
+            assert_eq!(admit(&joining, &n3, Some(named)), admission(3, &[4]));
+        }
+
+        let n5 = node("n5", TargetRole::Voter);
+        let mut returned = replacing(&[1, 2, 3]);
+        assert_eq!(admit(&returned, &n5, Some(4)), admission(3, &[4]));
+        returned.alive.insert(3);
+        assert!(admit(&returned, &n5, Some(4)).is_err());
+        assert_eq!(admit(&returned, &n5, Some(3)), admission(3, &[4]));
+
+        // An earlier release promotes first.
+        let voting = replacing(&[1, 2, 3, 4]);
+        assert_eq!(admit(&voting, &n3, Some(4)), admission(4, &[]));
+
+        for replaced in [None, Some(2)] {
+            let refused = admit(&joining, &n3, replaced);
+            assert!(matches!(refused, Err(Error::MemberExists { id: 3, .. })));
+        }
+    }
+}

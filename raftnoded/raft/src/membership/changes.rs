@@ -1,0 +1,303 @@
+//! Commits membership changes, one at a time.
+//!
+//! A change takes its turn, and depends on the membership that it was decided for. openraft rejects it if there is
+//! another one by then. Between requests, the leader takes the next step of the [`plan`](super::plan).
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use common::Error;
+use openraft::{
+    ChangeMembers,
+    errors::{ChangeMembershipError, ClientWriteError, RaftError},
+};
+use tokio::sync::{Mutex, MutexGuard, Notify};
+
+use super::{
+    handover::Handover,
+    invalid, joint,
+    notifier::Notifier,
+    plan::{ClusterView, MembershipStep},
+    situation, unknown,
+};
+use crate::{
+    core::{consensus::Consensus, replication::Replication},
+    types::{MemberInfo, TargetRole, majority::quorum, step::Change},
+};
+
+/// How often the leader looks for the next step, while there may be one and while there is none.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+const CHECK_SETTLED_EVERY: Duration = Duration::from_secs(1);
+
+/// The pause after a step that failed.
+const FAILED_PAUSE: Duration = Duration::from_millis(500);
+
+/// Lets one change be made at a time.
+pub(crate) struct Changes {
+    consensus: Arc<Consensus>,
+    replication: Arc<Replication>,
+    handover: Arc<Handover>,
+    notifier: Arc<Notifier>,
+    turn: Mutex<()>,
+    /// Describes the current change.
+    current: parking_lot::Mutex<String>,
+    /// Wakes the leader to look for the next step.
+    wake: Notify,
+}
+
+impl Changes {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        replication: &Arc<Replication>,
+        handover: &Arc<Handover>,
+        notifier: &Arc<Notifier>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            replication: Arc::clone(replication),
+            handover: Arc::clone(handover),
+            notifier: Arc::clone(notifier),
+            turn: Mutex::default(),
+            current: parking_lot::Mutex::default(),
+            wake: Notify::new(),
+        })
+    }
+
+    /// Returns the situation for which a change is decided.
+    pub(super) fn situation(&self) -> ClusterView {
+        situation::current(&self.consensus, &self.replication)
+    }
+
+    fn in_progress(&self) -> Error {
+        let what = self.current.lock().clone();
+        Error::ChangeInProgress { what }
+    }
+
+    /// Makes the leader look for the next step at once.
+    pub(super) fn reconcile_soon(&self) {
+        self.wake.notify_one();
+    }
+
+    /// Checks new voters. A majority of them must acknowledge entries, unless `force`: without it,
+    /// the change could not be committed, and neither could any write after it.
+    async fn check_voters(
+        &self,
+        situation: &ClusterView,
+        voters: &BTreeSet<u64>,
+        force: bool,
+    ) -> Result<(), Error> {
+        if *voters == situation.voters() {
+            return Ok(());
+        }
+        if voters.is_empty() {
+            return Err(invalid(
+                "the cluster has only one voter; promote another member first",
+            ));
+        }
+        let quorum = quorum(voters.len());
+        if !force {
+            let able = || voters & &self.situation().acknowledging;
+            let reachable = self.replication.count_replying(able, quorum).await;
+            if reachable < quorum {
+                let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+                return Err(Error::QuorumAtRisk {
+                    voters: small(voters.len()),
+                    reachable: small(reachable),
+                    quorum: small(quorum),
+                });
+            }
+        }
+        if !voters.contains(&self.consensus.node_id()) {
+            return Err(self.handover.step_down().await);
+        }
+        Ok(())
+    }
+
+    /// Waits for the turn of a change, which `what` describes.
+    pub(super) async fn turn(&self, what: String) -> Result<MutexGuard<'_, ()>, Error> {
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
+        }
+        let Ok(turn) =
+            tokio::time::timeout(self.consensus.timeouts().commit(), self.turn.lock()).await
+        else {
+            return Err(self.in_progress());
+        };
+        *self.current.lock() = what;
+        let situation = self.situation();
+        if situation.configs.len() > 1
+            && let Some(step) = situation.next()
+        {
+            self.apply_step(&situation, &step).await?;
+        }
+        Ok(turn)
+    }
+
+    /// Makes a change and waits until it is committed. Voters that lose their vote stay as learners
+    /// if `retain`. A change that breaks the quorum needs `force`.
+    pub(super) async fn change(
+        &self,
+        situation: &ClusterView,
+        changes: Vec<Change>,
+        retain: bool,
+        force: bool,
+    ) -> Result<(), Error> {
+        let mut voters = situation.voters();
+        for change in &changes {
+            match change {
+                ChangeMembers::AddVoterIds(ids) => voters.extend(ids),
+                ChangeMembers::RemoveVoters(ids) => voters.retain(|id| !ids.contains(id)),
+                _ => {}
+            }
+        }
+        self.check_voters(situation, &voters, force).await?;
+        let changes = ChangeMembers::Batch(changes);
+        let propose = || {
+            joint::change(
+                self.consensus.raft(),
+                situation.version,
+                changes.clone(),
+                retain,
+            )
+        };
+        let change = async {
+            match propose().await {
+                // A new leader must first commit an entry of its term. A read waits for that.
+                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::UncommittedLeaderLog(_),
+                ))) => {
+                    let _ = self.consensus.confirm_leadership().await;
+                    propose().await
+                }
+                result => result,
+            }
+        };
+        let timeout = self.consensus.timeouts().change();
+        let Ok(result) = tokio::time::timeout(timeout, change).await else {
+            return Err(unknown(format!(
+                "the change was not committed within {timeout:.0?}; it will be if a majority \
+                 comes back"
+            )));
+        };
+        // A change has two phases, and the second may fail.
+        let has_begun =
+            *self.consensus.server_state().membership_config.log_id() != situation.version;
+        let error = match result {
+            Ok(()) => return Ok(()),
+            Err(RaftError::Fatal(_)) => return Err(unknown("the member stopped")),
+            Err(RaftError::APIError(error)) => error,
+        };
+        Err(match error {
+            ClientWriteError::ChangeMembershipError(
+                ChangeMembershipError::InProgress(_)
+                | ChangeMembershipError::UncommittedLeaderLog(_),
+            ) => self.in_progress(),
+            ClientWriteError::ChangeMembershipError(other) => invalid(other.to_string()),
+            ClientWriteError::ForwardToLeader(_) if !has_begun => self.consensus.not_leader(),
+            ClientWriteError::PreconditionFailed(_) if !has_begun => self.in_progress(),
+            _ => unknown("the leader changed during the change"),
+        })
+    }
+
+    /// Works towards the target roles while this member leads, until consensus stops.
+    pub(crate) async fn reconcile_membership(self: Arc<Self>) {
+        let mut metrics = self.consensus.server_metrics().clone();
+        let mut pause = CHECK_EVERY;
+        let mut asked = BTreeMap::new();
+        loop {
+            tokio::select! {
+                () = self.wake.notified() => {}
+                changed = metrics.changed() => if changed.is_err() {
+                    return;
+                },
+                () = tokio::time::sleep(pause) => {}
+            }
+            pause = CHECK_SETTLED_EVERY;
+            if !self.consensus.leads() {
+                continue;
+            }
+            let situation = self.situation();
+            if !situation.is_settled() {
+                pause = CHECK_EVERY;
+            }
+            self.notifier.admit_missing(&situation, &mut asked);
+            let Some(step) = situation.next() else {
+                continue;
+            };
+            // A request in progress leads to another situation.
+            let Ok(_turn) = self.turn.try_lock() else {
+                continue;
+            };
+            match self.apply_step(&situation, &step).await {
+                Ok(()) | Err(Error::NotLeader { .. } | Error::ChangeInProgress { .. }) => {}
+                Err(error) => {
+                    tracing::warn!(?step, %error, "cannot change the membership yet");
+                    tokio::time::sleep(FAILED_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn apply_step(
+        &self,
+        situation: &ClusterView,
+        step: &MembershipStep,
+    ) -> Result<(), Error> {
+        let name = |id: &u64| situation.members.get(id).map(|info| info.name.clone());
+        match step {
+            MembershipStep::Finish { stay } => {
+                tracing::info!("completing an earlier membership change");
+                let nothing = vec![ChangeMembers::AddVoterIds(BTreeSet::new())];
+                self.change(situation, nothing, *stay, false).await?;
+                if !stay {
+                    self.notifier.dismiss(situation, situation.leaving());
+                }
+            }
+            MembershipStep::Promote { ids } => {
+                let promotion = ChangeMembers::AddVoterIds(ids.clone());
+                self.change(situation, vec![promotion], false, false)
+                    .await?;
+                for id in ids {
+                    tracing::info!(id, name = name(id), "learner promoted to voter");
+                }
+            }
+            MembershipStep::Replace { of, by } => {
+                let mut changes = removal(situation, *of);
+                changes.push(ChangeMembers::AddVoterIds(BTreeSet::from([*by])));
+                self.change(situation, changes, false, false).await?;
+                tracing::info!(id = of, name = name(of), by, "member replaced");
+                self.notifier.dismiss(situation, [*of]);
+            }
+            MembershipStep::HandOver => return Err(self.handover.step_down().await),
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn set(id: u64, info: MemberInfo) -> Change {
+    ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))
+}
+
+/// Returns the changes that remove a member, to be made without `retain`. Its replacement becomes
+/// an ordinary voter.
+pub(super) fn removal(situation: &ClusterView, id: u64) -> Vec<Change> {
+    let mut changes = Vec::new();
+    for (other, info) in &situation.members {
+        if info.target == (TargetRole::Replacement { of: id }) {
+            let mut info = info.clone();
+            info.target = TargetRole::Voter;
+            changes.push(set(*other, info));
+        }
+    }
+    let removed = BTreeSet::from([id]);
+    changes.push(if situation.voters().contains(&id) {
+        ChangeMembers::RemoveVoters(removed)
+    } else {
+        ChangeMembers::RemoveNodes(removed)
+    });
+    changes
+}

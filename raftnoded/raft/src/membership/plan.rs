@@ -1,0 +1,403 @@
+//! The next step towards the membership that the target roles describe.
+//!
+//! This is a pure function. Every leader computes the same step, so one leader completes what
+//! another has begun. A step is one membership change:
+//!
+//! - First comes the end of a joint configuration that a dead leader left.
+//! - A replacement that has caught up gets its vote in the step that removes the old member. If that is the leader, it
+//!   hands leadership over before.
+//! - All other learners that have caught up are promoted together.
+//!
+//! So no step needs more members than the memberships before and after it. For example, 1 and 2 are a majority all the
+//! way from {1, 2, 3} to {1, 2, 4}. They would be none of {1, 2, 3, 4}.
+//!
+//! A step waits if after it no majority of the voters would acknowledge entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::Error;
+
+use crate::types::{LogId, MemberInfo, TargetRole, majority::quorum};
+
+/// The leader's view of the members.
+#[derive(Clone, Debug)]
+pub(super) struct ClusterView {
+    /// The log entry with the membership. A change fails if there is another one by then.
+    pub(super) version: Option<LogId>,
+    /// The leader.
+    pub(super) me: u64,
+    /// One set of voters, or two during a change.
+    pub(super) configs: Vec<BTreeSet<u64>>,
+    pub(super) members: BTreeMap<u64, MemberInfo>,
+    /// The members that have replied lately, and the leader.
+    pub(super) alive: BTreeSet<u64>,
+    pub(super) caught_up: BTreeSet<u64>,
+    /// The members that count for a quorum: they store entries in time.
+    pub(super) acknowledging: BTreeSet<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum MembershipStep {
+    /// Leaves the joint configuration. Members that lose their vote stay as learners if `stay`.
+    Finish { stay: bool },
+    /// Makes learners voters.
+    Promote { ids: BTreeSet<u64> },
+    /// Removes a member, and makes its replacement a voter.
+    Replace { of: u64, by: u64 },
+    /// Hands leadership over, because the next step removes the leader, or it has no vote.
+    HandOver,
+}
+
+impl ClusterView {
+    /// Returns the voters, or the new voters during a change.
+    pub(super) fn voters(&self) -> BTreeSet<u64> {
+        self.configs.last().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn majority_acknowledges(&self, voters: &BTreeSet<u64>) -> bool {
+        voters.intersection(&self.acknowledging).count() >= quorum(voters.len())
+    }
+
+    /// Returns whether all members are voters and reply. Then there is nothing to do.
+    pub(super) fn is_settled(&self) -> bool {
+        let voters = self.voters();
+        self.configs.len() == 1
+            && self.members.iter().all(|(id, info)| {
+                info.target == TargetRole::Voter && voters.contains(id) && self.alive.contains(id)
+            })
+    }
+
+    /// Returns the members that lose their vote in the current change.
+    pub(super) fn leaving(&self) -> BTreeSet<u64> {
+        let old = self.configs.iter().flatten().copied();
+        old.filter(|id| !self.voters().contains(id)).collect()
+    }
+
+    /// Returns the next step, unless there is none or it must wait.
+    pub(super) fn next(&self) -> Option<MembershipStep> {
+        if self.configs.len() > 1 {
+            let leaving = self.leaving();
+            let is_learner = |id| {
+                self.members
+                    .get(id)
+                    .is_some_and(|it| it.target == TargetRole::Learner)
+            };
+            let stay = !leaving.is_empty() && leaving.iter().all(is_learner);
+            return Some(MembershipStep::Finish { stay });
+        }
+
+        // A member may win an election during its demotion, and complete the change. openraft then keeps it as the leader.
+        if self.members.contains_key(&self.me) && !self.voters().contains(&self.me) {
+            return Some(MembershipStep::HandOver);
+        }
+
+        self.next_replacement().or_else(|| self.next_promotion())
+    }
+
+    /// Returns the member that another one is to replace, unless it is gone.
+    pub(super) fn replaced_by(&self, id: u64) -> Option<u64> {
+        match self.members.get(&id)?.target {
+            TargetRole::Replacement { of } if self.members.contains_key(&of) => Some(of),
+            _ => None,
+        }
+    }
+
+    fn is_ready_to_vote(&self, id: u64) -> bool {
+        self.caught_up.contains(&id) && self.alive.contains(&id)
+    }
+
+    fn next_replacement(&self) -> Option<MembershipStep> {
+        let voters = self.voters();
+        self.members.keys().find_map(|&by| {
+            let of = self.replaced_by(by)?;
+            if !voters.contains(&by) && !self.is_ready_to_vote(by) {
+                return None;
+            }
+
+            let mut after = voters.clone();
+            after.insert(by);
+            after.remove(&of);
+            let step = if of != self.me {
+                MembershipStep::Replace { of, by }
+            } else if voters.len() > 1 {
+                MembershipStep::HandOver
+            } else {
+                // The only voter can hand over to nobody but its replacement, so that one votes first.
+                let ids = BTreeSet::from([by]);
+                MembershipStep::Promote { ids }
+            };
+            self.majority_acknowledges(&after).then_some(step)
+        })
+    }
+
+    fn next_promotion(&self) -> Option<MembershipStep> {
+        let voters = self.voters();
+        let waiting = self.members.iter().filter(|(id, info)| {
+            let is_to_vote = info.target != TargetRole::Learner && self.replaced_by(**id).is_none();
+            is_to_vote && !voters.contains(id) && self.is_ready_to_vote(**id)
+        });
+        let ready = BTreeSet::from_iter(waiting.map(|(id, _)| *id));
+
+        // A learner that does not acknowledge must not hold the others back.
+        let acknowledging = &ready & &self.acknowledging;
+        let is_possible =
+            |ids: &BTreeSet<u64>| !ids.is_empty() && self.majority_acknowledges(&(&voters | ids));
+        let ids = [ready, acknowledging].into_iter().find(is_possible)?;
+        Some(MembershipStep::Promote { ids })
+    }
+
+    pub(super) fn member(&self, id: u64) -> Result<&MemberInfo, Error> {
+        self.members.get(&id).ok_or(Error::MemberNotFound { id })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Applies a step. If the leader dies in the middle, a joint configuration remains.
+    fn apply(situation: &mut ClusterView, step: &MembershipStep, die_in_the_middle: bool) {
+        let before = situation.voters();
+        let mut after = before.clone();
+        match step {
+            MembershipStep::Finish { stay } => {
+                for id in situation.leaving() {
+                    if !stay {
+                        situation.members.remove(&id);
+                    }
+                }
+                situation.configs = vec![after];
+                return;
+            }
+            MembershipStep::Promote { ids } => after.extend(ids),
+            MembershipStep::Replace { of, by } => {
+                after.insert(*by);
+                after.remove(of);
+                situation.members.get_mut(by).unwrap().target = TargetRole::Voter;
+                if !before.contains(of) {
+                    situation.members.remove(of);
+                }
+            }
+            MembershipStep::HandOver => {
+                let mut others = before.intersection(&situation.alive);
+                let other = others.find(|id| **id != situation.me);
+                situation.me = *other.expect("another member can lead");
+                return;
+            }
+        }
+        situation.configs = vec![before.clone(), after.clone()];
+        if die_in_the_middle {
+            let others = before.union(&after).copied();
+            let other = others.filter(|id| situation.alive.contains(id)).last();
+            situation.me = other.expect("a majority is alive");
+            return;
+        }
+        let leaving = situation.leaving();
+        situation.members.retain(|id, _| !leaving.contains(id));
+        situation.configs = vec![after];
+    }
+
+    fn info(target: TargetRole) -> MemberInfo {
+        MemberInfo {
+            target,
+            ..MemberInfo::default()
+        }
+    }
+
+    fn situations() -> impl Strategy<Value = ClusterView> {
+        let target = prop_oneof![
+            3 => Just(TargetRole::Voter),
+            1 => Just(TargetRole::Learner),
+            1 => (1..=6_u64).prop_map(|of| TargetRole::Replacement { of }),
+        ];
+        let each = (target, any::<bool>(), any::<bool>(), any::<bool>());
+        proptest::collection::vec(each, 2..=6).prop_map(|all| {
+            let mut voters = BTreeSet::new();
+            let mut situation = ClusterView {
+                version: None,
+                me: 1,
+                configs: Vec::new(),
+                members: BTreeMap::new(),
+                alive: BTreeSet::from([1]),
+                caught_up: BTreeSet::new(),
+                acknowledging: BTreeSet::from([1]),
+            };
+            for (id, (mut target, votes, alive, caught_up)) in (1..).zip(all) {
+                if votes || id == 1 {
+                    voters.insert(id);
+                }
+                if alive {
+                    situation.alive.insert(id);
+                    situation.acknowledging.insert(id);
+                }
+                if caught_up && alive {
+                    situation.caught_up.insert(id);
+                }
+                // A demotion changes target role and vote together, and no member replaces itself.
+                let is_voter = voters.contains(&id);
+                if target == (TargetRole::Replacement { of: id })
+                    || is_voter && target == TargetRole::Learner
+                {
+                    target = TargetRole::Voter;
+                }
+                situation.members.insert(id, info(target));
+            }
+            situation.configs.push(voters);
+            situation
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn the_steps_end_and_keep_a_majority(
+            mut situation in situations(),
+            deaths in proptest::collection::vec(any::<bool>(), 40),
+        ) {
+            let began = situation.voters();
+            prop_assume!(situation.majority_acknowledges(&began));
+            let mut deaths = deaths.into_iter();
+            let mut last = None;
+            for _ in 0..40 {
+                last = situation.next();
+                let Some(step) = &last else { break };
+                apply(&mut situation, step, deaths.next().unwrap_or(false));
+                for voters in &situation.configs {
+                    prop_assert!(situation.majority_acknowledges(voters), "{step:?}: {situation:?}");
+                    for voter in voters {
+                        prop_assert!(situation.members.contains_key(voter), "{step:?}");
+                    }
+                }
+                for id in situation.voters().difference(&began) {
+                    prop_assert!(situation.caught_up.contains(id), "{step:?}");
+                }
+            }
+            prop_assert_eq!(last, None);
+        }
+    }
+
+    fn three(fourth: TargetRole) -> ClusterView {
+        let targets = [
+            TargetRole::Voter,
+            TargetRole::Voter,
+            TargetRole::Voter,
+            fourth,
+        ];
+        ClusterView {
+            version: None,
+            me: 1,
+            configs: vec![BTreeSet::from([1, 2, 3])],
+            members: (1..).zip(targets.map(info)).collect(),
+            alive: BTreeSet::from([1, 2, 3, 4]),
+            caught_up: BTreeSet::from([4]),
+            acknowledging: BTreeSet::from([1, 2, 3, 4]),
+        }
+    }
+
+    /// The steps until there is nothing left to do.
+    fn steps(mut situation: ClusterView) -> Vec<MembershipStep> {
+        let mut steps = Vec::new();
+        while let Some(step) = situation.next() {
+            apply(&mut situation, &step, false);
+            steps.push(step);
+        }
+        steps
+    }
+
+    #[test]
+    fn a_learner_is_promoted_when_it_has_caught_up_and_a_majority_acknowledges() {
+        let mut situation = three(TargetRole::Voter);
+        let promote = Some(MembershipStep::Promote { ids: [4].into() });
+        assert_eq!(situation.next(), promote);
+        situation.acknowledging.remove(&3);
+        assert_eq!(situation.next(), promote, "three of four");
+        situation.acknowledging.remove(&2);
+        assert_eq!(situation.next(), None, "replies are not enough");
+        situation.acknowledging.insert(2);
+        situation.caught_up.clear();
+        assert_eq!(situation.next(), None);
+        assert_eq!(three(TargetRole::Learner).next(), None);
+    }
+
+    #[test]
+    fn learners_that_are_ready_together_vote_together() {
+        let mut situation = three(TargetRole::Voter);
+        situation.members.insert(5, info(TargetRole::Voter));
+        situation.alive.insert(5);
+        situation.caught_up.insert(5);
+        let ids = [4, 5].into();
+        assert_eq!(steps(situation), [MembershipStep::Promote { ids }]);
+    }
+
+    #[test]
+    fn after_an_interrupted_change_only_a_demoted_member_stays() {
+        for (target, stay) in [(TargetRole::Learner, true), (TargetRole::Voter, false)] {
+            let mut situation = three(target);
+            situation.configs.insert(0, [1, 2, 3, 4].into());
+            assert_eq!(situation.leaving(), [4].into());
+            assert_eq!(situation.next(), Some(MembershipStep::Finish { stay }));
+        }
+    }
+
+    #[test]
+    fn a_leader_that_has_completed_its_own_demotion_hands_over() {
+        let mut situation = three(TargetRole::Learner);
+        situation.configs.insert(0, [1, 2, 3, 4].into());
+        situation.me = 4;
+
+        let finish = MembershipStep::Finish { stay: true };
+        assert_eq!(steps(situation), [finish, MembershipStep::HandOver]);
+    }
+
+    #[test]
+    fn a_replacement_that_votes_already_need_not_catch_up_again() {
+        let mut situation = three(TargetRole::Replacement { of: 3 });
+        situation.configs[0].insert(4);
+        situation.caught_up.clear();
+        assert_eq!(steps(situation), [MembershipStep::Replace { of: 3, by: 4 }]);
+    }
+
+    #[test]
+    fn a_replacement_does_not_vote_beside_the_member_that_it_replaces() {
+        // Only the member that leaves would make a majority.
+        let mut situation = three(TargetRole::Replacement { of: 3 });
+        situation.configs = vec![[1, 3].into()];
+        situation.members.remove(&2);
+        situation.acknowledging = [1, 3].into();
+        assert_eq!(situation.next(), None);
+    }
+
+    #[test]
+    fn a_replacement_takes_one_step() {
+        let mut situation = three(TargetRole::Replacement { of: 3 });
+        situation.alive.remove(&3);
+        situation.acknowledging.remove(&3);
+        assert_eq!(steps(situation), [MembershipStep::Replace { of: 3, by: 4 }]);
+    }
+
+    #[test]
+    fn a_leader_hands_over_before_it_is_replaced() {
+        let promote = |id| MembershipStep::Promote { ids: [id].into() };
+        let replace = |by| MembershipStep::Replace { of: 1, by };
+        let situation = three(TargetRole::Replacement { of: 1 });
+        assert_eq!(steps(situation), [MembershipStep::HandOver, replace(4)]);
+
+        let alone = ClusterView {
+            version: None,
+            me: 1,
+            configs: vec![BTreeSet::from([1])],
+            members: BTreeMap::from([
+                (1, info(TargetRole::Voter)),
+                (2, info(TargetRole::Replacement { of: 1 })),
+            ]),
+            alive: BTreeSet::from([1, 2]),
+            caught_up: BTreeSet::from([2]),
+            acknowledging: BTreeSet::from([1, 2]),
+        };
+        assert_eq!(
+            steps(alone),
+            [promote(2), MembershipStep::HandOver, replace(2)]
+        );
+    }
+}

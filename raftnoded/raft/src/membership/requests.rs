@@ -1,0 +1,455 @@
+//! Requests to change the membership: by an operator, or by a node itself.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use common::{
+    Client, ClientConfig, Error,
+    token::{Token, TokenKind},
+    types::{AddMemberRequest, Member, SetMemberRequest},
+};
+use futures::future::join_all;
+use openraft::ChangeMembers;
+use raftnoded_base::tls::Keys;
+
+use super::{
+    admission::{Admission, admit},
+    changes::{Changes, removal, set},
+    invalid,
+    notifier::Notifier,
+    unavailable, unknown,
+};
+use crate::{
+    core::{consensus::Consensus, keyring::Keyring},
+    peer::protocol::{
+        AddressUpdate, Expected, Found, JoinRequest, NodeInfo, NodeState, Reply, identify,
+    },
+    timing::Timeouts,
+    types::{MemberInfo, TargetRole},
+};
+
+/// Checks each request, and turns it into [`Changes`].
+pub struct Requests {
+    consensus: Arc<Consensus>,
+    keyring: Arc<Keyring>,
+    notifier: Arc<Notifier>,
+    changes: Arc<Changes>,
+}
+
+impl Requests {
+    pub(crate) fn new(
+        consensus: &Arc<Consensus>,
+        keyring: &Arc<Keyring>,
+        notifier: &Arc<Notifier>,
+        changes: &Arc<Changes>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            consensus: Arc::clone(consensus),
+            keyring: Arc::clone(keyring),
+            notifier: Arc::clone(notifier),
+            changes: Arc::clone(changes),
+        })
+    }
+
+    /// Adds the node that waits at an address, as a learner. It becomes a voter when it has caught
+    /// up, unless it is to stay a learner.
+    pub async fn add_member(&self, request: &AddMemberRequest) -> Result<Member, Error> {
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
+        }
+        if request.learner && request.replaces.is_some() {
+            return Err(invalid(
+                "a node that stays a learner is never promoted, so it cannot replace a member",
+            ));
+        }
+        let (address, node) = self.waiting_node(&request.address).await?;
+        let id = self.add_node(&address, node, request.learner, request.replaces);
+        self.changed_member(id.await?)
+    }
+
+    /// Promotes or demotes a member, or changes its addresses. A promotion waits until the member
+    /// has caught up.
+    pub async fn set_member(&self, request: &SetMemberRequest) -> Result<Member, Error> {
+        self.edit(request).await?;
+        self.changed_member(request.id)
+    }
+
+    /// Removes a member, and returns it as it was.
+    pub async fn remove_member(&self, id: u64, force: bool) -> Result<Member, Error> {
+        let _turn = self
+            .changes
+            .turn(format!("member {id} is being removed"))
+            .await?;
+        let situation = self.changes.situation();
+        let info = situation.member(id)?.clone();
+        self.changes
+            .change(&situation, removal(&situation, id), false, force)
+            .await?;
+        self.notifier.dismiss(&situation, [id]);
+        Ok(info.to_member(id, false))
+    }
+
+    fn changed_member(&self, id: u64) -> Result<Member, Error> {
+        let member = self
+            .consensus
+            .members()
+            .into_iter()
+            .find(|member| member.id == id);
+        member.ok_or_else(|| unknown(format!("member {id} is gone again")))
+    }
+
+    async fn edit(&self, request: &SetMemberRequest) -> Result<(), Error> {
+        let id = request.id;
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
+        }
+        let known = self.changes.situation().member(id)?.clone();
+        self.check_addresses(&known, request).await?;
+        let _turn = self
+            .changes
+            .turn(format!("member {id} is being changed"))
+            .await?;
+        let situation = self.changes.situation();
+        let mut info = situation.member(id)?.clone();
+        if id == self.consensus.node_id() {
+            info.key = self.consensus.keys().map(Keys::key);
+        }
+        // Another member may be registered at the new address, but this one has answered there.
+        if let Some(address) = &request.client_address {
+            info.client_address.clone_from(address);
+        }
+        if let Some(address) = &request.peer_address {
+            info.peer_address.clone_from(address);
+        }
+        let mut loses_vote = false;
+        match request.voter {
+            Some(true) if info.target == TargetRole::Learner => info.target = TargetRole::Voter,
+            Some(false) => {
+                info.target = TargetRole::Learner;
+                loses_vote = situation.voters().contains(&id);
+            }
+            Some(true) | None => {}
+        }
+        if situation.members.get(&id) == Some(&info) {
+            return Ok(());
+        }
+        let mut changes = vec![set(id, info.clone())];
+        if loses_vote {
+            changes.push(ChangeMembers::RemoveVoters(BTreeSet::from([id])));
+        }
+        self.changes
+            .change(&situation, changes, true, request.force)
+            .await?;
+        tracing::info!(
+            id,
+            name = info.name,
+            client = info.client_address,
+            peer = info.peer_address,
+            role = ?info.target,
+            "member changed"
+        );
+        self.changes.reconcile_soon();
+        Ok(())
+    }
+
+    /// Answers a member whose addresses differ from the membership. Every member notes them,
+    /// because it may need the sender's vote. The leader changes the membership.
+    pub(crate) async fn update_addresses(&self, update: &AddressUpdate) -> Reply {
+        let id = update.member.node;
+        let members = self.consensus.effective_members();
+        let known = members.get(&id).filter(|info| {
+            update.member.cluster == self.consensus.id().cluster
+                && update.member.incarnation == info.incarnation
+        });
+        let Some(info) = known else {
+            return Reply::Refused {
+                message: format!("member {id} is not known with this data directory"),
+            };
+        };
+        let peer_address = &update.peer_address;
+        if id != self.consensus.node_id() && info.peer_address != *peer_address {
+            let found = self.identify_member(peer_address, info).await;
+            if found.is_ok_and(|node| is_member(&node, id, info)) {
+                self.consensus.peers().found(id, peer_address);
+            }
+        }
+        let request = SetMemberRequest {
+            id,
+            voter: None,
+            client_address: Some(update.client_address.clone()),
+            peer_address: Some(peer_address.clone()),
+            force: false,
+        };
+        match self.edit(&request).await {
+            Ok(()) => Reply::Done,
+            Err(Error::NotLeader { .. }) => Reply::NotReady,
+            Err(error) => Reply::Later {
+                message: error.to_string(),
+            },
+        }
+    }
+
+    /// Answers a node that asks to become a member.
+    pub(crate) async fn join(&self, request: &JoinRequest) -> Reply {
+        let later = |message| Reply::Later { message };
+        match self.add_joining(request).await {
+            Ok(reply) => reply,
+            Err(Error::NotLeader { leader }) => {
+                match leader.and_then(|leader| self.consensus.peers().address(leader.id)) {
+                    Some(peer_address) => Reply::LeaderAt { peer_address },
+                    None => later("the cluster has no leader".to_owned()),
+                }
+            }
+            // A follower may not have received a new token yet.
+            Err(Error::Unauthenticated { message }) if self.consensus.leads() => {
+                Reply::Refused { message }
+            }
+            Err(error @ (Error::MemberExists { .. } | Error::Invalid { .. })) => Reply::Refused {
+                message: format!("{error}; give the node its own name and addresses"),
+            },
+            Err(Error::UpgradeBlocked { reason }) => Reply::Refused { message: reason },
+            Err(error) => later(error.to_string()),
+        }
+    }
+
+    async fn add_joining(&self, request: &JoinRequest) -> Result<Reply, Error> {
+        // A stranger must not make this member call others.
+        self.check_token(request.token.as_ref()).await?;
+        if !self.consensus.leads() {
+            return Err(self.consensus.not_leader());
+        }
+        // Afterwards this member knows everybody who was added before.
+        self.consensus.confirm_leadership().await?;
+        let (address, node) = self.waiting_node(&request.peer_address).await?;
+        if node.incarnation != request.incarnation {
+            let reason = format!(
+                "{} answers there, not {}; correct --peer-advertise",
+                node.name, request.name
+            );
+            return unavailable(&address, reason);
+        }
+
+        // A member and its replacement have the same name. A node that was added before is not its own namesake.
+        let mut namesakes = self.consensus.effective_members();
+        namesakes.retain(|_, info| info.name == node.name);
+        if namesakes
+            .values()
+            .any(|info| info.incarnation == node.incarnation)
+        {
+            namesakes.clear();
+        }
+
+        // A member whose process runs is never replaced.
+        let asking = namesakes
+            .values()
+            .map(|info| self.identify_member(&info.peer_address, info));
+        let answers = join_all(Vec::from_iter(asking)).await;
+        for ((id, info), found) in namesakes.iter().zip(answers) {
+            if found.is_ok_and(|found| found.incarnation == info.incarnation) {
+                return Err(Error::MemberExists {
+                    what: info.name.clone(),
+                    name: info.name.clone(),
+                    id: *id,
+                });
+            }
+        }
+
+        let replaced = namesakes.into_keys().next_back();
+        if let Some(id) = replaced.filter(|_| !request.rejoin) {
+            let cluster_id = self.consensus.id().cluster;
+            return Ok(Reply::NameTaken { cluster_id, id });
+        }
+        self.add_node(&address, node, false, replaced).await?;
+        Ok(Reply::Done)
+    }
+
+    /// Checks the token of a node that wants to join a closed cluster.
+    async fn check_token(&self, token: Option<&Token>) -> Result<(), Error> {
+        if self.consensus.keys().is_none() {
+            return Ok(());
+        }
+        let is_valid = |token: &Token| self.keyring.has_token(token, TokenKind::Join);
+        if token.is_some_and(is_valid) {
+            return Ok(());
+        }
+        if self.consensus.leads() {
+            // A new leader may not have applied everything yet.
+            self.consensus.confirm_leadership().await?;
+            if token.is_some_and(is_valid) {
+                return Ok(());
+            }
+        }
+        Err(Error::Unauthenticated {
+            message: "the token of the node has expired or does not belong to this cluster; run \
+                      `raftctl members invite` on a member, with `--replace NAME` if the node takes the place of \
+                      one, and start the node with the new token"
+                .to_owned(),
+        })
+    }
+
+    async fn identify_member(&self, address: &str, info: &MemberInfo) -> Result<NodeInfo, String> {
+        let expected = Expected::member(info);
+        identify(self.consensus.keys(), address, expected, Timeouts::CALL)
+            .await
+            .node()
+    }
+
+    /// Finds the node that waits at either of its addresses. Returns it with its address for members.
+    async fn waiting_node(&self, given: &str) -> Result<(String, NodeInfo), Error> {
+        let ask = async |at: &str| {
+            identify(self.consensus.keys(), at, Expected::Anyone, Timeouts::CALL).await
+        };
+        let (address, found) = match ask(given).await {
+            Found::ClientPort { peer_address, .. } => {
+                let found = ask(&peer_address).await;
+                (peer_address, found)
+            }
+            found => (given.to_owned(), found),
+        };
+        let address = address.as_str();
+        let node = match found.node() {
+            Ok(node) => node,
+            Err(reason) => return unavailable(address, reason),
+        };
+        let name = &node.name;
+        match &node.state {
+            NodeState::Waiting => Ok((address.to_owned(), node)),
+            NodeState::Starting => {
+                unavailable(address, format!("{name} has not started yet; try again"))
+            }
+            NodeState::Founding { .. } => unavailable(
+                address,
+                format!(
+                    "{name} is waiting for the founders of its --peers; start it with --wait instead"
+                ),
+            ),
+            NodeState::Member { cluster_id, id, .. }
+                if *cluster_id == self.consensus.id().cluster =>
+            {
+                Err(Error::MemberExists {
+                    what: address.to_owned(),
+                    name: name.clone(),
+                    id: *id,
+                })
+            }
+            NodeState::Member { cluster_id, .. } => unavailable(
+                address,
+                format!(
+                    "{name} belongs to another cluster, {cluster_id:032x}; start it with a new \
+                     --data-dir and --wait"
+                ),
+            ),
+        }
+    }
+
+    /// Adds a node as a learner and tells it. It may replace a member.
+    async fn add_node(
+        &self,
+        address: &str,
+        node: NodeInfo,
+        learner: bool,
+        replaced: Option<u64>,
+    ) -> Result<u64, Error> {
+        let turn = self
+            .changes
+            .turn(format!("{} is being added", node.name))
+            .await?;
+        // Afterwards the highest id includes everything that is committed.
+        self.consensus.confirm_leadership().await?;
+        match self.check_token(node.token.as_ref()).await {
+            // The token of the operator is not at fault.
+            Err(Error::Unauthenticated { message }) => return unavailable(address, message),
+            checked => checked?,
+        }
+        let situation = self.changes.situation();
+        let mut members = situation.members.iter();
+        if let Some((id, info)) = members.find(|(_, info)| info.incarnation == node.incarnation) {
+            // It was added before and does not know.
+            drop(turn);
+            self.notifier.admit(*id, info).await;
+            return Ok(*id);
+        }
+
+        let wanted = match learner || node.learner {
+            true => TargetRole::Learner,
+            false => TargetRole::Voter,
+        };
+        let mut info = MemberInfo {
+            name: node.name,
+            incarnation: node.incarnation,
+            client_address: node.client_address,
+            peer_address: node.peer_address,
+            target: wanted,
+            key: node.key,
+        };
+        let Admission { target, superseded } = admit(&situation, &info, replaced)?;
+        (info.target, info.peer_address) = (target, address.to_owned());
+        self.notifier.check_new_member(&info).await?;
+
+        let id = self.consensus.highest_id() + 1;
+        let removals = superseded.iter().flat_map(|id| removal(&situation, *id));
+        let changes = removals.chain([set(id, info.clone())]).collect();
+        self.changes
+            .change(&situation, changes, true, false)
+            .await?;
+        tracing::info!(id, name = info.name, role = ?info.target, "node added as a learner");
+        self.notifier.dismiss(&situation, superseded);
+        drop(turn);
+        self.notifier.admit(id, &info).await;
+        self.changes.reconcile_soon();
+        Ok(id)
+    }
+
+    /// Checks that a member answers at its new addresses.
+    async fn check_addresses(
+        &self,
+        known: &MemberInfo,
+        request: &SetMemberRequest,
+    ) -> Result<(), Error> {
+        let id = request.id;
+        let name = &known.name;
+        let new = |address: &Option<String>, old: &String| address.clone().filter(|it| it != old);
+        if let Some(address) = new(&request.peer_address, &known.peer_address) {
+            match self.identify_member(&address, known).await {
+                Ok(node) if is_member(&node, id, known) => {}
+                Ok(node) => {
+                    let reason = format!("{} answers there, not {name}", node.name);
+                    return unavailable(&address, reason);
+                }
+                Err(reason) => {
+                    let reason = format!("{name} does not answer there: {reason}");
+                    return unavailable(&address, reason);
+                }
+            }
+        }
+        if let Some(address) = new(&request.client_address, &known.client_address) {
+            let mut config = ClientConfig::new([&address]);
+            config.credentials = self.consensus.keys().map(|keys| keys.credentials().clone());
+            let client = Client::new(config);
+            let cluster = format!("{:032x}", self.consensus.id().cluster);
+            match client.status_of(&address, Timeouts::CALL).await {
+                Ok(status) if status.cluster_id != cluster => {
+                    return unavailable(
+                        &address,
+                        "no member of this cluster answers there".to_owned(),
+                    );
+                }
+                Ok(status) if status.id == id => {}
+                Ok(status) => {
+                    let reason = format!("{} answers there, not {name}", status.name);
+                    return unavailable(&address, reason);
+                }
+                Err(error) => {
+                    let reason = format!("{name} does not serve clients there ({error})");
+                    return unavailable(&address, reason);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Checks whether a node is this member, with the data directory that the cluster knows.
+fn is_member(node: &NodeInfo, id: u64, known: &MemberInfo) -> bool {
+    node.incarnation == known.incarnation
+        && matches!(node.state, NodeState::Member { id: own, .. } if own == id)
+}

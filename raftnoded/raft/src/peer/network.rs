@@ -1,0 +1,538 @@
+//! Calls to other members, in the form that openraft needs.
+//!
+//! Entries and heartbeats each have a connection per member that stays open. Votes and leadership
+//! transfers share another one, and a snapshot opens its own. Append requests are pipelined: some
+//! may be sent before the first is answered.
+
+use std::{
+    future::Future,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use common::{
+    protocol::Feature,
+    transport::{Connection, Wire, exchange},
+};
+use futures::{Stream, StreamExt, stream};
+use openraft::{
+    base::{BoxFuture, BoxStream},
+    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
+    network::{Backoff, RPCOption, RaftNetworkFactory, v2::RaftNetworkV2},
+    raft::{
+        self, AppendEntriesRequest, AppendError, ConflictHint, SnapshotResponse,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    },
+};
+use raftnoded_base::{engine::Engine, tls::Keys};
+use raftnoded_state::state_machine;
+use tokio::{sync::Semaphore, time::Instant};
+
+use super::{
+    hedge::hedged,
+    leadership::{LeaderTerm, Leadership},
+    patience::Patience,
+    pipeline::Pipeline,
+    protocol::{
+        self, AppendConnection, Channel, ControlReply, ControlRequest, Expected, Reply, Request,
+    },
+    standby::Standby,
+    table::Peers,
+};
+use crate::{
+    storage::{
+        log::LogStore,
+        machine::{Progress, SnapshotData},
+    },
+    timing::{Timeouts, Timing},
+    types::{
+        LogId, MemberId, MemberInfo, NOBODY, TypeConfig, Vote,
+        codec::{AppendReply, AppendResult},
+        errors::{StopReason, StopSender},
+    },
+};
+
+pub(super) type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+pub(super) type Appended = raft::AppendResult<TypeConfig>;
+pub(super) type RpcError = RPCError<TypeConfig>;
+
+/// The shared state of all clients.
+pub struct Context {
+    pub id: MemberId,
+    pub keys: Option<Arc<Keys>>,
+    /// How many large append requests may be unanswered on one connection.
+    pub(crate) in_flight: usize,
+    pub(crate) timing: Arc<Timing>,
+    pub peers: Peers,
+    pub(crate) standby: Standby,
+    pub leadership: Arc<Leadership>,
+    pub progress: Arc<Progress>,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) log: LogStore,
+    /// Whether the state is known to have [`Feature::TermOrigins`].
+    pub(crate) sends_origins: AtomicBool,
+    pub stop: StopSender,
+    /// Lets one snapshot be sent at a time.
+    pub(crate) snapshot_slot: Semaphore,
+}
+
+impl Context {
+    /// Returns how the term of an entry began, if this member knows that and all members understand it.
+    pub(super) fn origin_of(&self, entry: Option<LogId>) -> Option<u64> {
+        if !self.sends_origins.load(Relaxed) {
+            let level = state_machine::level(&*self.engine).ok();
+            level.filter(|it| Feature::TermOrigins.at_level(*it))?;
+            self.sends_origins.store(true, Relaxed);
+        }
+
+        self.log.origin_of(entry?)
+    }
+}
+
+/// Creates the clients of openraft.
+pub(crate) struct Factory {
+    context: Arc<Context>,
+}
+
+impl Factory {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Factory {
+    type Network = Network;
+
+    async fn new_client(&mut self, target: u64, info: &MemberInfo) -> Network {
+        Network {
+            link: Link::new(&self.context, target, info),
+            connection: None,
+            patience: Patience::default(),
+        }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, info: &MemberInfo) -> Network {
+        let mut network = self.new_client(target, info).await;
+        network.patience.is_for_heartbeats = true;
+        network
+    }
+}
+
+/// The way to one member.
+pub(super) struct Link {
+    pub(super) context: Arc<Context>,
+    pub(super) id: u64,
+    pub(super) info: MemberInfo,
+}
+
+impl Link {
+    pub(super) fn new(context: &Arc<Context>, id: u64, info: &MemberInfo) -> Arc<Self> {
+        Arc::new(Self {
+            context: Arc::clone(context),
+            id,
+            info: info.clone(),
+        })
+    }
+
+    /// Looks the address up at every call: openraft keeps a client when the member has moved.
+    pub(super) fn address(&self) -> String {
+        let known = self.context.peers.address(self.id);
+        known.unwrap_or_else(|| self.info.peer_address.clone())
+    }
+
+    pub(super) fn timeouts(&self) -> Timeouts {
+        self.context.timing.timeouts()
+    }
+
+    /// Opens a channel on a new connection.
+    pub(super) async fn open<In: Wire, Out: Wire>(
+        &self,
+        channel: Channel,
+    ) -> io::Result<Connection<In, Out>> {
+        hedged(self.timeouts().reply(), || self.open_once(channel)).await
+    }
+
+    pub(super) async fn open_once<In: Wire, Out: Wire>(
+        &self,
+        channel: Channel,
+    ) -> io::Result<Connection<In, Out>> {
+        let request = Request::Open {
+            from: self.context.id,
+            to: self.id,
+            channel,
+        };
+        let (address, name) = (self.address(), &self.info.name);
+        let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
+        let called = protocol::call(keys, &address, expected, request, Timeouts::CALL).await;
+        let peers = &self.context.peers;
+        peers.log_reachable(self.id, name, called.as_ref().err());
+        let (connection, reply) = called?;
+
+        // An older member may have missed or forgotten the addition of this one. One that refuses may have been recovered.
+        if self.id < self.context.id.node || matches!(reply, Reply::Refused { .. }) {
+            peers.request_introduction(self.id);
+        }
+
+        let rejection = match reply {
+            Reply::Welcome { incarnation, boot } if incarnation == self.info.incarnation => {
+                peers.catch_up(self.id, |it| it.answers(boot));
+                return Ok(protocol::open(connection));
+            }
+            Reply::Welcome { .. } => format!(
+                "{name} answers at {address} with a different data directory than the one that joined; if \
+                 that directory is lost, replace the member"
+            ),
+            Reply::Refused { message } => message,
+            Reply::Removed { by } => return Err(self.removed(by)),
+            _ => {
+                return Err(io::Error::new(
+                    io::ErrorKind::ConnectionRefused,
+                    "it has not joined the cluster yet",
+                ));
+            }
+        };
+        peers.log_rejection(self.id, name, &rejection);
+        Err(io::Error::new(io::ErrorKind::PermissionDenied, rejection))
+    }
+
+    fn removed(&self, by: String) -> io::Error {
+        let reason = StopReason::Removed { by: Some(by) };
+        self.context.stop.send_replace(Some(reason));
+        io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "this member was removed from the cluster",
+        )
+    }
+
+    /// Takes a follower's reply to the leader of a term.
+    #[expect(
+        clippy::result_large_err,
+        reason = "openraft's error has room for a member"
+    )]
+    pub(super) fn replied(
+        &self,
+        term: u64,
+        had_entries: bool,
+        reply: AppendReply,
+    ) -> Result<Appended, RpcError> {
+        let peers = &self.context.peers;
+        peers.replied(self.id, reply.disk);
+        Ok(match reply.result {
+            AppendResult::Matching(matching) | AppendResult::Awaited(matching) => {
+                let matching: Option<LogId> = matching.map(Into::into);
+                let is_cut = matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
+                if is_cut && had_entries {
+                    // openraft purges no entry that a stream still needs.
+                    return Err(unreachable(&io::Error::other("it is too far behind")));
+                }
+                Ok(matching)
+            }
+            AppendResult::Conflict(entry) => Err(self.conflict(term, entry.into(), None)?),
+            AppendResult::HintedConflict(entry, ends) => {
+                let hint = ConflictHint::new(ends.into_iter().map(Into::into).collect());
+                Err(self.conflict(term, entry.into(), Some(hint))?)
+            }
+            AppendResult::HigherVote(vote) => {
+                let vote = deposing(vote.into(), term, self.context.id.node);
+                Err(AppendError::HigherVote(vote))
+            }
+            // openraft waits before it tries an unreachable member again.
+            AppendResult::DiskFull => {
+                return Err(unreachable(&io::Error::new(
+                    io::ErrorKind::StorageFull,
+                    "its disk or memory is full",
+                )));
+            }
+        })
+    }
+
+    /// Takes a follower's reply that it lacks an entry. Fails if it has acknowledged that entry.
+    #[expect(
+        clippy::result_large_err,
+        reason = "openraft's error has room for a member"
+    )]
+    fn conflict(
+        &self,
+        term: u64,
+        entry: LogId,
+        hint: Option<ConflictHint<TypeConfig>>,
+    ) -> Result<AppendError<TypeConfig>, RpcError> {
+        let Some(lost) = self.context.peers.lacks(self.id, term, entry) else {
+            return Ok(AppendError::Conflict {
+                log_id: entry,
+                hint,
+            });
+        };
+
+        if lost.new {
+            tracing::error!(
+                peer = self.id,
+                name = self.info.name,
+                acknowledged = lost.acknowledged.index(),
+                lacks = entry.index(),
+                "a member has lost acknowledged log entries: replace it"
+            );
+        }
+        self.report_lost_log(term, lost.acknowledged);
+
+        // openraft must not know: it would send the entries again.
+        Err(unreachable(&io::Error::other(
+            "it has lost acknowledged log entries",
+        )))
+    }
+
+    /// Tells a member that its log was truncated, so that it stops.
+    fn report_lost_log(&self, term: u64, acknowledged: LogId) {
+        let own = self.context.id;
+        let request = Request::LogLost {
+            member: MemberId {
+                cluster: own.cluster,
+                node: self.id,
+                incarnation: self.info.incarnation,
+            },
+            leader: own.node,
+            term,
+            acknowledged: acknowledged.into(),
+        };
+        let (address, keys) = (self.address(), self.context.keys.clone());
+        let expected = Expected::member(&self.info);
+        tokio::spawn(async move {
+            protocol::ask(keys.as_deref(), &address, expected, request, Timeouts::CALL).await
+        });
+    }
+
+    async fn control_once(&self, request: ControlRequest) -> io::Result<ControlReply> {
+        if let Some(mut connection) = self.take_standby(Channel::Control)
+            && let Ok(reply) = exchange(&mut connection, request).await
+        {
+            self.keep_standby(Channel::Control, connection);
+            return Ok(reply);
+        }
+        // The member may have restarted.
+        let mut connection = self.open_once(Channel::Control).await?;
+        let reply = exchange(&mut connection, request).await?;
+        self.keep_standby(Channel::Control, connection);
+        Ok(reply)
+    }
+
+    /// Sends a control request. All of them can be repeated.
+    ///
+    /// It waits longer than openraft asks for, because a late vote counts while its election runs.
+    async fn control(&self, request: ControlRequest) -> Result<ControlReply, RpcError> {
+        let attempts = hedged(self.timeouts().reply(), || self.control_once(request));
+        let reply = tokio::time::timeout(Timeouts::SYNCED_CALL, attempts).await;
+        match reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            Ok(ControlReply::Removed { by }) => Err(unreachable(&self.removed(by))),
+            Ok(reply) => Ok(reply),
+            Err(error) => Err(unreachable(&error)),
+        }
+    }
+
+    async fn vote(
+        &self,
+        request: VoteRequest<TypeConfig>,
+        pre_vote: bool,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let peers = &self.context.peers;
+        // A pre-vote for the next term could end an election whose votes are on their way.
+        if pre_vote && peers.owes_vote(self.id) {
+            return Err(broken(&io::Error::other(
+                "the previous request has no answer yet",
+            )));
+        }
+        let _unanswered = peers.start_vote_request(self.id, request.last_log_id);
+        let request = ControlRequest::Vote {
+            vote: request.vote.into(),
+            last: request.last_log_id.map(Into::into),
+            transfer: request.leadership_transfer_from.is_some(),
+            pre_vote,
+        };
+        match self.control(request).await? {
+            ControlReply::Vote {
+                vote,
+                last,
+                granted,
+            } => {
+                let vote: Vote = vote.into();
+                Ok(VoteResponse::new(vote, last.map(Into::into), granted))
+            }
+            _ => Err(broken(&io::ErrorKind::InvalidData.into())),
+        }
+    }
+}
+
+/// Returns the vote that a follower has replied to the leader of a `term`, in a form that makes that leader step down.
+///
+/// If disks were rolled back, the follower may know a later term of this very leader. openraft would take that vote for
+/// its own, and go on leading the earlier term.
+pub(super) fn deposing(vote: Vote, term: u64, own_id: u64) -> Vote {
+    let is_forgotten = vote.leader_id.term > term && vote.leader_id.voted_for == own_id;
+    match is_forgotten {
+        true => Vote::new(vote.leader_id.term, NOBODY),
+        false => vote,
+    }
+}
+
+fn unreachable(error: &io::Error) -> RpcError {
+    RPCError::Unreachable(Unreachable::new(error))
+}
+
+pub(super) fn broken(error: &io::Error) -> RpcError {
+    RPCError::Network(NetworkError::new(error))
+}
+
+/// A client for one member, with its own append connection.
+pub(crate) struct Network {
+    link: Arc<Link>,
+    connection: Option<AppendConnection>,
+    patience: Patience,
+}
+
+impl Network {
+    /// Opens the append connection for a request that waits.
+    ///
+    /// A leader without a majority pauses its heartbeats, so that the others can elect a new one. A heartbeat that has
+    /// waited long for its connection could arrive in each pause. So it fails, and the next one gets the connection.
+    async fn reconnect(&mut self) -> io::Result<AppendConnection> {
+        let standby = self.link.take_standby(Channel::Append);
+        self.patience.was_idle = standby.is_some();
+        if let Some(connection) = standby {
+            return Ok(connection);
+        }
+        let deadline =
+            Instant::now() + self.patience.with(self.link.timeouts(), std::iter::empty());
+        let connection = self.link.open(Channel::Append).await;
+        self.patience.is_link_slow &= connection.is_ok();
+        if Instant::now() > deadline && self.link.context.leadership.has_lost_quorum() {
+            self.connection = Some(connection?);
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        connection
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for Network {
+    type SnapshotData = SnapshotData;
+
+    /// openraft itself uses only [`stream_append`](Self::stream_append).
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<Appended, RpcError> {
+        let mut replies = self.stream_append(stream::iter([request]), option).await?;
+        let Some(reply) = replies.next().await else {
+            return Err(broken(&io::ErrorKind::UnexpectedEof.into()));
+        };
+        reply
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<Appended, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendEntriesRequest<TypeConfig>>
+            + openraft::OptionalSend
+            + Unpin
+            + 'static,
+    {
+        Box::pin(async move {
+            let connection = match self.connection.take() {
+                Some(connection) => connection,
+                None => self
+                    .reconnect()
+                    .await
+                    .map_err(|error| unreachable(&error))?,
+            };
+            let pipeline = Pipeline::new(
+                input,
+                connection,
+                &mut self.connection,
+                &self.link,
+                &mut self.patience,
+            );
+            let replies: BoxStream<'s, _> = Box::pin(stream::unfold(
+                pipeline,
+                async |mut pipeline: Pipeline<'s, _>| Some((pipeline.next().await?, pipeline)),
+            ));
+            Ok(replies)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.link.vote(request, false).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.link.vote(request, true).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + openraft::OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            sent = self.link.send_snapshot(vote, snapshot) => match sent {
+                Ok(answer) => Ok(SnapshotResponse::new(answer)),
+                Err(error) => Err(StreamingError::Unreachable(Unreachable::new(&error))),
+            },
+            closed = cancel => Err(StreamingError::Closed(closed)),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        let leader = LeaderTerm::from(request.from_leader());
+        self.link.context.leadership.handed_over(leader);
+        let request = ControlRequest::Transfer {
+            from: (*request.from_leader()).into(),
+            to: *request.to_node_id(),
+            last: request.last_log_id().map(|id| (*id).into()),
+        };
+        match self.link.control(request).await? {
+            ControlReply::Done => Ok(Ok(())),
+            _ => Err(broken(&io::Error::other("it rejected the transfer"))),
+        }
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        // A refused connection costs little, and a member that returns is noticed soon.
+        let pauses = [20, 50, 100].into_iter().chain(std::iter::repeat(200));
+        Some(Backoff::new(pauses.map(Duration::from_millis)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_term_of_the_leader_itself_deposes_it() {
+        let forgotten = Vote::new_committed(4, 1);
+        assert_eq!(deposing(forgotten, 3, 1), Vote::new(4, NOBODY));
+
+        for vote in [Vote::new_committed(3, 1), Vote::new_committed(4, 2)] {
+            assert_eq!(deposing(vote, 3, 1), vote);
+        }
+    }
+}

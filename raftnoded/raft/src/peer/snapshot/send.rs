@@ -1,0 +1,141 @@
+//! Sends a snapshot to a member.
+
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use common::{compat, transport::Connection, types::TransferDirection};
+use futures::StreamExt;
+use raftnoded_base::engine::View;
+use tokio::time::sleep;
+
+use super::chunks;
+use crate::{
+    peer::{
+        catch_up::{CatchUp, Obstacle},
+        network::{Link, RaftSnapshot, deposing},
+        protocol::{Channel, SnapshotFrame, SnapshotReply},
+    },
+    storage::machine::SnapshotData,
+    types::{LogId, Vote},
+};
+
+/// How long installing a snapshot may take, and the bytes for which it gets another second.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+const MIN_INSTALL_RATE: u64 = 1 << 20;
+
+type SnapshotConnection = Connection<SnapshotReply, SnapshotFrame>;
+
+/// Releases the log behind a snapshot, unless that was installed. openraft may cancel a transfer at any time.
+struct Hold<'a>(&'a Link);
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.0.catch_up(CatchUp::cancel_transfer);
+    }
+}
+
+impl Link {
+    fn catch_up<T>(&self, update: impl FnOnce(&mut CatchUp) -> T) -> T {
+        self.context.peers.catch_up(self.id, update)
+    }
+
+    /// Streams a snapshot and waits until it is installed. Returns the member's vote.
+    ///
+    /// It fails instead of waiting for its turn, and openraft soon calls it again. A view that waited would keep old
+    /// values in memory, and be outdated.
+    pub(crate) async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: RaftSnapshot,
+    ) -> io::Result<Vote> {
+        let (context, covered) = (&self.context, snapshot.meta.last_log_id);
+        let SnapshotData::View(view) = snapshot.snapshot else {
+            return Err(io::Error::other("only a view can be sent"));
+        };
+        let next = covered.map_or(0, |id| id.index() + 1);
+        if context.snapshot_slot.available_permits() == 0
+            || !self.catch_up(|it| it.begin_transfer(next, Instant::now()))
+        {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let _hold = Hold(self);
+        let size = context.progress.data_bytes(&*context.engine);
+        let connection = self.open(Channel::Snapshot).await?;
+        let slot = context.snapshot_slot.try_acquire();
+        let _slot = slot.map_err(io::Error::other)?;
+        let (obstacle, error) = match self.exchange(connection, vote, view, covered).await {
+            Ok(SnapshotReply::Installed(answer)) => {
+                let answer: Vote = answer.into();
+                if let Some(covered) = covered.filter(|_| answer == vote) {
+                    let term = vote.leader_id.term;
+                    context.peers.acknowledged(self.id, term, covered);
+                    self.catch_up(|it| it.installed(Instant::now()));
+                }
+                return Ok(deposing(answer, vote.leader_id.term, context.id.node));
+            }
+            Ok(SnapshotReply::Refused { code, message }) => (
+                self.catch_up(|it| it.refusal(code)),
+                io::Error::other(message),
+            ),
+            Ok(SnapshotReply::Failed { message }) => (
+                self.catch_up(|it| it.refusal(compat::code_of(&message))),
+                io::Error::other(message),
+            ),
+            Err(error) => (Obstacle::Broken(error.to_string()), error),
+        };
+        if obstacle != Obstacle::Declined {
+            tracing::warn!(peer = self.id, name = self.info.name, %error, "snapshot not sent");
+        }
+        self.catch_up(|it| it.fail(obstacle, size, Instant::now()));
+        Err(error)
+    }
+
+    /// Sends the frames of a snapshot until the member replies.
+    async fn exchange(
+        &self,
+        connection: SnapshotConnection,
+        vote: Vote,
+        view: View,
+        covered: Option<LogId>,
+    ) -> io::Result<SnapshotReply> {
+        let context = &self.context;
+        let (mut frames, mut replies) = connection.split();
+        let bytes = context.progress.offered_bytes(&*context.engine);
+        let vote = vote.into();
+        chunks::send_in_time(&mut frames, SnapshotFrame::Begin { vote, bytes }).await?;
+        let sending = async {
+            if self.catch_up(|it| it.has_failed()) {
+                // The member may decline.
+                sleep(self.context.timing.timeouts().reply()).await;
+            }
+            tracing::info!(
+                peer = self.id,
+                name = self.info.name,
+                index = covered.map(|id| id.index()),
+                "sending a snapshot"
+            );
+            let direction = TransferDirection::Sending;
+            let transfer = context.peers.begin_transfer(self.id, direction, bytes);
+            let mut sent = 0;
+            let admit = |bytes: usize| {
+                sent += bytes as u64;
+                transfer.add(bytes);
+                match self.catch_up(|it| it.sends(sent, Instant::now())) {
+                    true => Ok(()),
+                    false => Err(io::Error::other("the leader has given up the transfer")),
+                }
+            };
+            chunks::send(&mut frames, view, context.id.cluster, admit).await?;
+            self.catch_up(|it| it.await_install(Instant::now()));
+            sleep(INSTALL_TIMEOUT + Duration::from_secs(sent / MIN_INSTALL_RATE)).await;
+            io::Result::Ok(())
+        };
+        tokio::select! {
+            biased;
+            reply = replies.next() => reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into())),
+            sent = sending => sent.and(Err(io::ErrorKind::TimedOut.into())),
+        }
+    }
+}

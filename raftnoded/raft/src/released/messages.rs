@@ -1,0 +1,93 @@
+//! Messages between members, and the membership in snapshots.
+
+use bytes::BytesMut;
+use common::{token::KeyHash, transport::Wire};
+use fuzzing::released::{self, RELEASES, check_bytes, hex, unhex};
+use openraft::raft::AppendEntriesRequest;
+use serde::{Serialize, de::DeserializeOwned};
+
+use super::{entries, membership};
+use crate::{
+    peer::protocol::{ControlReply, ControlRequest, Hello, Reply, SnapshotFrame, SnapshotReply},
+    types::{
+        AppliedMembers, StoredMembership, Vote,
+        codec::{self, Append, AppendReply},
+        log_id,
+    },
+};
+
+fn variants<T: DeserializeOwned>() -> Vec<T> {
+    released::variants(&serde_json::json!({
+        "KeyHash": [KeyHash::of(b"key")],
+        "Token": [format!("rnj_{}", "a".repeat(84))],
+    }))
+}
+
+fn encode(message: impl Wire) -> Vec<u8> {
+    let mut buffer = BytesMut::new();
+    message.write(&mut buffer).unwrap();
+    buffer.into()
+}
+
+fn check<M: Wire + Serialize + DeserializeOwned>(name: &str) {
+    check_bytes(RELEASES, name, variants, encode, M::read);
+}
+
+/// Checks the bytes of a value that has no JSON form.
+fn check_one(name: &str, bytes: &[u8]) {
+    released::record_additions(name, || [hex(bytes)]);
+    for (release, text) in released::read_all(name) {
+        assert_eq!(bytes, unhex(text.trim()), "{release}/{name}");
+    }
+}
+
+#[test]
+fn handshakes_keep_their_bytes() {
+    check_bytes(
+        RELEASES,
+        "peer-hello",
+        variants,
+        |request| encode(Hello::new(request)),
+        |bytes| Hello::read(bytes).map(|hello| hello.request),
+    );
+    check::<Reply>("peer-reply");
+}
+
+#[test]
+fn channels_keep_their_bytes() {
+    check::<AppendReply>("peer-append-reply");
+    check::<ControlRequest>("peer-control-request");
+    check::<ControlReply>("peer-control-reply");
+    check::<SnapshotFrame>("peer-snapshot-frame");
+    check::<SnapshotReply>("peer-snapshot-reply");
+}
+
+#[test]
+fn append_requests_keep_their_bytes() {
+    let request = AppendEntriesRequest {
+        vote: Vote::new_committed(3, 1),
+        prev_log_id: Some(log_id(2, 11)),
+        entries: entries(),
+        leader_commit: Some(log_id(2, 10)),
+    };
+    let bytes = encode(Append {
+        request: request.clone(),
+        origin: None,
+    });
+    check_one("bytes/peer-append.txt", &bytes);
+    let read = Append::read(&bytes).unwrap().request;
+    let [read, request] =
+        [read, request].map(|it| (it.vote, it.prev_log_id, it.entries, it.leader_commit));
+    assert_eq!(read, request);
+}
+
+#[test]
+fn the_applied_membership_keeps_its_bytes() {
+    let members = AppliedMembers {
+        membership: StoredMembership::new(Some(log_id(3, 14)), membership()),
+        highest_id: 9,
+    };
+    let bytes = codec::encode_applied_members(&members);
+    check_one("bytes/applied-members.txt", &bytes);
+    assert_eq!(codec::decode_applied_members(&bytes).unwrap(), members);
+}

@@ -1,0 +1,777 @@
+//! The Raft log: votes, entries and marks as records of one ordered write-ahead log.
+//!
+//! Everything openraft stores goes into the same [`Wal`], so the order on disk is the order of the
+//! calls: a vote is durable after the entries before it, and the commit index is never ahead of the
+//! entries.
+//!
+//! - `append` queues entries and returns. openraft's callback runs on the log's writer thread after
+//!   the sync.
+//! - `save_committed` does not sync. A restarted member may start with an older commit index.
+//! - `purge` writes owner, vote, commit index and its own mark again before it releases segments,
+//!   because they may hold the only copies.
+//! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last
+//!   entry. So a [`damaged`] log still tells what its member has promised. A
+//!   [copy](seal) outside the log does that if its last block is lost.
+//!
+//! The newest entries stay in memory for the state machine and the followers. Older ones are read
+//! from the files on a thread that may block.
+
+pub mod damaged;
+#[cfg(test)]
+mod fuzz;
+pub(crate) mod index;
+mod lineage;
+pub(crate) mod marks;
+#[cfg(test)]
+pub(crate) mod races;
+mod raw;
+mod read;
+pub mod seal;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    io,
+    ops::ControlFlow,
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use common::types::{Latencies, Problem, ProblemCode};
+use openraft::{
+    EntryPayload, LogState, OptionalSend,
+    storage::{IOFlushed, RaftLogStorage},
+};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::watch;
+
+use super::invariants;
+use crate::{
+    timing::Timing,
+    types::{
+        Entry, LogId, MemberId, MemberInfo, Membership, TypeConfig, Vote,
+        codec::{self, size_of},
+        log_id, position,
+    },
+};
+use index::{Index, record};
+#[cfg(feature = "failpoints")]
+use raftnoded_base::process::failpoint::{self, Switch};
+use raftnoded_base::{
+    process::failure::{DATA, Failure},
+    wal::{Done, Journal, OpenError, Options, REPLACE, RecordPosition, RecordRef, Visit, Wal},
+};
+use raftnoded_state::state_machine;
+pub use raw::RawEntry;
+use read::Reader;
+pub use read::{Content, EntryInfo};
+use seal::{Seal, SealFile, Sealer};
+
+/// Bytes of new entries kept in memory.
+const CACHE_BYTES: usize = 8 << 20;
+
+#[derive(Default)]
+struct State {
+    index: Index,
+    /// The newest entries, up to the end of the log.
+    cache: VecDeque<Entry>,
+    cached_bytes: usize,
+    /// See [`LogStore::limit_read_ahead`].
+    read_ahead: Option<(watch::Receiver<u64>, u64)>,
+}
+
+/// The log of a member. Clones share it.
+#[derive(Clone)]
+pub struct LogStore {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    journal: Box<dyn Journal>,
+    segment_bytes: u64,
+    state: Mutex<State>,
+    timing: OnceLock<Arc<Timing>>,
+    sealer: OnceLock<Sealer>,
+    /// Whether a read has met damage since the files were last found sound.
+    is_damaged: watch::Sender<bool>,
+}
+
+impl LogStore {
+    /// Returns the latest vote. It may not be synced yet.
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.state().index.vote
+    }
+
+    /// Opens the log in a directory. Blocks. `on_failure` is called after the first failed write or
+    /// sync; the process must then end.
+    pub fn open(
+        directory: PathBuf,
+        options: Options,
+        on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
+    ) -> Result<Self, Failure> {
+        Self::open_reaching(directory, options, on_failure, None)
+    }
+
+    /// Opens the log of a running member, and keeps a copy of its latest seal in `file`. A log that ends before that copy
+    /// is damaged.
+    pub fn open_sealed(
+        directory: PathBuf,
+        options: Options,
+        on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
+        file: SealFile,
+    ) -> Result<Self, Failure> {
+        // Without syncs, nothing proves anything.
+        if seal::is_void(&directory) || !options.fsync {
+            file.remove().map_err(Failure::io("remove", &file.path))?;
+        }
+
+        let log = Self::open_reaching(directory, options, on_failure, file.read())?;
+
+        if options.fsync {
+            let sealer = Sealer::start(file).map_err(Failure::log)?;
+            if let Some(seal) = log.state().index.seal() {
+                sealer.note(seal);
+            }
+            let _ = log.shared.sealer.set(sealer);
+        }
+        Ok(log)
+    }
+
+    fn open_reaching(
+        directory: PathBuf,
+        options: Options,
+        on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
+        seal: Option<Seal>,
+    ) -> Result<Self, Failure> {
+        let segment_bytes = u64::from(options.segment_bytes);
+        Self::recover(
+            directory,
+            segment_bytes,
+            seal,
+            |directory, visit, is_whole| {
+                let wal = Wal::open_checked(directory, options, on_failure, visit, is_whole)?;
+                Ok(Box::new(wal))
+            },
+        )
+        // Opening is a sync, too.
+        .inspect(Self::seal)
+    }
+
+    /// Builds the log from the records that a journal visits when it is opened. The last argument of `open` tells whether
+    /// they have reached the `seal`.
+    pub(crate) fn recover(
+        directory: PathBuf,
+        segment_bytes: u64,
+        seal: Option<Seal>,
+        open: impl FnOnce(
+            &Path,
+            &mut Visit<'_>,
+            &dyn Fn() -> bool,
+        ) -> Result<Box<dyn Journal>, OpenError>,
+    ) -> Result<Self, Failure> {
+        let mut index = Index::default();
+        let mut fault = String::new();
+        let unreached = Cell::new(seal);
+        let mut visit = |place, found: RecordRef<'_>| {
+            if let Err(reason) = index.replay(place, &found) {
+                fault = reason;
+                return ControlFlow::Break(());
+            }
+
+            let is_reached =
+                |seal: Seal| seal.is_reached_by(index.vote, index.last().map(position));
+            if unreached.get().is_some_and(is_reached) {
+                unreached.set(None);
+            }
+            ControlFlow::Continue(())
+        };
+
+        let opened = open(&directory, &mut visit, &|| unreached.get().is_none());
+        let journal = opened.map_err(|error| match error {
+            OpenError::Unwanted { path, offset } => {
+                let path = path.display();
+                let message =
+                    format!("log segment {path} is damaged at offset {offset}: {fault}; {REPLACE}");
+                Failure::new(DATA, message)
+            }
+            error if error.is_damage() => Failure::damage(error),
+            error => Failure::new(DATA, &error).for_lack_of_space(error.lacks_space()),
+        })?;
+        index.check().map_err(|reason| {
+            let directory = directory.display();
+            Failure::damage(format!("the log in {directory} is incomplete: {reason}"))
+        })?;
+        Ok(Self {
+            shared: Arc::new(Shared {
+                journal,
+                segment_bytes,
+                timing: OnceLock::new(),
+                sealer: OnceLock::new(),
+                is_damaged: watch::Sender::default(),
+                state: Mutex::new(State {
+                    index,
+                    ..State::default()
+                }),
+            }),
+        })
+    }
+
+    /// Reports votes, commits and the time of syncs from now on. The metrics of openraft would tell them only after it
+    /// has checked its timers.
+    pub(crate) fn report_to(&self, timing: Arc<Timing>) {
+        let _ = self.shared.timing.set(timing);
+    }
+
+    /// Returns a callback for the next sync that also seals it, and reports its time. `promised` is what that sync makes
+    /// durable, if it has a vote or entries.
+    fn after_sync(
+        &self,
+        promised: Option<Seal>,
+        done: impl FnOnce(io::Result<()>) + Send + 'static,
+    ) -> Done {
+        let timing = self.shared.timing.get().cloned();
+        let queued = Instant::now();
+        let shared = Arc::downgrade(&self.shared);
+        Box::new(move |result| {
+            if let Some(timing) = timing {
+                timing.synced(queued);
+            }
+            if result.is_ok()
+                && let Some(shared) = shared.upgrade()
+            {
+                if let Some((sealer, seal)) = shared.sealer.get().zip(promised) {
+                    sealer.note(seal);
+                }
+                Self { shared }.seal();
+            }
+            done(result);
+        })
+    }
+
+    /// Queues a seal. Earlier releases read it as a vote.
+    fn seal(&self) {
+        if self.shared.journal.wal().is_none() {
+            return;
+        }
+        let state = self.state();
+        if let Some(vote) = state.index.vote
+            && let Some(last) = state.index.last().filter(|id| id.index() > 0)
+        {
+            let payload = &codec::encode_vote(vote);
+            // Only a record that is too large fails.
+            let _ = self.append_unsynced(&[RecordRef {
+                payload,
+                ..mark(record::VOTE, last)
+            }]);
+        }
+    }
+
+    /// Syncs a seal, to measure the disk. Does nothing while another sync is in progress.
+    pub(crate) fn probe_sync(&self) {
+        if self.waiting().is_zero() {
+            self.seal();
+            let _ = self
+                .shared
+                .journal
+                .append(&[], Some(self.after_sync(None, drop)));
+        }
+    }
+
+    /// Reports that the copy of the seal cannot be written.
+    pub(crate) fn problem(&self) -> Option<Problem> {
+        let failure = self.shared.sealer.get()?.failure()?;
+        Some(Problem::new(ProblemCode::FileDamaged, failure))
+    }
+
+    /// Returns the last entry, even if it is purged.
+    pub(crate) fn last(&self) -> Option<state_machine::Position> {
+        self.state().index.last().map(position)
+    }
+
+    /// Returns the flag that each read sets when it meets damage.
+    ///
+    /// Nothing clears it. A failed read may stop consensus a moment later, and the member must then repair itself, even
+    /// if a check of the files has just ended.
+    pub fn damage_flag(&self) -> &watch::Sender<bool> {
+        &self.shared.is_damaged
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.shared.state.lock()
+    }
+
+    /// Writes what is queued, and closes the files.
+    pub fn close(&self) -> io::Result<()> {
+        self.seal();
+        let closed = self.shared.journal.close();
+        if let Some(sealer) = self.shared.sealer.get() {
+            sealer.close();
+        }
+        closed
+    }
+
+    /// Returns the bytes of log from an index on, approximately. A restart replays them.
+    pub fn bytes_from(&self, index: u64) -> u64 {
+        let state = self.state();
+        match state.index.position(index.max(state.index.first())) {
+            Some(start) => self
+                .linear(self.shared.journal.end())
+                .saturating_sub(self.linear(start)),
+            None => 0,
+        }
+    }
+
+    /// Returns the bytes that the log has ever had, approximately.
+    pub(crate) fn written(&self) -> u64 {
+        self.linear(self.shared.journal.end())
+    }
+
+    /// Converts a position to the number of bytes before it.
+    fn linear(&self, position: RecordPosition) -> u64 {
+        u64::from(position.segment()) * self.shared.segment_bytes + u64::from(position.offset())
+    }
+
+    /// Returns the first index in about the last `bytes` of the log.
+    fn index_before_end(&self, state: &State, bytes: u64) -> Option<u64> {
+        let bound = self.linear(self.shared.journal.end()).checked_sub(bytes)?;
+        let segment_bytes = self.shared.segment_bytes;
+        let bound = ((bound / segment_bytes) << 32) | (bound % segment_bytes);
+        Some(state.index.index_at(RecordPosition::from_u64(bound)))
+    }
+
+    /// Returns the last index to purge so that about `keep` bytes of entries remain.
+    pub fn purgeable(&self, keep: u64) -> Option<u64> {
+        self.index_before_end(&self.state(), keep)?.checked_sub(1)
+    }
+
+    /// See [`Wal::disk_bytes`].
+    pub fn disk_bytes(&self) -> u64 {
+        self.shared.journal.wal().map_or(0, Wal::disk_bytes)
+    }
+
+    /// See [`Wal::sync_durations`].
+    pub fn sync_durations(&self) -> Latencies {
+        let wal = self.shared.journal.wal();
+        wal.map(Wal::sync_durations).unwrap_or_default()
+    }
+
+    /// See [`Wal::sync_p99`].
+    pub fn sync_p99(&self) -> Duration {
+        let wal = self.shared.journal.wal();
+        wal.map(Wal::sync_p99).unwrap_or_default()
+    }
+
+    /// See [`Wal::waiting`].
+    pub fn waiting(&self) -> Duration {
+        let wal = self.shared.journal.wal();
+        wal.map(Wal::waiting).unwrap_or_default()
+    }
+
+    /// See [`Wal::is_space_low`].
+    pub fn is_space_low(&self) -> bool {
+        self.shared.journal.wal().is_some_and(Wal::is_space_low)
+    }
+
+    /// See [`Wal::set_spare_room`].
+    pub(crate) fn set_spare_room(&self, has_spare_room: bool) {
+        if let Some(wal) = self.shared.journal.wal() {
+            wal.set_spare_room(has_spare_room);
+        }
+    }
+
+    /// See [`Wal::make_room`].
+    pub fn make_room(&self) {
+        if let Some(wal) = self.shared.journal.wal() {
+            wal.make_room();
+        }
+    }
+
+    /// Returns the index of the last entry; 0 if there is none.
+    pub fn last_index(&self) -> u64 {
+        self.state().index.last().map_or(0, |id| id.index())
+    }
+
+    /// Returns the member that the log belongs to.
+    pub fn owner(&self) -> Option<MemberId> {
+        self.state().index.owner
+    }
+
+    /// Writes the owner to a new log. From then on, an empty log is one that was lost.
+    pub async fn set_owner(&self, owner: MemberId) -> io::Result<()> {
+        let synced = {
+            let mut state = self.state();
+            state.index.owner = Some(owner);
+            self.append_synced(&[data(record::OWNER, 0, &codec::encode(&owner))])?
+        };
+        synced.await
+    }
+
+    /// Returns whether an entry is in the log.
+    pub(crate) fn contains(&self, entry: state_machine::Position) -> bool {
+        self.state().index.id(entry.index) == Some(log_id(entry.term, entry.index))
+    }
+
+    /// Returns whether an entry is in the log or was purged.
+    pub fn holds(&self, entry: state_machine::Position) -> bool {
+        let index = &self.state().index;
+        let purged = index.purged.map(|purged| purged.index());
+        purged >= Some(entry.index)
+            || index.id(entry.index) == Some(log_id(entry.term, entry.index))
+    }
+
+    /// Returns the last entry that is known to be committed.
+    pub fn committed(&self) -> Option<state_machine::Position> {
+        let index = &self.state().index;
+        // With `--fsync never`, the entries may be lost and the mark not.
+        index.committed.min(index.last()).map(position)
+    }
+
+    /// Returns the last purged entry.
+    pub fn purged(&self) -> Option<state_machine::Position> {
+        self.state().index.purged.map(position)
+    }
+
+    /// Returns whether the member has never taken part.
+    pub fn is_pristine(&self) -> bool {
+        let state = self.state();
+        state.index.last().is_none() && state.index.vote.is_none()
+    }
+
+    pub fn has_entries(&self) -> bool {
+        let state = self.state();
+        state.index.next() > state.index.first()
+    }
+
+    /// Begins the log of a new cluster of one after a restored state, with an entry that names the
+    /// member. It can be repeated after a crash.
+    pub async fn begin_after(
+        &self,
+        applied: state_machine::Position,
+        node_id: u64,
+        info: MemberInfo,
+    ) -> io::Result<()> {
+        let voters = vec![BTreeSet::from([node_id])];
+        let membership = Membership::new(voters, BTreeMap::from([(node_id, info)]));
+        let entry = Entry {
+            log_id: log_id(applied.term, applied.index + 1),
+            payload: EntryPayload::Membership(membership.map_err(io::Error::other)?),
+        };
+        let mut log = self.clone();
+        log.purge(log_id(applied.term, applied.index)).await?;
+        // The next term must be higher than that of the state.
+        log.save_vote(&Vote::new(applied.term, node_id)).await?;
+        log.append([entry], IOFlushed::noop()).await?;
+        self.append_synced(&[])?.await
+    }
+
+    /// Returns whether the log has every entry since the cluster was created.
+    pub fn is_complete(&self) -> bool {
+        self.purged().is_none() && self.has_entries()
+    }
+
+    /// Raises the term of the vote, as a lost election would. A member that takes over the state of that term must
+    /// not acknowledge the entries of an earlier leader.
+    pub async fn raise_term(&self, term: u64, node_id: u64) -> io::Result<()> {
+        if self.vote().is_some_and(|vote| vote.leader_id.term >= term) {
+            return Ok(());
+        }
+        self.clone().save_vote(&Vote::new(term, node_id)).await
+    }
+
+    /// Lets the log continue after a state that came from another member. If it lacks the last entry of that state,
+    /// the state covers all its committed entries, and the others can never be committed.
+    pub async fn continue_after(&self, applied: state_machine::Position) -> io::Result<()> {
+        if self.holds(applied) {
+            return Ok(());
+        }
+        let (mut log, id) = (self.clone(), log_id(applied.term, applied.index));
+        log.truncate_after(Some(id)).await?;
+        log.purge(id).await?;
+        self.append_synced(&[])?.await
+    }
+
+    /// Returns the number of the segment that gets the next records.
+    pub(crate) fn active_segment(&self) -> u32 {
+        self.shared.journal.end().segment()
+    }
+
+    /// See [`Wal::verify_after`].
+    pub(crate) fn verify_after(&self, segment: u32) -> io::Result<Option<u32>> {
+        let wal = self.shared.journal.wal();
+        wal.map_or(Ok(None), |wal| wal.verify_after(segment))
+    }
+
+    pub(crate) fn segment_bytes(&self) -> u64 {
+        self.shared.segment_bytes
+    }
+
+    /// See [`Wal::retire_files`].
+    pub(crate) fn retire_files(&self) -> io::Result<u32> {
+        self.shared.journal.wal().map_or(Ok(0), Wal::retire_files)
+    }
+
+    /// Releases the segments before `segment`, if `last`, their last entry, is purged. Returns whether it is.
+    pub(crate) fn release_retired(&self, last: u64, segment: u32) -> io::Result<bool> {
+        let mut state = self.state();
+        let Some(purged) = state.index.purged.filter(|id| id.index() >= last) else {
+            return Ok(false);
+        };
+        state.index.forget_void(segment);
+        self.release(&mut state, purged).map(|()| true)
+    }
+
+    /// See [`Wal::has_deleted`].
+    pub(crate) fn has_deleted(&self, before_segment: u32) -> io::Result<bool> {
+        let wal = self.shared.journal.wal();
+        wal.map_or(Ok(true), |wal| wal.has_deleted(before_segment))
+    }
+
+    /// Writes the marks of a purge up to `id`, and releases the segments that are no longer needed.
+    fn release(&self, state: &mut State, id: LogId) -> io::Result<()> {
+        let owner = state.index.owner.map(|owner| codec::encode(&owner));
+        let vote = state.index.vote;
+        let vote = vote.map(|vote| (vote.leader_id.term, codec::encode_vote(vote)));
+        let lineage = state.index.lineage.encode();
+        let mut records = vec![RecordRef {
+            payload: &lineage,
+            ..mark(record::PURGE, id)
+        }];
+        records.extend(owner.as_ref().map(|owner| data(record::OWNER, 0, owner)));
+        records.extend(
+            vote.as_ref()
+                .map(|(term, vote)| data(record::VOTE, *term, vote)),
+        );
+        let committed = state.index.committed;
+        records.extend(committed.map(|committed| mark(record::COMMITTED, committed)));
+        let appended = self
+            .shared
+            .journal
+            .append(&records, Some(self.after_sync(None, drop)));
+        // They may be in two segments. Both must stay.
+        if let Some(first) = appended.map_err(io::Error::other)?.first() {
+            let needed = state.index.oldest_needed(first.segment());
+            self.shared.journal.release(needed);
+        }
+        Ok(())
+    }
+
+    /// Queues records that nobody waits for. Returns their positions.
+    fn append_unsynced(&self, records: &[RecordRef<'_>]) -> io::Result<Vec<RecordPosition>> {
+        let appended = self.shared.journal.append(records, None);
+        appended.map_err(io::Error::other)
+    }
+
+    /// Queues records. The future completes when they, and all earlier ones, are durable.
+    fn append_synced(
+        &self,
+        records: &[RecordRef<'_>],
+    ) -> io::Result<impl Future<Output = io::Result<()>> + Send + use<>> {
+        self.append_promising(records, None)
+    }
+
+    /// The same for records after which the member has `promised` more.
+    fn append_promising(
+        &self,
+        records: &[RecordRef<'_>],
+        promised: Option<Seal>,
+    ) -> io::Result<impl Future<Output = io::Result<()>> + Send + use<>> {
+        let (synced, wait) = tokio::sync::oneshot::channel();
+        let done = self.after_sync(promised, move |result| {
+            let _ = synced.send(result);
+        });
+        let appended = self.shared.journal.append(records, Some(done));
+        appended.map_err(io::Error::other)?;
+        Ok(async move {
+            wait.await
+                .unwrap_or_else(|_| Err(io::Error::other("the log was closed")))
+        })
+    }
+}
+
+impl RaftLogStorage<TypeConfig> for LogStore {
+    type LogReader = Reader;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let state = self.state();
+        Ok(LogState {
+            last_purged_log_id: state.index.purged,
+            last_log_id: state.index.last(),
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> Reader {
+        Reader::new(self.clone())
+    }
+
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        failpoint!(LogVoteBefore);
+        if let Some(timing) = self.shared.timing.get() {
+            timing.voted(
+                vote.leader_id.term,
+                vote.leader_id.voted_for,
+                vote.committed,
+            );
+        }
+        let synced = {
+            let mut state = self.state();
+            if let Some(old) = state.index.vote {
+                invariants::check_vote(old, *vote);
+            }
+            let payload = codec::encode_vote(*vote);
+            let records = [data(record::VOTE, vote.leader_id.term, &payload)];
+            // The term and the choice must survive a crash. The news that this candidate has won need not, and the
+            // sync of its first entry includes it. That saves two of the five syncs of a failover.
+            let is_durable = state
+                .index
+                .vote
+                .is_some_and(|old| old.leader_id == vote.leader_id);
+            let synced = if is_durable {
+                self.append_unsynced(&records)?;
+                None
+            } else {
+                let last = state.index.last().map(position);
+                Some(self.append_promising(&records, Some(Seal { vote: *vote, last }))?)
+            };
+            state.index.vote = Some(*vote);
+            synced
+        };
+        bug!(UnsyncedVote, return Ok(()));
+        if let Some(synced) = synced {
+            synced.await?;
+        }
+        failpoint!(LogVoteAfter);
+        Ok(())
+    }
+
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        let Some(id) = committed else { return Ok(()) };
+        let before = self.state().index.committed.replace(id);
+        if before.is_none_or(|before| before.committed_leader_id() != id.committed_leader_id())
+            && let Some(timing) = self.shared.timing.get()
+        {
+            timing.leader_works();
+        }
+        self.append_unsynced(&[mark(record::COMMITTED, id)])
+            .map(drop)
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let committed = self.committed();
+        Ok(committed.map(|entry| log_id(entry.term, entry.index)))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        failpoint!(LogAppendBefore);
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let payloads: Vec<_> = entries.iter().map(codec::payload_of).collect();
+        let records: Vec<RecordRef<'_>> = entries
+            .iter()
+            .zip(&payloads)
+            .map(|(entry, (kind, payload))| RecordRef {
+                payload,
+                ..mark(*kind, entry.log_id)
+            })
+            .collect();
+        let promised = self.vote().zip(entries.last()).map(|(vote, entry)| Seal {
+            vote,
+            last: Some(position(entry.log_id)),
+        });
+        let done = self.after_sync(promised, move |result| callback.io_completed(result));
+        #[cfg(feature = "failpoints")]
+        let done: Done = if failpoint::is_on(Switch::EarlyAck) {
+            done(Ok(()));
+            Box::new(drop)
+        } else {
+            done
+        };
+        let mut state = self.state();
+        if state.index.next() > state.index.first() {
+            invariants::check_append(
+                state.index.next(),
+                records.iter().map(|record| record.index),
+            );
+        }
+        let appended = self.shared.journal.append(&records, Some(done));
+        let positions = appended.map_err(io::Error::other)?;
+        for (entry, position) in entries.into_iter().zip(positions) {
+            let command = match &entry.payload {
+                EntryPayload::Normal(command) => Some(&command.0[..]),
+                _ => None,
+            };
+            state.index.push(entry.log_id, position, command);
+            state.cached_bytes += size_of(&entry);
+            state.cache.push_back(entry);
+        }
+        while state.cached_bytes > CACHE_BYTES
+            && let Some(old) = state.cache.pop_front()
+        {
+            state.cached_bytes -= size_of(&old);
+        }
+        failpoint!(LogAppendAfter);
+        Ok(())
+    }
+
+    /// Waits for the sync: later records may be durable and contradict the entries that are
+    /// dropped.
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let synced = {
+            let mut state = self.state();
+            let before = state.index.next();
+            state.index.truncate_after(last.map(|id| id.index()));
+            for _ in state.index.next()..before {
+                match state.cache.pop_back() {
+                    Some(gone) => state.cached_bytes -= size_of(&gone),
+                    None => break,
+                }
+            }
+            let mut truncate = mark(record::TRUNCATE, last.unwrap_or(log_id(0, 0)));
+            if last.is_none() {
+                truncate.payload = b"all";
+            }
+            self.append_synced(&[truncate])?
+        };
+        synced.await
+    }
+
+    async fn purge(&mut self, id: LogId) -> io::Result<()> {
+        failpoint!(LogPurgeBefore);
+        let mut state = self.state();
+        let before = state.index.first();
+        state.index.purge(id);
+        let held = usize::try_from(state.index.next() - state.index.first()).unwrap_or(usize::MAX);
+        while state.cache.len() > held
+            && let Some(gone) = state.cache.pop_front()
+        {
+            state.cached_bytes -= size_of(&gone);
+        }
+        tracing::debug!(from = before, to = state.index.first(), "log purged");
+        self.release(&mut state, id)?;
+        failpoint!(LogPurgeAfter);
+        Ok(())
+    }
+}
+
+fn data(kind: u8, term: u64, payload: &[u8]) -> RecordRef<'_> {
+    RecordRef {
+        kind,
+        term,
+        index: 0,
+        payload,
+    }
+}
+
+fn mark(kind: u8, id: LogId) -> RecordRef<'static> {
+    RecordRef {
+        kind,
+        term: id.committed_leader_id().term,
+        index: id.index(),
+        payload: &[],
+    }
+}

@@ -1,0 +1,774 @@
+//! The bridge between consensus and the state machine: applies committed entries and makes
+//! snapshots.
+//!
+//! A run of committed entries becomes one write to the engine, or several if it is much work. The index of the
+//! last entry is part of each write, so no crash separates the two. The proposers get their replies afterwards.
+//!
+//! Another thread costs more than most entries, so the memory engine applies them on the runtime. The size of an
+//! entry does not tell its work. So a batch that turns out to be long is dropped, and repeated on another thread.
+//!
+//! A snapshot is a pinned view of the engine, streamed when another member needs it. Creating one
+//! costs nothing. But openraft purges the log only after the state survives a restart without it:
+//! RocksDB is flushed for that, and the memory engine's view is written to a file.
+
+pub(crate) mod backlog;
+pub mod files;
+mod full;
+mod pins;
+pub(crate) mod replay;
+mod throttle;
+
+use std::{
+    collections::VecDeque,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use common::protocol::{Bookmark, Message};
+use futures::{FutureExt, Stream, StreamExt};
+use openraft::{
+    EntryPayload, OptionalSend, Raft, RaftSnapshotBuilder,
+    storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot},
+};
+use parking_lot::Mutex;
+use raftnoded_base::{
+    engine::{Draft, Engine, EngineError, Reader, View},
+    process::{metrics::Durations, page_cache::Uncached},
+};
+use raftnoded_state::{
+    hub::Hub,
+    state_machine::{
+        self, Action, Applied, Applier, Erased, Event, LargeChangeEvents, Popped, Proposal, Purge,
+        Upkeep,
+    },
+};
+use tempfile::TempPath;
+use tokio::sync::{OwnedMutexGuard, watch};
+
+use super::{
+    clock::{self, Clock},
+    invariants,
+    log::LogStore,
+};
+use crate::types::{
+    AppliedMembers, Entry, LogId, Reply, SnapshotMeta, StoredMembership, TypeConfig,
+    blocking::run_blocking,
+    codec::{self, size_of},
+    log_id, position,
+};
+use backlog::Backlog;
+use files::SnapshotFiles;
+
+/// The most entries applied as one write to the engine.
+const MAX_RUN: usize = 4096;
+
+/// A run is complete when it has this many bytes.
+const MAX_RUN_BYTES: usize = 1 << 20;
+
+/// The keys of this many entries are prefetched together. More would leave the cache before their turn.
+const PREFETCHED: usize = 32;
+
+/// A larger entry is decoded and applied on a thread that may block. For a smaller one, the change of threads would
+/// take about as long as the work.
+const LARGE_ENTRY: usize = 256 << 10;
+
+/// A batch is complete after this much [work](raftnoded_base::engine::Batch::work).
+const BATCH_WORK: u64 = 1 << 20;
+
+/// The most work of a batch on the runtime: a few milliseconds.
+const INLINE_WORK: u64 = 3 << 20;
+
+/// Other tasks run after a batch with more work than this.
+const YIELD_WORK: u64 = 256 << 10;
+
+/// The events of an entry are published up to this size, even if the history is smaller. Guards need them.
+const MIN_EVENT_BYTES: usize = 16 << 20;
+
+/// More events than this are published on a thread that may block.
+const MANY_EVENTS: usize = 20_000;
+
+pub enum SnapshotData {
+    /// A view of this member's state, to be sent.
+    View(View),
+    /// A received file, complete and verified.
+    File(TempPath),
+    /// Received records in the tables of the engine, complete and verified.
+    Draft(Box<dyn Draft>),
+}
+
+pub(crate) type RaftHandle = Raft<TypeConfig, Machine>;
+type RaftSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+
+/// The progress of the state machine, for other tasks.
+#[derive(Default)]
+pub struct Progress {
+    /// The index of the last entry that the engine shows.
+    pub applied: watch::Sender<u64>,
+    /// The first index that a restart needs from the log. openraft's snapshot index does not tell:
+    /// after a restart, it includes what was replayed.
+    pub durable: AtomicU64,
+    /// The bytes of the state on disk.
+    pub snapshot_bytes: AtomicU64,
+    /// The access revision of the state. While it changes, this is ahead of the state, so that nobody reads new
+    /// data with old rights.
+    pub access: AtomicU64,
+    /// Whether the state cannot change until the disk has space.
+    pub lacks_space: AtomicBool,
+    /// Whether a full disk has caused an error that stops consensus.
+    ran_out_of_space: AtomicBool,
+    /// Whether a snapshot may take its time, although it keeps old values, the log and the previous file until it ends.
+    pub(crate) has_spare_room: AtomicBool,
+    announced: AtomicU64,
+    pub members: Mutex<AppliedMembers>,
+    pub apply_durations: Durations,
+    pub(crate) pins: pins::Pins,
+}
+
+impl Progress {
+    /// Returns the first index that a restart needs from the log.
+    pub(crate) fn durable(&self) -> u64 {
+        self.durable.load(Ordering::Acquire)
+    }
+
+    /// Returns a figure that follows the size of the data.
+    pub(crate) fn data_bytes(&self, engine: &dyn Engine) -> u64 {
+        match engine.may_block() {
+            true => self.snapshot_bytes.load(Ordering::Relaxed),
+            false => engine.memory_bytes(),
+        }
+    }
+
+    /// Returns the approximate size of a snapshot. The data may have grown or shrunk since the last one.
+    pub(crate) fn offered_bytes(&self, engine: &dyn Engine) -> u64 {
+        match engine.may_block() {
+            true => self
+                .snapshot_bytes
+                .load(Ordering::Relaxed)
+                .min(engine.table_bytes() + engine.persist_bytes()),
+            false => engine.persist_bytes(),
+        }
+    }
+
+    /// Notes a commit index before it is sent to another member.
+    pub(crate) fn announce(&self, committed: Option<LogId>) {
+        let index = committed.map_or(0, |id| id.index());
+        self.announced.fetch_max(index, Ordering::SeqCst);
+    }
+
+    /// Returns the highest commit index that this member has sent to another one.
+    pub(crate) fn announced(&self) -> u64 {
+        self.announced.load(Ordering::SeqCst)
+    }
+}
+
+/// The state machine, as openraft needs it.
+#[derive(Clone)]
+pub struct Machine {
+    engine: Arc<dyn Engine>,
+    cluster_id: u128,
+    files: SnapshotFiles,
+    /// Whether the engine forgets everything when the process ends.
+    volatile: bool,
+    progress: Arc<Progress>,
+    clock: Clock,
+    hub: Hub,
+    /// Held while a snapshot is built or installed. The view of a build would keep the old state in memory,
+    /// next to the new one.
+    snapshotting: Arc<tokio::sync::Mutex<()>>,
+    /// The log, if it has a [`backlog`].
+    log: Option<LogStore>,
+}
+
+impl Machine {
+    /// Creates a state machine over an engine with its state. It publishes events in `hub`.
+    pub fn new(
+        engine: Arc<dyn Engine>,
+        cluster_id: u128,
+        files: SnapshotFiles,
+        volatile: bool,
+        source: clock::Source,
+        hub: Hub,
+    ) -> Result<Self, EngineError> {
+        let clock = Clock::new(source, Arc::clone(&engine))?;
+        let progress = Progress {
+            durable: AtomicU64::new(durable_in(&*engine)?),
+            snapshot_bytes: AtomicU64::new(if volatile {
+                files.bytes()
+            } else {
+                engine.disk_bytes()
+            }),
+            access: AtomicU64::new(state_machine::access_revision(&*engine)?),
+            ..Progress::default()
+        };
+        Ok(Self {
+            engine,
+            cluster_id,
+            files,
+            volatile,
+            progress: Arc::new(progress),
+            clock,
+            hub,
+            snapshotting: Arc::default(),
+            log: None,
+        })
+    }
+
+    pub fn engine(&self) -> Arc<dyn Engine> {
+        Arc::clone(&self.engine)
+    }
+
+    pub(crate) fn hub(&self) -> Hub {
+        self.hub.clone()
+    }
+
+    pub fn progress(&self) -> Arc<Progress> {
+        Arc::clone(&self.progress)
+    }
+
+    /// This member's copy of the cluster's clock.
+    pub fn clock(&self) -> Clock {
+        self.clock.clone()
+    }
+
+    /// Lets about `bytes` of committed entries wait in memory. The rest is a [`backlog`] in the log.
+    pub(crate) fn limit_read_ahead(&mut self, log: LogStore, bytes: u64) {
+        log.limit_read_ahead(self.progress.applied.subscribe(), bytes);
+        self.log = Some(log);
+    }
+
+    fn set_applied(&self, last: Option<LogId>, members: Option<AppliedMembers>) {
+        if let Some(members) = members {
+            *self.progress.members.lock() = members;
+        }
+        if let Some(last) = last {
+            self.progress.applied.send_replace(last.index());
+        }
+    }
+
+    async fn apply_run(
+        &self,
+        entries: Vec<Entry>,
+        responders: Vec<Option<ApplyResponder<TypeConfig>>>,
+    ) -> io::Result<()> {
+        let mut responders = responders.into_iter();
+        let is_large = entries.iter().any(|entry| size_of(entry) > LARGE_ENTRY);
+        let decode = || {
+            // `collect` would copy each entry three more times.
+            let mut steps = VecDeque::with_capacity(entries.len());
+            for entry in entries {
+                steps.push_back(DecodedEntry::new(entry)?);
+            }
+            io::Result::Ok(steps)
+        };
+        let mut steps = match is_large {
+            true => run_blocking(decode).await??,
+            false => decode()?,
+        };
+        while !steps.is_empty() {
+            failpoint!(async ApplyBefore);
+            let began = Instant::now();
+            let done = self.apply_first(&mut steps, is_large).await?;
+            self.progress.apply_durations.record(began.elapsed());
+            done.purges.iter().for_each(|purge| self.hub.purge(purge));
+            self.hub.erasures().add(done.erased);
+            self.hub.ledger().add(done.popped);
+            done.bookmarks
+                .iter()
+                .for_each(|it| self.hub.bookmarks().add(it));
+            self.clock.observe(done.clock);
+            self.set_applied(done.last, done.members);
+            failpoint!(async ApplyAfter);
+            for (reply, responder) in done.replies.into_iter().zip(&mut responders) {
+                if let Some(responder) = responder {
+                    responder.send(reply);
+                }
+            }
+            if done.lost_notifications {
+                self.hub.channels().lose_notifications();
+            }
+            self.deliver(done.messages).await?;
+            self.hub.touch(&done.touched);
+            if let Some(skipped) = done.skipped {
+                self.hub.skip_to(skipped);
+            }
+            if let Some(last) = done.last {
+                if done.events.len() > MANY_EVENTS {
+                    let (hub, events, large_changes) =
+                        (self.hub.clone(), done.events, done.large_changes);
+                    run_blocking(move || hub.publish(last.index(), events, large_changes)).await?;
+                } else {
+                    self.hub
+                        .publish(last.index(), done.events, done.large_changes);
+                }
+            }
+            if done.work > YIELD_WORK {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn deliver(&self, messages: Vec<Message>) -> io::Result<()> {
+        let channels = self.hub.channels();
+        if messages.len() > 1 && messages.len() * channels.subscribers() > MANY_EVENTS {
+            let channels = channels.clone();
+            return run_blocking(move || channels.deliver(messages)).await;
+        }
+        channels.deliver(messages);
+        Ok(())
+    }
+
+    /// Applies the first entries as one batch, without delaying heartbeats.
+    async fn apply_first(
+        &self,
+        steps: &mut VecDeque<DecodedEntry>,
+        is_large: bool,
+    ) -> io::Result<Done> {
+        let audience = Audience {
+            max_event_bytes: self.hub.capacity().max(MIN_EVENT_BYTES),
+            wants_notifications: self.hub.channels().wants_notifications(),
+        };
+        if !is_large && !self.engine.may_block() {
+            let access = &self.progress.access;
+            match apply_batch(&*self.engine, steps, access, audience, INLINE_WORK) {
+                Err(error) if is_interrupted(&error) => {}
+                result => return result,
+            }
+        }
+        let (engine, progress) = (Arc::clone(&self.engine), Arc::clone(&self.progress));
+        let mut rest = std::mem::take(steps);
+        let applying = run_blocking(move || {
+            let done = progress.with_space(|| {
+                apply_batch(&*engine, &mut rest, &progress.access, audience, u64::MAX)
+            });
+            (done, rest)
+        });
+        let done;
+        (done, *steps) = applying.await?;
+        done
+    }
+}
+
+fn is_interrupted(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(EngineError::Interrupted))
+}
+
+/// Returns the first index after the content of an engine.
+fn durable_in(reader: &dyn Reader) -> Result<u64, EngineError> {
+    Ok(state_machine::applied(reader)?.map_or(0, |position| position.index + 1))
+}
+
+/// A decoded entry.
+pub(crate) struct DecodedEntry {
+    id: LogId,
+    change: Change,
+}
+
+#[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
+enum Change {
+    Nothing,
+    Command(Proposal),
+    Membership(StoredMembership),
+}
+
+impl DecodedEntry {
+    fn proposal(&self) -> Option<&Proposal> {
+        match &self.change {
+            Change::Command(proposal) => Some(proposal),
+            Change::Nothing | Change::Membership(_) => None,
+        }
+    }
+
+    /// Returns whether it is a piece of a large delete or undo.
+    fn is_piece(&self) -> bool {
+        matches!(&self.change, Change::Command(it) if matches!(it.action, Action::Upkeep(Upkeep::Advance { .. })))
+    }
+
+    pub(crate) fn new(entry: Entry) -> io::Result<Self> {
+        let id = entry.log_id;
+        let change = match entry.payload {
+            EntryPayload::Blank => Change::Nothing,
+            EntryPayload::Normal(proposal) => {
+                Change::Command(Proposal::decode_sharing(&proposal.0).map_err(|error| {
+                    io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        format!("log entry {}: {error}", id.index()),
+                    )
+                })?)
+            }
+            EntryPayload::Membership(membership) => {
+                Change::Membership(StoredMembership::new(Some(id), membership))
+            }
+        };
+        Ok(Self { id, change })
+    }
+}
+
+/// The result of applying a batch of entries.
+struct Done {
+    replies: Vec<Reply>,
+    last: Option<LogId>,
+    /// The cluster's clock after the entries.
+    clock: u64,
+    events: Vec<Event>,
+    large_changes: LargeChangeEvents,
+    touched: Vec<Event>,
+    purges: Vec<Purge>,
+    erased: Vec<Erased>,
+    messages: Vec<Message>,
+    lost_notifications: bool,
+    bookmarks: Vec<Bookmark>,
+    popped: Vec<Popped>,
+    /// See [`Applied::skipped`].
+    skipped: Option<u64>,
+    /// The new membership, if the batch changed it.
+    members: Option<AppliedMembers>,
+    work: u64,
+}
+
+/// Applies entries, and drops their replies and events.
+pub(crate) fn apply(
+    engine: &dyn Engine,
+    steps: Vec<DecodedEntry>,
+    access_revision: &AtomicU64,
+) -> io::Result<()> {
+    let mut steps = VecDeque::from(steps);
+    while !steps.is_empty() {
+        apply_batch(
+            engine,
+            &mut steps,
+            access_revision,
+            Audience::default(),
+            u64::MAX,
+        )?;
+    }
+    Ok(())
+}
+
+/// What the watchers and subscribers of this member can use.
+#[derive(Clone, Copy, Default)]
+struct Audience {
+    max_event_bytes: usize,
+    wants_notifications: bool,
+}
+
+/// Applies the first entries as one write, and removes them. Updates the access revision before the write. After
+/// `max_work`, it returns [`EngineError::Interrupted`] and has changed nothing.
+fn apply_batch(
+    engine: &dyn Engine,
+    steps: &mut VecDeque<DecodedEntry>,
+    access_revision: &AtomicU64,
+    audience: Audience,
+    max_work: u64,
+) -> io::Result<Done> {
+    // A view of the memory engine would make the write copy nodes.
+    let bulk = (engine.may_block() && steps.iter().any(DecodedEntry::is_piece))
+        .then(|| engine.bulk_snapshot());
+    let mut applier = Applier::new(bulk.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
+    applier.limit_events(audience.max_event_bytes);
+    if audience.wants_notifications {
+        applier.make_notifications();
+    }
+    applier.interrupt_at(max_work);
+    let mut replies = Vec::with_capacity(steps.len());
+    let mut last = None;
+    let mut members = None;
+    for DecodedEntry { id, change } in &*steps {
+        if applier.work() >= BATCH_WORK {
+            break;
+        }
+        if replies.len().is_multiple_of(PREFETCHED) {
+            let next = steps.range(replies.len()..).take(PREFETCHED);
+            applier.prefetch(next.len(), next.filter_map(DecodedEntry::proposal));
+        }
+        last = Some(*id);
+        replies.push(match change {
+            Change::Nothing => None,
+            Change::Command(proposal) => Some(
+                applier
+                    .apply(id.index(), proposal)
+                    .map_err(io::Error::other)?,
+            ),
+            Change::Membership(stored) => {
+                let highest_id = match &members {
+                    Some(AppliedMembers { highest_id, .. }) => *highest_id,
+                    None => applied_state(engine)?.members.highest_id,
+                };
+                let highest_id = stored.nodes().map(|(id, _)| *id).fold(highest_id, u64::max);
+                let changed = AppliedMembers {
+                    membership: stored.clone(),
+                    highest_id,
+                };
+                applier.set_membership(&codec::encode_applied_members(&changed));
+                members = Some(changed);
+                None
+            }
+        });
+    }
+    let (clock, work) = (applier.clock(), applier.work());
+    let Applied {
+        writes,
+        events,
+        large_changes,
+        skipped,
+        touched,
+        purges,
+        erased,
+        messages,
+        lost_notifications,
+        bookmarks,
+        popped,
+        access,
+    } = applier.finish(last.map(position));
+    if let Some(access) = access {
+        access_revision.store(access, Ordering::Release);
+    }
+    // The write would keep old values for it.
+    drop(bulk);
+    engine.write(writes).map_err(io::Error::other)?;
+    steps.drain(..replies.len());
+    Ok(Done {
+        replies,
+        last,
+        clock,
+        events,
+        large_changes,
+        skipped,
+        touched,
+        purges,
+        erased,
+        messages,
+        lost_notifications,
+        bookmarks,
+        popped,
+        members,
+        work,
+    })
+}
+
+/// The part of the state that belongs to consensus.
+pub(crate) struct AppliedState {
+    pub(crate) last: Option<LogId>,
+    pub(crate) members: AppliedMembers,
+}
+
+pub(crate) fn applied_state(reader: &dyn Reader) -> io::Result<AppliedState> {
+    let last = state_machine::applied(reader).map_err(io::Error::other)?;
+    let members = match state_machine::membership(reader).map_err(io::Error::other)? {
+        Some(bytes) => codec::decode_applied_members(&bytes)?,
+        None => AppliedMembers::default(),
+    };
+    Ok(AppliedState {
+        last: last.map(|at| log_id(at.term, at.index)),
+        members,
+    })
+}
+
+fn snapshot_of(view: View) -> io::Result<RaftSnapshot> {
+    let state = applied_state(&*view)?;
+    Ok(Snapshot {
+        meta: SnapshotMeta {
+            last_log_id: state.last,
+            last_membership: state.members.membership,
+        },
+        snapshot: SnapshotData::View(view),
+    })
+}
+
+impl RaftStateMachine<TypeConfig> for Machine {
+    type SnapshotData = SnapshotData;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let state = applied_state(&*self.engine)?;
+        self.set_applied(state.last, Some(state.members.clone()));
+        Ok((state.last, state.members.membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        let mut backlog = Backlog::new(self.log.as_ref());
+        while let Some(first) = entries.next().await {
+            let (mut first, responder) = first?;
+            backlog.complete(&mut first).await?;
+            let mut bytes = size_of(&first);
+            let (mut last, limit) = (first.log_id.index(), self.progress.pins.limit());
+            let (mut run, mut responders) = (vec![first], vec![responder]);
+            while run.len() < MAX_RUN
+                && last < limit
+                && bytes < MAX_RUN_BYTES
+                && let Some(Some(entry)) = entries.next().now_or_never()
+            {
+                let (mut entry, responder) = entry?;
+                backlog.complete(&mut entry).await?;
+                bytes += size_of(&entry);
+                last = entry.log_id.index();
+                run.push(entry);
+                responders.push(responder);
+            }
+            if let Some(log) = &self.log {
+                invariants::check_apply(last, log.committed().map(|entry| entry.index));
+            }
+            let applied = self.apply_run(run, responders).await;
+            applied.map_err(|error| self.progress.note_fatal(error))?;
+            self.progress.pins.serve(&*self.engine, last);
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        Builder {
+            _turn: Arc::clone(&self.snapshotting).lock_owned().await,
+            view: Some(self.engine.snapshot()),
+            machine: self.clone(),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotData,
+    ) -> io::Result<()> {
+        let _turn = self.snapshotting.lock().await;
+        let started = Instant::now();
+        let engine = Arc::clone(&self.engine);
+        let (files, progress) = (self.files.clone(), self.progress());
+        let (cluster_id, volatile) = (self.cluster_id, self.volatile);
+        let covered = meta.last_log_id.map_or(0, |id| id.index() + 1);
+        failpoint!(async SnapshotInstallBefore);
+        self.progress.access.store(u64::MAX, Ordering::Release);
+        // Events share their values with the old state.
+        self.hub.skip_to(*self.progress.applied.borrow());
+        let bytes = run_blocking(move || -> io::Result<u64> {
+            let file = match snapshot {
+                SnapshotData::Draft(mut draft) => {
+                    progress.with_space(|| draft.commit().map_err(io::Error::other))?;
+                    return Ok(engine.disk_bytes());
+                }
+                SnapshotData::File(file) => file,
+                SnapshotData::View(view) => {
+                    files.write(view, cluster_id, &mut throttle::Throttle::new(|| None))?
+                }
+            };
+            // The file is verified, and an error stops the member.
+            engine.release(state_machine::layout::keys::BULK);
+            let stream = Uncached::open(&file)?;
+            state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)?;
+            if volatile {
+                bug!(UnsavedInstall, return Ok(files.bytes()));
+                files.adopt(file, covered)?;
+                Ok(files.bytes())
+            } else {
+                Ok(engine.disk_bytes())
+            }
+        })
+        .await?
+        .map_err(|error| self.progress.note_fatal(error))?;
+        failpoint!(async SnapshotInstallAfter);
+        self.progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        let access = state_machine::access_revision(&*self.engine).map_err(io::Error::other)?;
+        self.progress.access.store(access, Ordering::Release);
+        let clock = state_machine::clock(&*self.engine).map_err(io::Error::other)?;
+        self.clock.observe(clock);
+        let members = applied_state(&*self.engine)?.members;
+        self.hub.channels().lose_all();
+        self.hub.erasures().skip_to(covered.saturating_sub(1));
+        self.set_applied(meta.last_log_id, Some(members));
+        self.hub
+            .skip_to(meta.last_log_id.map_or(0, |id| id.index()));
+        self.progress.durable.fetch_max(covered, Ordering::AcqRel);
+        tracing::info!(
+            index = meta.last_log_id.map(|id| id.index()),
+            elapsed_ms = started.elapsed().as_millis() as u64,
+            "snapshot installed"
+        );
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        let view = self.engine.snapshot();
+        let snapshot = snapshot_of(view)?;
+        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
+    }
+}
+
+/// Makes a view of the state survive a restart without the log before it.
+pub struct Builder {
+    view: Option<View>,
+    machine: Machine,
+    _turn: OwnedMutexGuard<()>,
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for Builder {
+    type SnapshotData = SnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
+        let started = Instant::now();
+        let machine = self.machine.clone();
+        let view = self
+            .view
+            .take()
+            .unwrap_or_else(|| machine.engine.snapshot());
+        let meta = snapshot_of(Arc::clone(&view))?.meta;
+        let covered = durable_in(&*view).map_err(io::Error::other)?;
+        invariants::check_snapshot(covered, *machine.progress.applied.borrow());
+        failpoint!(async SnapshotSaveBefore);
+        let bytes = run_blocking(move || -> io::Result<u64> {
+            if machine.volatile {
+                let log_bytes = || {
+                    let has_time = machine.progress.has_spare_room.load(Ordering::Relaxed);
+                    Some(
+                        machine
+                            .log
+                            .as_ref()
+                            .filter(|_| has_time)?
+                            .bytes_from(covered),
+                    )
+                };
+                machine
+                    .files
+                    .save_beside(view, machine.cluster_id, covered, log_bytes)
+            } else {
+                // A flush may start a compaction. It would keep the values of the view, and so run again later.
+                drop(view);
+                machine.engine.persist().map_err(io::Error::other)?;
+                Ok(machine.engine.disk_bytes())
+            }
+        })
+        .await?;
+        // openraft uses only `meta`. It gets the data for other members from `get_current_snapshot`.
+        let snapshot = Snapshot {
+            meta,
+            snapshot: SnapshotData::View(self.machine.engine.snapshot()),
+        };
+        let bytes = match bytes {
+            Ok(bytes) => bytes,
+            // An error would stop the member. `durable` stays, so the log is kept and another
+            // snapshot follows.
+            Err(error) if full::lacks_space(&error) => {
+                tracing::warn!(%error, "snapshot not taken");
+                return Ok(snapshot);
+            }
+            Err(error) => return Err(self.machine.progress.note_fatal(error)),
+        };
+        failpoint!(async SnapshotSaveAfter);
+        let progress = &self.machine.progress;
+        progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
+        progress.durable.fetch_max(covered, Ordering::AcqRel);
+        let index = snapshot.meta.last_log_id.map(|id| id.index());
+        let elapsed_ms = started.elapsed().as_millis() as u64;
+        if self.machine.volatile {
+            tracing::info!(index, bytes, elapsed_ms, "snapshot taken");
+        } else {
+            tracing::debug!(index, bytes, elapsed_ms, "state flushed");
+        }
+        Ok(snapshot)
+    }
+}

@@ -1,0 +1,164 @@
+//! The types openraft is configured with, and short names for them.
+
+pub(crate) mod blocking;
+pub(crate) mod caller;
+pub(crate) mod codec;
+pub(crate) mod errors;
+pub(crate) mod majority;
+#[cfg(not(test))]
+mod runtime;
+pub(crate) mod server_metrics;
+pub(crate) mod step;
+pub(crate) mod watch_channel;
+
+use std::fmt;
+
+use bytes::Bytes;
+use common::{
+    token::KeyHash,
+    types::{Leader, Member},
+};
+use raftnoded_state::state_machine::{self, Position};
+use serde::{Deserialize, Serialize};
+
+/// The simulation controls openraft's random numbers and tasks.
+#[cfg(test)]
+use super::simulation::runtime::Runtime;
+#[cfg(not(test))]
+use runtime::Runtime;
+
+/// An encoded [`Command`](common::protocol::Command), as it is stored in the log.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Proposal(pub Bytes);
+
+impl fmt::Debug for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Values must not appear in logs.
+        write!(f, "Proposal({} bytes)", self.0.len())
+    }
+}
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
+/// The result of applying an entry; `None` for entries without a command.
+pub type Reply = Option<state_machine::Reply>;
+
+/// No member has this id, because ids begin at 1. A vote for it raises a term, and helps no candidate.
+pub(crate) const NOBODY: u64 = 0;
+
+/// Identifies a member by its cluster, its id and its data directory. Every handshake between
+/// members compares it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberId {
+    pub cluster: u128,
+    /// The id in the cluster. Ids are never reused.
+    pub node: u64,
+    /// A random number drawn when the data directory was created.
+    pub incarnation: u64,
+}
+
+/// A member, as the membership describes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberInfo {
+    pub name: String,
+    /// See [`MemberId::incarnation`].
+    pub incarnation: u64,
+    pub client_address: String,
+    pub peer_address: String,
+    pub target: TargetRole,
+    /// The key of the member, in a closed cluster. Nobody else can speak for it.
+    pub key: Option<KeyHash>,
+}
+
+impl MemberInfo {
+    /// Describes the member to clients.
+    pub(super) fn to_member(&self, id: u64, voter: bool) -> Member {
+        Member {
+            id,
+            name: self.name.clone(),
+            voter,
+            stays_learner: self.target == TargetRole::Learner,
+            replaces: match self.target {
+                TargetRole::Replacement { of } => Some(of),
+                TargetRole::Voter | TargetRole::Learner => None,
+            },
+            client_address: self.client_address.clone(),
+            peer_address: self.peer_address.clone(),
+        }
+    }
+
+    pub(super) fn to_leader(&self, id: u64) -> Leader {
+        Leader {
+            id,
+            name: self.name.clone(),
+            address: self.client_address.clone(),
+        }
+    }
+}
+
+/// The role that a member is to have. It is part of the membership, so that every leader works
+/// towards the same one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TargetRole {
+    /// Votes once it has caught up.
+    #[default]
+    Voter,
+    /// Votes once it has caught up. Then member `of` is removed.
+    Replacement { of: u64 },
+    /// Receives the log and does not vote.
+    Learner,
+}
+
+openraft::declare_raft_types!(
+    /// There is one leader per term, so a log id is (term, index).
+    pub TypeConfig:
+        D = Proposal,
+        R = Reply,
+        NodeId = u64,
+        Node = MemberInfo,
+        Term = u64,
+        LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
+        MembershipEdit = step::Step,
+        Responder<T> = caller::Responder<T>,
+        AsyncRuntime = Runtime,
+);
+
+pub(super) type LogId = openraft::alias::LogIdOf<TypeConfig>;
+pub(super) type Vote = openraft::alias::VoteOf<TypeConfig>;
+pub(super) type Entry = openraft::alias::EntryOf<TypeConfig>;
+pub(super) type Payload = openraft::alias::PayloadOf<TypeConfig>;
+pub(super) type Membership = openraft::Membership<u64, MemberInfo>;
+pub(super) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
+pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
+
+/// The committed membership, as of the last applied entry. openraft's metrics do not tell: after a
+/// restart, what they call committed may be older than the state.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppliedMembers {
+    pub(super) membership: StoredMembership,
+    /// The highest node id ever used.
+    pub(super) highest_id: u64,
+}
+
+impl AppliedMembers {
+    /// Returns whether a node was a member and is none any more. Ids are never used again.
+    pub(super) fn removed(&self, id: u64) -> bool {
+        id <= self.highest_id && self.membership.get_node(&id).is_none()
+    }
+}
+
+/// Converts a log id for the state machine.
+pub(super) fn position(id: LogId) -> Position {
+    Position {
+        term: id.committed_leader_id().term,
+        index: id.index(),
+    }
+}
+
+pub(super) fn log_id(term: u64, index: u64) -> LogId {
+    LogId::new_term_index(term, index)
+}
