@@ -72,9 +72,16 @@ fn parse(level: &str) -> Result<EnvFilter, String> {
 /// `raftnoded::raft=debug`, but the target of an event starts with the name of its crate.
 fn in_every_crate(directives: &str) -> String {
     let mut all = directives.to_owned();
-    for directive in directives.split(',') {
-        if let Some(rest) = directive.trim().strip_prefix("raftnoded::") {
-            all.extend(["base", "state", "raft"].map(|part| format!(",raftnoded_{part}::{rest}")));
+    for directive in directives.split(',').map(str::trim) {
+        if let Some(layer) = directive.strip_prefix("raftnoded::") {
+            all += &format!(",raftnoded_base::{layer},raftnoded_state::{layer}");
+        }
+
+        // The layer `raft` is a whole crate, so its targets do not repeat its name.
+        for name in ["raftnoded::raft", "raftnoded_raft::raft"] {
+            if let Some(rest) = directive.strip_prefix(name) {
+                all += &format!(",raftnoded_raft{rest}");
+            }
         }
     }
     all
@@ -193,8 +200,8 @@ mod tests {
         with_default(tracing_subscriber::registry().with(filter), || {
             assert!(enabled!(Level::DEBUG));
             assert!(!enabled!(target: "raftnoded_base::wal", Level::DEBUG));
-            assert!(!enabled!(target: "raftnoded_raft::raft::peer::table", Level::WARN));
-            assert!(enabled!(target: "raftnoded_raft::raft::core", Level::WARN));
+            assert!(!enabled!(target: "raftnoded_raft::peer::table", Level::WARN));
+            assert!(enabled!(target: "raftnoded_raft::core", Level::WARN));
         });
     }
 }
