@@ -133,20 +133,20 @@ test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten 
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
 	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored patroni::
 
-PREVIOUS := b1d84ca5
+PREVIOUS := 0.5
 PREVIOUS_BIN := $(CACHE)/releases/$(PREVIOUS)
 
-previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=b1d84ca5)
+previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOUS=0.5, or a commit)
 	@scripts/with-rocksdb scripts/build-release $(PREVIOUS) $(PREVIOUS_BIN)
 
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored
 
 # Runs the scripts of each release against the new programs. Releases before 0.4 have none.
-RELEASED_SCRIPTS := for release in 5c5e45cb b1d84ca5; do \
+RELEASED_SCRIPTS := for release in 0.4 0.5; do \
   scripts/with-scripts-of $$release $(TEST_FULL) --test tests -- --ignored scripts::on_request::; done
 
-test-upgrade: previous-release ## Run the scripts of each release, upgrade clusters of the previous one under load, and go back (PREVIOUS=b1d84ca5)
+test-upgrade: previous-release ## Run the scripts of each release, upgrade clusters of the previous one under load, and go back (PREVIOUS=0.5, or a commit)
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
 	$(RELEASED_SCRIPTS)
 	$(UPGRADE) --nocapture compatibility::rolling::

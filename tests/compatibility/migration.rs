@@ -1,4 +1,4 @@
-//! Data directories and backups of commit f312b31. `fixtures/f312b31/record.rs` describes them.
+//! Data directories and backups of the prerelease. `fixtures/prerelease/record.rs` describes them.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ use crate::harness::{
 /// Prepares members with their recorded directories. Also returns the folder with the other files.
 fn prepare(count: usize, store: &str) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(count, &["--log-segment", "4MiB"]);
-    let file = File::open("compatibility/fixtures/f312b31/data.tar.gz").unwrap();
+    let file = File::open("compatibility/fixtures/prerelease/data.tar.gz").unwrap();
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file));
     archive.unpack(cluster.directory()).unwrap();
     let recorded = cluster.directory().join(store);
@@ -26,7 +26,7 @@ fn prepare(count: usize, store: &str) -> (Cluster, PathBuf) {
     (cluster, recorded)
 }
 
-/// Starts all members, and asserts that they have what a client of f312b31 read, and accept writes.
+/// Starts all members, and asserts that they have what a client of the prerelease read, and accept writes.
 async fn assert_opens_whole(cluster: &mut Cluster, recorded: &Path) {
     cluster.start_all();
     cluster.settled().await;

@@ -43,7 +43,7 @@ pub const SNAPSHOT_VERSION: u32 = 1;
 /// The version of the layout of the records.
 pub const LAYOUT_VERSION: u32 = 3;
 
-/// The layout of the first release, commit f312b31.
+/// The layout of the prerelease.
 const FIRST_LAYOUT: u32 = 2;
 
 const MAGIC: [u8; 8] = *b"RNODSNAP";

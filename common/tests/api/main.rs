@@ -18,28 +18,28 @@ mod syntax;
 use fuzzing::released;
 
 #[allow(warnings, clippy::all, reason = "generated, and never run")]
-mod release_3b6a2a9 {
-    include!("../../../tests/compatibility/fixtures/3b6a2a9/api.rs");
+mod release_0_1 {
+    include!("../../../tests/compatibility/fixtures/0.1/api.rs");
 }
 
 #[allow(warnings, clippy::all, reason = "generated, and never run")]
-mod release_cd06c7c {
-    include!("../../../tests/compatibility/fixtures/cd06c7c/api.rs");
+mod release_0_2 {
+    include!("../../../tests/compatibility/fixtures/0.2/api.rs");
 }
 
 #[allow(warnings, clippy::all, reason = "generated, and never run")]
-mod release_36517fa9 {
-    include!("../../../tests/compatibility/fixtures/36517fa9/api.rs");
+mod release_0_3 {
+    include!("../../../tests/compatibility/fixtures/0.3/api.rs");
 }
 
 #[allow(warnings, clippy::all, reason = "generated, and never run")]
-mod release_5c5e45cb {
-    include!("../../../tests/compatibility/fixtures/5c5e45cb/api.rs");
+mod release_0_4 {
+    include!("../../../tests/compatibility/fixtures/0.4/api.rs");
 }
 
 #[allow(warnings, clippy::all, reason = "generated, and never run")]
-mod release_b1d84ca5 {
-    include!("../../../tests/compatibility/fixtures/b1d84ca5/api.rs");
+mod release_0_5 {
+    include!("../../../tests/compatibility/fixtures/0.5/api.rs");
 }
 
 /// The fixture with the crates whose types and traits are part of the API.

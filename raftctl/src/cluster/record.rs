@@ -149,7 +149,7 @@ impl MemberReport {
             .extend(self.older_fields())
     }
 
-    /// Returns the JSON fields that programs for f312b31 read.
+    /// Returns the JSON fields that programs for the prerelease read.
     fn older_fields(&self) -> Record {
         let record = Record::new()
             .json("voter", json!(self.member.voter))

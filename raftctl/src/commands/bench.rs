@@ -522,7 +522,7 @@ impl Measurements {
             .extend(self.older_fields(plan))
     }
 
-    /// Returns the JSON fields that programs for f312b31 read.
+    /// Returns the JSON fields that programs for the prerelease read.
     fn older_fields(&self, plan: &Plan) -> Record {
         let result = |operation: &str| {
             let latencies = self.results.get(operation)?;

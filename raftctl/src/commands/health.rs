@@ -122,7 +122,7 @@ fn report(cluster: &Survey, output: &Output) -> Result<Exit, Failure> {
     Ok(exit)
 }
 
-/// Returns the findings that are not notices, as programs for f312b31 read them.
+/// Returns the findings that are not notices, as programs for the prerelease read them.
 fn problems(cluster: &Survey) -> Vec<Record> {
     let record = |finding: Finding| {
         Record::new()

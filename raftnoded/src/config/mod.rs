@@ -255,7 +255,7 @@ fn data_dir(given: &Options) -> Result<PathBuf, Failure> {
         let name = original::name_of(ip).map_err(|reason| invalid("ip", reason))?;
         return Ok(directory.with_file_name(format!("raftnoded-{name}")));
     }
-    // f312b31 had a directory for each name.
+    // The prerelease had a directory for each name.
     let named = directory.join(given.name.clone().unwrap_or_else(host_name));
     let has_member = |directory: &Path| directory.join("identity.toml").exists();
     Ok(match has_member(&named) && !has_member(&directory) {

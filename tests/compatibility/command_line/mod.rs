@@ -5,7 +5,7 @@
 //!
 //! - `syntax.txt` has the commands, flags, variables and settings: see [`syntax`].
 //! - Each `*.script` has commands with their exit codes, JSON fields and plain columns: see [`script`].
-//! - `NAME.conflicts` lists the facts of `NAME` that a later release contradicts. Only f312b31 has any.
+//! - `NAME.conflicts` lists the facts of `NAME` that a later release contradicts. Only the prerelease has any.
 //!
 //! A script with the same steps as one of an earlier release has only the facts that are new. The steps run once,
 //! in the folder of the earliest release.
@@ -13,7 +13,7 @@
 //! To add a release, copy the scripts of the last one unchanged, write a new script for the new commands, and run:
 //!
 //! ```text
-//! RECORD_RELEASE=NAME RECORD_PROGRAMS=/folder/of/its/programs \
+//! RECORD_RELEASE=VERSION RECORD_PROGRAMS=/folder/of/its/programs \
 //!     cargo test --workspace --test tests -- --ignored command_line::record
 //! ```
 
@@ -123,7 +123,7 @@ fn built_programs() -> PathBuf {
 
 /// Returns the `cli` folder of each release, oldest first.
 fn releases() -> impl Iterator<Item = PathBuf> {
-    let names = ["f312b31"].iter().chain(RELEASES);
+    let names = ["prerelease"].iter().chain(RELEASES);
     names.map(|release| released::path(release, "cli"))
 }
 

@@ -159,7 +159,7 @@ on_both_stores!(killed_directories_open);
 
 async fn upgraded_namespaces_have_no_history_until_it_is_turned_on(store: &str) {
     let closed = false;
-    let (_lock, mut cluster) = unpack("3b6a2a9", Setup { store, closed }).await;
+    let (_lock, mut cluster) = unpack("0.1", Setup { store, closed }).await;
     cluster.start_all();
     cluster.settled().await;
     let client = cluster.client().await;

@@ -21,7 +21,7 @@ use crate::harness::{
 };
 
 /// The first commit that could keep a log. It is no release, so it has only these fixtures.
-const FIRST: &str = "221539b7";
+const FIRST: &str = "0.5-dev";
 
 /// The folder of the schedule, and the [`State`]s in it.
 pub(super) const STORAGE: &str = "log/storage.tar.gz";

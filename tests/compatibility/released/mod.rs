@@ -1,4 +1,4 @@
-//! Messages, directories, backups, routes, metrics, and the replies of Redis and etcd, of 3b6a2a9 and later releases.
+//! Messages, directories, backups, routes, metrics, and the replies of Redis and etcd, of release 0.1 and later ones.
 //!
 //! [`fuzzing::released`] describes how to record the fixtures.
 

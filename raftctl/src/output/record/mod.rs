@@ -105,7 +105,7 @@ impl Record {
         self.add(name, value.into(), Place::Json)
     }
 
-    /// Adds a field that only JSON has, and that is null without a value. Programs for f312b31 expect
+    /// Adds a field that only JSON has, and that is null without a value. Programs for the prerelease expect
     /// that. New fields use [`Record::json`].
     pub(crate) fn nullable(self, name: &'static str, value: impl Into<Value>) -> Self {
         match value.into() {

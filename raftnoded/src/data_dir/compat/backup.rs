@@ -13,7 +13,7 @@ use super::{
 /// More than the largest header.
 const PEEK_BYTES: u64 = 2 << 20;
 
-/// Returns a backup in the current layout. Any stream that is no backup of f312b31 stays as it is.
+/// Returns a backup in the current layout. Any stream that is no backup of the prerelease stays as it is.
 pub(crate) fn read_backup<'a>(mut stream: impl Read + 'a) -> Result<Box<dyn Read + 'a>> {
     let mut start = Vec::new();
     stream.by_ref().take(PEEK_BYTES).read_to_end(&mut start)?;

@@ -1,11 +1,11 @@
 //! Converts a data directory, so that a crash at any step loses nothing.
 //!
 //! 1. The new files are written to `migration/new/`, and the old identity is copied to `migration/`.
-//!    After a crash, this starts again, because f312b31 may have run in between.
-//! 2. `identity.toml` is replaced. This commits the migration: f312b31 rejects the directory now.
+//!    After a crash, this starts again, because the prerelease may have run in between.
+//! 2. `identity.toml` is replaced. This commits the migration: the prerelease rejects the directory now.
 //! 3. The old files move to `migration/`, and the new ones take their place. After a crash, this
 //!    continues.
-//! 4. `migration/` becomes `before-migration-N/`, a complete data directory of f312b31.
+//! 4. `migration/` becomes `before-migration-N/`, a complete data directory of the prerelease.
 //!
 //! Everything happens inside the data directory, because it may be a mount point.
 
@@ -32,7 +32,7 @@ const WORK: &str = "migration";
 const NEW: &str = "migration/new";
 const PARTS: [&str; 3] = ["wal", "snapshot", "db"];
 
-/// Converts a data directory of f312b31, or completes an interrupted conversion. Does nothing to other
+/// Converts a data directory of the prerelease, or completes an interrupted conversion. Does nothing to other
 /// directories. Blocks.
 pub(crate) fn convert_in_place(
     directory: &DataDirectory,
@@ -46,7 +46,7 @@ pub(crate) fn resume(directory: &DataDirectory) -> Result<(), Failure> {
     Migration::new(directory.path(), &|| {}).resume()
 }
 
-/// Writes the converted state and log of a data directory of f312b31 to another one. Blocks.
+/// Writes the converted state and log of a data directory of the prerelease to another one. Blocks.
 pub(crate) fn convert_into(
     from: &Path,
     identity: &Identity,
@@ -84,7 +84,7 @@ impl<'a> Migration<'a> {
     pub(super) fn run(&self, directory: &DataDirectory, segment_bytes: u32) -> Result<(), Failure> {
         if let Some(identity) = identity::read_old(self.data_dir) {
             let data_dir = self.data_dir.display();
-            tracing::info!(%data_dir, "migrating a data directory of raftnode f312b31");
+            tracing::info!(%data_dir, "migrating a data directory of the prerelease (before raftnode 0.1)");
             if let Err(error) = self.prepare(&identity, segment_bytes) {
                 // The disk may be full.
                 let _ = fs::remove_dir_all(self.data_dir.join(NEW));
@@ -197,7 +197,7 @@ impl<'a> Migration<'a> {
             false => "",
         };
         let message = format!(
-            "cannot migrate {} from raftnode f312b31: {error}{advice}. The old files are unchanged",
+            "cannot migrate {} from the prerelease (before raftnode 0.1): {error}{advice}. The old files are unchanged",
             self.data_dir.display()
         );
         Failure::new(DATA, message)

@@ -14,7 +14,7 @@ use crate::data_dir::identity::{Identity, RECOVERY_MARK, checksum};
 
 pub(super) const FILE: &str = "identity.toml";
 
-/// Like [`Identity::read`], but also reads the identity of f312b31. Changes nothing.
+/// Like [`Identity::read`], but also reads the identity of the prerelease. Changes nothing.
 pub(crate) fn read_identity(data_dir: &Path) -> Result<Option<Identity>, Failure> {
     if data_dir.join(RECOVERY_MARK).exists() {
         let message = format!(
@@ -30,12 +30,12 @@ pub(crate) fn read_identity(data_dir: &Path) -> Result<Option<Identity>, Failure
     }
 }
 
-/// Returns whether a data directory has the formats of f312b31.
+/// Returns whether a data directory has the formats of the prerelease.
 pub(crate) fn is_old(data_dir: &Path) -> bool {
     read_old(data_dir).is_some()
 }
 
-/// Returns the converted identity, if the file is a valid one of f312b31. [`Identity::read`] reports
+/// Returns the converted identity, if the file is a valid one of the prerelease. [`Identity::read`] reports
 /// damage.
 pub(super) fn read_old(data_dir: &Path) -> Option<Identity> {
     let text = fs::read_to_string(data_dir.join(FILE)).ok()?;

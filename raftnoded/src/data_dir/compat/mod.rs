@@ -1,11 +1,11 @@
-//! Converts the data directories and backups of commit f312b31 to the formats of version 0.1.
+//! Converts the data directories and backups of the prerelease to the formats of release 0.1, which followed it.
 //!
 //! ```text
 //! directory   builds the new files beside the old ones, and swaps them
 //! backup      converts a backup while it is read
 //! identity    identity.toml
 //! log         the Raft log
-//! replay      the effect that each command had in f312b31
+//! replay      the effect that each command had in the prerelease
 //! command     commands of version 2
 //! state       the state of both stores
 //! records     records of layout 2
@@ -25,7 +25,7 @@
 //!
 //! # Caveats
 //!
-//! - Client sessions are dropped. The clients of f312b31 cannot connect anyway.
+//! - Client sessions are dropped. The clients of the prerelease cannot connect anyway.
 //! - The log is purged up to the state, because earlier entries cannot be replayed.
 //! - Old entries have no date. Their events have the date 0.
 

@@ -1,8 +1,8 @@
 //! Converts an old command to a log entry with the same effect on a state without sessions.
 //!
 //! The state machine applies the command to a scratch state that still has the sessions. So it finds
-//! retries, and counts sessions for the limits of expiry and quotas, as f312b31 did. Three rules of
-//! f312b31 are added here:
+//! retries, and counts sessions for the limits of expiry and quotas, as the prerelease did. Three rules of
+//! the prerelease are added here:
 //!
 //! - A client can close its session.
 //! - A number with whitespace cannot be incremented.
@@ -140,7 +140,7 @@ fn keys(writes: &Writes) -> impl Iterator<Item = Key<'_>> {
     writes.iter().filter_map(|(key, _)| Key::decode(key).ok())
 }
 
-/// Checks the characters of a name. The service of f312b31 has checked its length.
+/// Checks the characters of a name. The service of the prerelease has checked its length.
 fn is_invalid_namespace(key: Key<'_>) -> bool {
     let Key::Namespace(name) = key else {
         return false;

@@ -1,6 +1,6 @@
 //! Makes the record `Key::Swept` equal on all members.
 //!
-//! The record says where scans for deadlines start. f312b31 also advanced it when only sessions
+//! The record says where scans for deadlines start. The prerelease also advanced it when only sessions
 //! expired, and no entry can do that without the sessions. So it may differ between members. No reply
 //! depends on it, but the checksums of their backups do. The next expiry overwrites it.
 

@@ -1,4 +1,4 @@
-//! Converts what f312b31 has recorded. `record.rs`, beside the archive, describes the files.
+//! Converts what the prerelease has recorded. `record.rs`, beside the archive, describes the files.
 
 use std::{
     cell::RefCell,
@@ -41,7 +41,7 @@ const STORES: &[&str] = &[
 const SEGMENT_BYTES: u32 = 16 << 10;
 
 fn recorded() -> TempDir {
-    let file = File::open("../tests/compatibility/fixtures/f312b31/data.tar.gz").unwrap();
+    let file = File::open("../tests/compatibility/fixtures/prerelease/data.tar.gz").unwrap();
     let directory = tempfile::tempdir().unwrap();
     let mut archive = tar::Archive::new(flate2::read::GzDecoder::new(file));
     archive.unpack(&directory).unwrap();

@@ -5,12 +5,12 @@
 //!
 //! # Recording
 //!
-//! Check out the release, and add its name to [`RELEASES`]. Write the inputs for its new commands: logs as in
-//! `bytes/apply*.txt`, and requests as in `redis.txt` and `etcd-*.txt`. Then run:
+//! Check out the release, and add its version to [`RELEASES`] and to `tests/compatibility/releases.txt`. Write the
+//! inputs for its new commands: logs as in `bytes/apply*.txt`, and requests as in `redis.txt` and `etcd-*.txt`. Then run:
 //!
 //! ```text
-//! make previous-release PREVIOUS=NAME
-//! export RECORD_RELEASE=NAME RECORD_PROGRAMS=~/.cache/raftnode/releases/NAME
+//! make previous-release PREVIOUS=VERSION
+//! export RECORD_RELEASE=VERSION RECORD_PROGRAMS=~/.cache/raftnode/releases/VERSION
 //! RUSTC_BOOTSTRAP=1 cargo rustdoc -p raftnode --features json -- -Z unstable-options --output-format json
 //! RECORD_RUSTDOC=$PWD/target/doc/raftnode.json cargo test --workspace -- --ignored released::record record::api
 //! cargo test --workspace released::
@@ -35,7 +35,7 @@ use serde::{Serialize, de::DeserializeOwned};
 pub use variants::variants;
 
 /// The releases that have these fixtures, oldest first.
-pub const RELEASES: &[&str] = &["3b6a2a9", "cd06c7c", "36517fa9", "5c5e45cb", "b1d84ca5"];
+pub const RELEASES: &[&str] = &["0.1", "0.2", "0.3", "0.4", "0.5"];
 
 /// Returns the feature level of a release. Each one adds a level.
 ///

@@ -69,7 +69,7 @@ pub(crate) fn digest_up_to(
     if !start.is_empty() {
         range.0 = Bound::Included(start.into());
     }
-    // Members that were converted from f312b31 may differ in it. No reply depends on it.
+    // Members that were converted from the prerelease may differ in it. No reply depends on it.
     let exempt = Key::Swept.encode();
     let mut digest = Digest {
         hash: OFFSET_BASIS,
