@@ -86,13 +86,13 @@ const PROBES: &[Probe] = &[
     ("result of one command in a script | 32 MiB", 33, 34, |count| {
         Request::Redis(list(count, LARGE), vec![eval("return #redis.call('LRANGE', 'list', 0, -1)")])
     }),
-    ("elements that a read or a `MULTI` returns, with 96 bytes more for each | 32 MiB", 33, 34, |count| {
+    ("elements that a read or a `MULTI` returns | 32 MiB", 33, 34, |count| {
         Request::Redis(list(count, LARGE), vec![command("LRANGE list 0 -1")])
     }),
-    ("elements that `COPY` copies within a database, or that `ZRANGESTORE` stores, with 96 bytes more for each | 32 MiB", 380, 420, |size| {
+    ("size of the elements that `COPY` or `ZRANGESTORE` stores within a database | 32 MiB", 380, 420, |size| {
         Request::Redis(sorted_set(70_000, size), vec![command("COPY board copy")])
     }),
-    ("number of those elements, at least | 70,000", 70_000, 100_000, |count| {
+    ("number of elements that `COPY` or `ZRANGESTORE` stores within a database | 70,000", 70_000, 100_000, |count| {
         Request::Redis(sorted_set(count, 10), vec![command("ZRANGESTORE copy board 0 -1")])
     }),
     ("elements that `COPY` copies to another database | 2 MiB", 20, 23, |count| {
@@ -109,21 +109,21 @@ const PROBES: &[Probe] = &[
         setup.extend(set("last", count / 10));
         Request::Redis(setup, vec![with("SDIFFSTORE copy set", (Vec::from_iter(others.skip(1)), "last"))])
     }),
-    ("short elements that another write changes, about; fewer if they are long | 70,000", 70_000, 140_000, |count| {
+    ("short elements that any other write changes | 70,000", 70_000, 140_000, |count| {
         Request::Redis(set("set", count), vec![command("SUNIONSTORE copy set")])
     }),
     ("values that `SORT` looks up | 32 MiB", 33, 35, |count| {
         let setup = [values("k", count), set("set", count)].concat();
         Request::Redis(setup, vec![command("SORT set BY k* ALPHA LIMIT 0 1")])
     }),
-    ("stored blocks in the result of `BITOP`, about | 20 MiB", 19, 24, |count| {
+    ("stored blocks in the result of `BITOP` | 20 MiB", 19, 24, |count| {
         Request::Redis(vec![with("SETBIT bits", (8 * count * MIB, 1))], vec![command("BITOP NOT copy bits")])
     }),
 
     ("values that a command reads or returns | 64 MiB", 67, 76, |count| {
         Request::Redis(values("k", 1), vec![with("MGET", vec!["k0"; count])])
     }),
-    ("data that a `MULTI` returns, unless it reads a collection before its first write and has no script | 8 MiB", 8, 9, |count| {
+    ("data that a `MULTI` returns | 8 MiB", 8, 9, |count| {
         let commands = [vec![command("SET k 1")], vec![command("GET k0"); count]];
         Request::Redis(values("k", 1), multi(commands.concat()))
     }),
@@ -140,7 +140,7 @@ const PROBES: &[Probe] = &[
     }),
     ("keys of a blocking command | 1,000", 1000, 1001, |count| alone(with("BLPOP", (names(count, 1), "0.01")))),
     ("watched keys of a connection | 16,384", 16_384, 16_385, |count| watch(names(count, 1))),
-    ("size of those keys | 2 MiB", 500, 550, |count| watch(names(count, 4000))),
+    ("size of the watched keys of a connection | 2 MiB", 500, 550, |count| watch(names(count, 4000))),
     ("name of a consumer or group | 4 KiB", 4 * KIB, 4 * KIB + 1, |size| {
         alone(with("XGROUP CREATE log", (text(size), "$", "MKSTREAM")))
     }),
