@@ -1,4 +1,4 @@
-# The commands for a newcomer: make install, make demo, make test. `make` alone lists the rest.
+# The commands for a newcomer: make install-quick, make demo, make test. `make` alone lists the rest.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -19,8 +19,8 @@ help: ## Show this list
 # Tests and benchmarks link a prebuilt RocksDB.
 CARGO_ROCKSDB := scripts/with-rocksdb cargo
 
-# PGO=yes adds profile-guided optimization to each release build. It is the default only for the package.
-PGO ?= $(if $(filter deb,$(MAKECMDGOALS)),yes,no)
+# PGO=yes adds profile-guided optimization to each release build. It is the default only for the packages.
+PGO ?= $(if $(filter deb dist,$(MAKECMDGOALS)),yes,no)
 $(if $(filter yes no,$(PGO)),,$(error PGO must be yes or no))
 BUILD_RELEASE := $(if $(filter yes,$(PGO)),scripts/build-profiled,cargo build --locked --release) $(PROGRAMS)
 
@@ -43,22 +43,43 @@ ROCKSDB ?= yes
 $(if $(filter yes no,$(ROCKSDB)),,$(error ROCKSDB must be yes or no))
 NO_ROCKSDB := --no-default-features --features raftnoded/cloud
 
-install: $(if $(filter yes,$(ROCKSDB)),setup-rocksdb,setup) ## Install both programs (PREFIX=~/.cargo; ROCKSDB=no builds much faster, PGO=yes runs faster)
-	@$(BUILD_RELEASE) $(if $(filter no,$(ROCKSDB)),$(NO_ROCKSDB))
+# install-from FOLDER: copies both programs into PREFIX/bin.
+define install-from
 	bin="$(DESTDIR)$(PREFIX:~/%=$(HOME)/%)/bin"
 	mkdir -p "$$bin"
-	install $(RELEASE)/raftnoded $(RELEASE)/raftctl "$$bin"
+	install $(1)/raftnoded $(1)/raftctl "$$bin"
 	echo "Installed raftnoded and raftctl in $$bin."
 	[[ :$$PATH: == *:"$$bin":* ]] || echo "Add that directory to your PATH."
+endef
 
-deb: setup-rocksdb ## Build a Debian package (PGO=no builds faster)
+# The shortest build: no optimization, RocksDB or cloud storage.
+BUILD_DEMO := cargo build --locked --profile demo --no-default-features $(PROGRAMS)
+
+install-quick: setup ## Install both programs for a first try: quick to build, but not optimized (PREFIX=~/.cargo)
+	@$(BUILD_DEMO)
+	$(call install-from,$(CARGO_TARGET_DIR)/demo)
+	echo "This build is for a first try. For real use and for measurements, run make install."
+
+install: $(if $(filter yes,$(ROCKSDB)),setup-rocksdb,setup) ## Install both programs (PREFIX=~/.cargo; ROCKSDB=no builds much faster, PGO=yes runs faster)
+	@$(BUILD_RELEASE) $(if $(filter no,$(ROCKSDB)),$(NO_ROCKSDB))
+	$(call install-from,$(RELEASE))
+
+# Packages
+
+# A package must not need the RocksDB of this machine, so it always builds that library.
+package-programs: setup-rocksdb
 	@env -u ROCKSDB_LIB_DIR $(BUILD_RELEASE)
-	raftnoded/packaging/deb.sh $(RELEASE) $(CARGO_TARGET_DIR)/debian
+
+dist: package-programs ## Build an archive of both programs, with a checksum (OUTPUT=FOLDER; PGO=no builds faster)
+	@raftnoded/packaging/dist.sh $(RELEASE) "$(or $(OUTPUT),$(CARGO_TARGET_DIR)/dist)"
+
+deb: package-programs ## Build a Debian package (OUTPUT=FOLDER; PGO=no builds faster)
+	@raftnoded/packaging/deb.sh $(RELEASE) "$(or $(OUTPUT),$(CARGO_TARGET_DIR)/debian)"
 
 # Demo
 
 demo: setup demo-stop ## Build quickly, start three members on loopback, store and read a key
-	@cargo build --locked --profile demo --no-default-features $(PROGRAMS)
+	@$(BUILD_DEMO)
 	scripts/demo $(CARGO_TARGET_DIR)/demo $(CACHE)/demo
 
 demo-stop: ## Stop the members of the demo; their data stays
@@ -81,7 +102,7 @@ TEST_FULL := $(CARGO_ROCKSDB) test $(FULL) $(call watched,900) --no-fail-fast
 SKIP_SLOW := $(addprefix --skip ,$(shell grep '^[a-z:_]' tests/slow.txt))
 
 # These ignored tests have their own commands.
-SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request:: rolling:: patroni:: ::record the_debian_package)
+SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request:: rolling:: patroni:: ::record)
 
 # With test-all among the goals, both tiers use one build.
 IS_FULL := $(filter test-all,$(MAKECMDGOALS))
@@ -124,10 +145,10 @@ test-one: $(if $(IS_TIER_2),setup-all,setup) ## Run the tests whose names contai
 	$(TEST_ONE) -- "$$name"
 	$(if $(IS_TIER_2),$(TEST_ONE) --test tests -- --ignored $(SKIP_ON_REQUEST) "$$name")
 
-test-deb: setup-rocksdb ## Install the Debian package into a new Debian system and start it there
+test-deb: setup-rocksdb ## Install the Debian package and the archive into a new Debian system, and start them there
 	@scripts/setup deb
 	env -u ROCKSDB_LIB_DIR cargo build $(FULL) --bins
-	cargo test $(FULL) --test tests -- --ignored --nocapture the_debian_package
+	env -u ROCKSDB_LIB_DIR cargo test $(FULL) --test tests -- --ignored --nocapture --test-threads 1 packaging::on_request::
 
 test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten times
 	@$(CARGO_ROCKSDB) build $(FULL) --bins

@@ -17,27 +17,13 @@ work=$(mktemp --directory)
 trap 'rm -rf "$work"' EXIT
 root=$work/root
 documents=$root/usr/share/doc/raftnode
-manual=$root/usr/share/man/man1
 
-install -D --strip --target-directory="$root/usr/bin" "$programs/raftnoded" "$programs/raftctl"
+"$here/stage.sh" "$programs" "$root/usr"
+# The zsh of Debian looks for the completions of packages in another folder.
+mv "$root/usr/share/zsh/site-functions" "$root/usr/share/zsh/vendor-completions"
 install -D --mode=644 "$here/raftnoded.service" --target-directory="$root/usr/lib/systemd/system"
 install -D --mode=600 "$here/raftnoded.env" --target-directory="$root/etc/raftnoded"
 
-mkdir -p "$manual"
-"$programs/raftnoded" man "$manual"
-"$programs/raftctl" man "$manual"
-chmod 644 "$manual"/*
-gzip --best --no-name "$manual"/*
-
-complete() {
-  mkdir -p "$root/usr/share/$2"
-  "$programs/raftctl" completion "$1" >"$root/usr/share/$2/$3"
-}
-complete bash bash-completion/completions raftctl
-complete zsh zsh/vendor-completions _raftctl
-complete fish fish/vendor_completions.d raftctl.fish
-
-mkdir -p "$documents"
 {
   sed -n '/^Copyright/p' "$licenses/LICENSE-MIT"
   printf '\nYou may use raftnode under either of these licenses.\n\n'

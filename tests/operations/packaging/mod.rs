@@ -1,50 +1,19 @@
-//! The Debian package and the Kubernetes manifest.
+//! The archive, the Debian package and the Kubernetes manifest.
 
+mod on_request;
 mod pods;
 
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
+    process::{Child, Command},
 };
 
-use crate::{
-    harness::{
-        cluster::{Raftctl, free_port, program, wait_for},
-        packages::{self, run},
-        skip,
-    },
-    operations::systemd,
-};
+use crate::harness::packages::{self, run};
 
 /// Returns a file for packages. See `systemd::unit_file` for the path.
 fn shipped(name: &str) -> PathBuf {
     Path::new("../raftnoded/packaging").join(name)
-}
-
-/// Returns a command in another system.
-fn inside(system: &Path, command: &str) -> Command {
-    let mut chroot = Command::new("chroot");
-    chroot
-        .arg(system)
-        .args(command.split_whitespace())
-        .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin")
-        .stdin(Stdio::null());
-    chroot
-}
-
-/// Returns a Debian system without further packages. Downloads it once.
-fn debian() -> PathBuf {
-    let system = program("raftnoded").with_file_name("debian");
-    let complete = system.join("complete");
-    if !complete.exists() {
-        let _ = fs::remove_dir_all(&system);
-        run(Command::new("debootstrap")
-            .args(["--variant=minbase", "trixie"])
-            .arg(&system));
-        fs::write(complete, "").expect("file");
-    }
-    system
 }
 
 /// A process that ends with the test.
@@ -55,59 +24,6 @@ impl Drop for Server {
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
-}
-
-#[tokio::test]
-#[ignore = "downloads a Debian system: make test-deb"]
-async fn the_debian_package_installs_into_a_clean_system_and_starts() {
-    if !rustix::process::geteuid().is_root() {
-        return skip("only root can install a package into another system");
-    }
-    for tool in ["debootstrap", "dpkg-shlibdeps", "lintian"] {
-        if Command::new(tool).arg("--version").output().is_err() {
-            return skip(format!("{tool} is not installed"));
-        }
-    }
-    let directory = tempfile::tempdir().expect("directory");
-    let programs = program("raftnoded");
-    let programs = programs.parent().expect("directory");
-    run(Command::new(shipped("deb.sh"))
-        .arg(programs)
-        .arg(directory.path())
-        .args(["-Zgzip", "-z1"]));
-    let mut files = fs::read_dir(directory.path()).expect("directory");
-    let package = files.next().expect("package").expect("package").path();
-    run(Command::new("lintian")
-        .args(["--allow-root", "--fail-on", "error"])
-        .arg(&package));
-
-    let system = debian();
-    fs::copy(&package, system.join("raftnode.deb")).expect("copy");
-    run(&mut inside(&system, "dpkg --purge raftnode"));
-    run(&mut inside(&system, "dpkg --install /raftnode.deb"));
-
-    let address = format!("127.0.0.1:{}", free_port());
-    let data = tempfile::tempdir_in(system.join("var/lib")).expect("directory");
-    let state = Path::new("/").join(data.path().strip_prefix(&system).expect("below the system"));
-    let server = inside(&system, &systemd::values("ExecStart")[0])
-        .env("STATE_DIRECTORY", state)
-        .env("RAFTNODED_LISTEN", &address)
-        .env(
-            "RAFTNODED_PEER_LISTEN",
-            format!("127.0.0.1:{}", free_port()),
-        )
-        .stdout(Stdio::null())
-        .spawn();
-    let _server = Server(server.expect("raftnoded starts"));
-    wait_for("a write", async || {
-        let mut put = inside(&system, "raftctl put default greeting hello");
-        let put = put.env("RAFTCTL_ENDPOINTS", &address).output();
-        put.expect("raftctl runs").status.success().then_some(())
-    })
-    .await;
-    Raftctl::new(&address)
-        .run(&["get", "default", "greeting"])
-        .prints("hello");
 }
 
 #[test]
