@@ -99,10 +99,10 @@ watched = --config "target.'cfg(unix)'.runner = ['$(CURDIR)/scripts/test-runner'
 TEST_QUICK := cargo test $(QUICK) $(call watched,120) --no-fail-fast
 TEST_FULL := $(CARGO_ROCKSDB) test $(FULL) $(call watched,900) --no-fail-fast
 
-SKIP_SLOW := $(addprefix --skip ,$(shell grep '^[a-z:_]' tests/slow.txt))
-
-# These ignored tests have their own commands.
-SKIP_ON_REQUEST := $(addprefix --skip ,benchmarks:: pictures:: soak:: on_request:: rolling:: patroni:: ::record)
+# skip SECTION: the options that leave out the tests in that section of tests/tiers.txt.
+skip = $(addprefix --skip ,$(shell sed -n '/^\[$(1)\]/,/^\[/ { /^[a-z:_]/p }' tests/tiers.txt))
+SKIP_SLOW := $(call skip,slow)
+SKIP_ON_REQUEST := $(call skip,on request)
 
 # With test-all among the goals, both tiers use one build.
 IS_FULL := $(filter test-all,$(MAKECMDGOALS))

@@ -3,8 +3,7 @@
 //! The tests use only `raftnode`, the public client library. They wait for conditions with a
 //! deadline, never for a fixed time. A test that needs no process runs its members in a simulation.
 //!
-//! `make test` runs the tests that are neither ignored nor in `slow.txt`. `make test-all` adds the slow ones, and
-//! those marked `#[ignore = "test-all: REASON"]`. The other ignored tests name the command that runs them.
+//! `tiers.txt` says which command runs which test.
 
 /// Defines a test that runs an async function once with each store. RocksDB is in the second tier. With a
 /// reason, the memory store is, too.
