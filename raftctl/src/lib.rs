@@ -8,11 +8,13 @@
 //! A module imports only from those after it: [`cli`] and [`commands`], which know each other, then [`tui`],
 //! [`operations`], [`cluster`], [`formats`], [`connection`], [`system`] and [`output`].
 
+mod args;
 mod cli;
 mod cluster;
 mod commands;
 mod connection;
 mod formats;
+mod invocation;
 mod operations;
 mod output;
 mod system;

@@ -2,10 +2,10 @@
 
 use common::{Error, Rejection, types::Grant};
 
-use super::Invocation;
 use crate::{
     cluster::MEMBER_TIMEOUT,
     connection::{creation, folder, typo},
+    invocation::Invocation,
     output::{Failure, shell::word, text::quote},
 };
 

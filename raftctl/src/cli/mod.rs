@@ -1,11 +1,9 @@
 //! The command line: global options, and a variant for each command.
 
 mod advice;
-pub(crate) mod args;
 mod format;
 mod guess;
 pub(crate) mod help;
-mod invocation;
 mod words;
 
 use std::{
@@ -19,6 +17,7 @@ use clap::{ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, erro
 use common::transport::MAX_TIMEOUT;
 
 use crate::{
+    args::duration,
     commands::{
         backup, bench, bloom, ca, clients, completion, context, copy, count, debug, del, diff,
         edit, elect, exec, export, get, groups, health, history, hll, import, incr, leader, lease,
@@ -26,13 +25,12 @@ use crate::{
         status, token, touch, tui, txn, undo, upgrade, user, version, watch, whoami,
     },
     connection::credentials::{Access, AccessArgs},
+    invocation::Invocation,
     output::{Failure, Format, Output, text::milliseconds},
     system::prompt::Prompt,
 };
-use args::duration;
 use format::FormatArgs;
 pub(crate) use format::wants_json;
-pub(crate) use invocation::{Invocation, Replies};
 use words::Words;
 
 const SHORTEST_TIMEOUT: Duration = Duration::from_millis(1);

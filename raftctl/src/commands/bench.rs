@@ -29,7 +29,7 @@ use serde_json::json;
 
 use super::Invocation;
 use crate::{
-    cli::args::{ReadArgs, duration, parse_duration},
+    args::{ReadArgs, duration, parse_duration},
     output::{
         Failure, Output, PROGRESS, Record, Tone, Value,
         text::{counted, grouped, size},

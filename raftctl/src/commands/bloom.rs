@@ -8,7 +8,7 @@ use super::{
     idempotent::{Differences, IfNotExists},
 };
 use crate::{
-    cli::args::{KeyArgs, bytes},
+    args::{KeyArgs, bytes},
     connection::folder,
     output::{
         Exit, Failure, Record, Table, Tone, Value,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Invocation, get::staleness};
 use crate::{
-    cli::args::{PastArgs, ReadArgs, bytes},
+    args::{PastArgs, ReadArgs, bytes},
     connection::typo,
     output::{Failure, Record, Value},
 };

@@ -14,8 +14,8 @@ use flate2::{Compression, write::GzEncoder};
 
 use super::Invocation;
 use crate::{
-    cli::Replies,
-    cli::args::parse_duration,
+    args::parse_duration,
+    invocation::Replies,
     output::{
         Failure, PROGRESS, Record, Value,
         text::{counted, size},

@@ -13,7 +13,7 @@ use super::{
     undo::loss::{self, Deleted},
 };
 use crate::{
-    cli::args::{ConditionArgs, bytes},
+    args::{ConditionArgs, bytes},
     connection::{
         folder::{self, Takes},
         large, typo,

@@ -15,7 +15,7 @@ use super::{
     undo::{Scope, backup},
 };
 use crate::{
-    cli::args::{bytes, parse_state},
+    args::{bytes, parse_state},
     connection::creation,
     operations::types::past::{Reader, Types},
     output::{

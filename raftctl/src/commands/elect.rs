@@ -11,7 +11,7 @@ use common::{
 
 use super::{Invocation, program::ProgramArgs};
 use crate::{
-    cli::args::{bytes, parse_duration, parse_lease_ttl},
+    args::{bytes, parse_duration, parse_lease_ttl},
     connection::{follow::Follow, hold::Claim, tenure::Kind},
     output::{Failure, Output, Table, command, hint},
     system::signals::Signals,

@@ -7,7 +7,7 @@ use common::{
 };
 
 use crate::{
-    cli::args::{KeyArgs, parse_page},
+    args::{KeyArgs, parse_page},
     connection::folder,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone,

@@ -18,7 +18,7 @@ use super::{
     program::ProgramArgs,
 };
 use crate::{
-    cli::args::bytes,
+    args::bytes,
     connection::prefix::{Prefix, State},
     formats::write::env::{self, Variable},
     output::{self, Failure, Output},

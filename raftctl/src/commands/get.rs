@@ -19,7 +19,7 @@ use super::{
     hll,
 };
 use crate::{
-    cli::args::{KeyArgs, PastArgs, ReadArgs, bytes, parse_duration},
+    args::{KeyArgs, PastArgs, ReadArgs, bytes, parse_duration},
     connection::{folder, wait},
     operations::types::{self, kind::Type},
     output::{

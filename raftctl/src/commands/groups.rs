@@ -10,7 +10,7 @@ use common::{
 
 use super::Invocation;
 use crate::{
-    cli::args::{KeyArgs, ReadArgs, bytes},
+    args::{KeyArgs, ReadArgs, bytes},
     connection::folder,
     output::{Exit, Failure, Format, Record, Table, Tone, Value, text::quote},
 };

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Invocation;
 use crate::{
-    cli::args::parse_duration,
+    args::parse_duration,
     cluster::{Finding, Survey, label, tolerance},
     output::{
         Exit, Failure, Output, Record, Tone, Value,

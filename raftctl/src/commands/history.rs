@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::{Invocation, undo::Scope};
 use crate::{
-    cli::args::{ReadArgs, bytes, parse_page, parse_state},
+    args::{ReadArgs, bytes, parse_page, parse_state},
     connection::{
         creation,
         folder::{self, Takes},

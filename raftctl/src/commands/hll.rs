@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Invocation;
 use crate::{
-    cli::args::{KeyArgs, bytes},
+    args::{KeyArgs, bytes},
     connection::folder,
     output::{Failure, Record, Value, text::counted},
     system::input,

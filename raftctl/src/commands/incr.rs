@@ -9,7 +9,7 @@ use super::{
     advisers::{Advisers, Outcome},
 };
 use crate::{
-    cli::args::{KeyArgs, LifetimeArgs},
+    args::{KeyArgs, LifetimeArgs},
     operations::types::lookout::Change,
     output::{Failure, Value},
 };

@@ -11,7 +11,7 @@ use common::{
 
 use super::{Invocation, idempotent::IfExists};
 use crate::{
-    cli::args::{ReadArgs, parse_lease, parse_lease_ttl},
+    args::{ReadArgs, parse_lease, parse_lease_ttl},
     output::{
         Failure, Format, Output, Record, Table, Tone, Value,
         text::{counted, exact, grouped},

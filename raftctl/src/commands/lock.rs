@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::{Invocation, program::ProgramArgs};
 use crate::{
-    cli::args::{bytes, parse_duration, parse_lease_ttl},
+    args::{bytes, parse_duration, parse_lease_ttl},
     connection::{hold::Claim, tenure::Kind},
     output::{Exit, Failure},
 };

@@ -6,7 +6,7 @@ use common::{Client, types::SetLogLevelRequest};
 
 use super::Invocation;
 use crate::{
-    cli::args::parse_duration,
+    args::parse_duration,
     output::{Failure, Record},
 };
 

@@ -8,7 +8,7 @@ use super::{
     get::{entry, staleness},
 };
 use crate::{
-    cli::args::{PastArgs, ReadArgs, bytes, parse_page},
+    args::{PastArgs, ReadArgs, bytes, parse_page},
     connection::typo,
     operations::state::read,
     output::{

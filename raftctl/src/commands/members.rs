@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{Invocation, compare, idempotent::IfExists, invite};
 use crate::{
-    cli::args::parse_duration,
+    args::parse_duration,
     cluster::{
         CatchUp, Health, Kind, MEMBER_TIMEOUT, MemberReport, Survey,
         effect::{Change, Counts, Effect},

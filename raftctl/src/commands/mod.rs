@@ -57,4 +57,4 @@ pub(crate) mod version;
 pub(crate) mod watch;
 pub(crate) mod whoami;
 
-use crate::cli::Invocation;
+use crate::invocation::Invocation;

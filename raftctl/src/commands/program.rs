@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Invocation;
 use crate::{
-    cli::args::{duration, parse_duration},
+    args::{duration, parse_duration},
     output::{Failure, text::exact},
     system::child::{GRACE, supervisor::Supervisor},
 };

@@ -19,7 +19,7 @@ use super::{
     undo::loss,
 };
 use crate::{
-    cli::args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
+    args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
     operations::types::lookout::Change,
     output::{Failure, Value, command, hint, text::quote},
     system::input,

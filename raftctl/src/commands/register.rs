@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{Invocation, program::ProgramArgs};
 use crate::{
-    cli::args::{KeyArgs, bytes, parse_duration, parse_lease_ttl},
+    args::{KeyArgs, bytes, parse_duration, parse_lease_ttl},
     connection::{
         folder,
         follow::Outage,

@@ -8,7 +8,7 @@ use super::{
     user::{list, remove, set},
 };
 use crate::{
-    cli::args::{GRANTS, GrantsArgs},
+    args::{GRANTS, GrantsArgs},
     output::Failure,
 };
 

@@ -17,7 +17,7 @@ use tokio_util::io::SyncIoBridge;
 
 use super::Invocation;
 use crate::{
-    cli::args::ReadArgs,
+    args::ReadArgs,
     connection::large,
     output::{
         Exit, Failure, PROGRESS, Record, Value,

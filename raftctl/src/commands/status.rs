@@ -12,7 +12,7 @@ use super::{
     health::{finding_text, summary, verdict, verdict_text},
 };
 use crate::{
-    cli::args::{INTERVALS, duration},
+    args::{INTERVALS, duration},
     cluster::{Survey, label},
     connection::follow::Outage,
     output::{

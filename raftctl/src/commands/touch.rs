@@ -2,7 +2,7 @@
 
 use super::Invocation;
 use crate::{
-    cli::args::{KeyArgs, LifetimeArgs},
+    args::{KeyArgs, LifetimeArgs},
     connection::folder,
     output::{Failure, Value},
 };

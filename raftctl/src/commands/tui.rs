@@ -11,7 +11,7 @@ use clap::builder::PossibleValuesParser;
 
 use super::Invocation;
 use crate::{
-    cli::args::{INTERVALS, bytes, duration},
+    args::{INTERVALS, bytes, duration},
     output::{Failure, command, hint},
     tui::{self, Settings, Theme},
 };

@@ -14,7 +14,7 @@ use super::{
     token,
 };
 use crate::{
-    cli::args::{GRANTS, GrantsArgs},
+    args::{GRANTS, GrantsArgs},
     output::{Failure, Record, Tone, command, describe::words, hint, shell::word},
 };
 

@@ -17,7 +17,7 @@ use rustix::process::Signal;
 
 use super::Invocation;
 use crate::{
-    cli::args::bytes,
+    args::bytes,
     connection::{
         folder::{self, Takes},
         follow::Follow,

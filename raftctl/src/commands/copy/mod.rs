@@ -28,7 +28,7 @@ use self::{
 };
 use super::{Invocation, undo::offer::Offer};
 use crate::{
-    cli::args::bytes,
+    args::bytes,
     cluster,
     connection::typo,
     formats::{Item, read::excerpt},

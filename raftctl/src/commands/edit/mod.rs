@@ -24,7 +24,7 @@ use super::{
     advisers::{Advisers, Outcome},
 };
 use crate::{
-    cli::args::{KeyArgs, bytes},
+    args::{KeyArgs, bytes},
     connection::folder::{self, Takes},
     operations::types::{kind::Edited, lookout::Change},
     output::{

@@ -21,7 +21,7 @@ use common::{
 
 use super::Invocation;
 use crate::{
-    cli::args::{PastArgs, bytes},
+    args::{PastArgs, bytes},
     connection::redis::Server,
     operations::{export, transfer::OnConflict},
     output::{

@@ -8,7 +8,7 @@ use std::{ffi::OsString, process::Command, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
-    cli::args::duration,
+    args::duration,
     output::{self, Exit, Failure, text::exact},
     system::{
         child::{Child, GRACE, exit_code},

@@ -20,7 +20,7 @@ use self::{
 };
 use super::Invocation;
 use crate::{
-    cli::args::bytes,
+    args::bytes,
     cluster,
     connection::{folder::check_prefix, typo},
     formats::read::{Format, Target, leases},

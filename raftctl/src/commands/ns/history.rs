@@ -10,7 +10,7 @@ use common::{
 use serde_json::json;
 
 use crate::{
-    cli::args::duration,
+    args::duration,
     output::{
         Failure, Record, Value,
         text::{exact, since, size},

@@ -20,7 +20,7 @@ use super::{
     idempotent::{IfExists, IfNotExists},
 };
 use crate::{
-    cli::args::ReadArgs,
+    args::ReadArgs,
     cluster::quota,
     output::{Failure, Record, Tone, Value},
 };

@@ -20,7 +20,7 @@ use common::{
 
 use super::Invocation;
 use crate::{
-    cli::args::{bytes, parse_state},
+    args::{bytes, parse_state},
     cluster,
     connection::{
         creation,

@@ -11,8 +11,8 @@ use common::{
 };
 use futures::future::join_all;
 
-use super::args::KeyArgs;
 use crate::{
+    args::KeyArgs,
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
     connection::{credentials::Access, endpoint::parse_endpoint, folder, patience, saved::Saved},
     operations::types::lookout::{Change, Lookout, Place},
