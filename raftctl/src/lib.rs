@@ -75,7 +75,8 @@ pub fn main() -> ExitCode {
     if let Some(exit) = system::child::guard::run(&arguments) {
         return exit;
     }
-    if let Some(exit) = commands::completion::answer::<Cli>(&arguments) {
+    let topics = cli::help::TOPICS.map(|(name, ..)| name);
+    if let Some(exit) = commands::completion::answer::<Cli>(&arguments, &topics) {
         return exit;
     }
     let cli = match connection::local::parse_with_directory(&arguments, Cli::from_arguments) {

@@ -26,7 +26,6 @@ use clap_complete::{
 
 use super::Invocation;
 use crate::{
-    cli::help::TOPICS,
     connection::folder::is_separator,
     output::{Failure, shell, text::escape},
 };
@@ -71,7 +70,12 @@ pub(crate) fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
 }
 
 /// Prints completions if a shell requests them, as in `raftctl -- raftctl get de`. Otherwise, returns `None`.
-pub(crate) fn answer<Cli: CommandFactory>(arguments: &[OsString]) -> Option<ExitCode> {
+///
+/// `topics` are the names of the pages of `raftctl help` that describe no command.
+pub(crate) fn answer<Cli: CommandFactory>(
+    arguments: &[OsString],
+    topics: &[&'static str],
+) -> Option<ExitCode> {
     let shell = env::var(VARIABLE).ok()?;
     let mut arguments = arguments.to_vec();
     // These shells pass words as they were typed.
@@ -85,8 +89,8 @@ pub(crate) fn answer<Cli: CommandFactory>(arguments: &[OsString]) -> Option<Exit
     }
     let typed = arguments.get(2..).unwrap_or_default();
     let answered = match (shell.as_str(), typed) {
-        (BASH_LINE, [line, tail]) => answer_bash(Cli::command(), line, tail).map(|()| true),
-        _ => CompleteEnv::with_factory(|| command(Cli::command(), &shell, typed))
+        (BASH_LINE, [line, tail]) => answer_bash(Cli::command(), topics, line, tail).map(|()| true),
+        _ => CompleteEnv::with_factory(|| command(Cli::command(), topics, &shell, typed))
             .var(VARIABLE)
             .try_complete(&arguments, env::current_dir().ok().as_deref())
             .ok(),
@@ -99,11 +103,11 @@ pub(crate) fn answer<Cli: CommandFactory>(arguments: &[OsString]) -> Option<Exit
 }
 
 /// Prints the replacements for `tail`, the part of the line that bash takes for the current word.
-fn answer_bash(cli: Command, line: &OsStr, tail: &OsStr) -> Option<()> {
+fn answer_bash(cli: Command, topics: &[&'static str], line: &OsStr, tail: &OsStr) -> Option<()> {
     let (line, tail) = (Line::parse(line.to_str()?), tail.to_str()?);
     let words = line.before.iter().chain([&line.current]);
     let words: Vec<OsString> = words.map(OsString::from).collect();
-    let mut command = command(cli, BASH_LINE, &words);
+    let mut command = command(cli, topics, BASH_LINE, &words);
     let directory = env::current_dir().ok();
     let found =
         engine::complete(&mut command, words, line.before.len(), directory.as_deref()).ok()?;
@@ -116,7 +120,7 @@ fn answer_bash(cli: Command, line: &OsStr, tail: &OsStr) -> Option<()> {
 }
 
 /// Returns the command line with completions for the words that were typed.
-fn command(cli: Command, shell: &str, typed: &[OsString]) -> Command {
+fn command(cli: Command, topics: &[&'static str], shell: &str, typed: &[OsString]) -> Command {
     let parser = cli.clone().ignore_errors(true);
     let request = Request {
         shell: shell.to_owned(),
@@ -137,7 +141,7 @@ fn command(cli: Command, shell: &str, typed: &[OsString]) -> Command {
     // This adds the subcommand `help`.
     command.build();
     command.mut_subcommand("help", |help| {
-        help.subcommands(TOPICS.map(|(name, ..)| Command::new(name)))
+        help.subcommands(topics.iter().copied().map(Command::new))
     })
 }
 
