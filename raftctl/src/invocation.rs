@@ -14,10 +14,12 @@ use futures::future::join_all;
 use crate::{
     args::KeyArgs,
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
-    connection::{credentials::Access, endpoint::parse_endpoint, folder, patience, saved::Saved},
+    connection::{credentials::Access, endpoint::parse_endpoint, saved::Saved},
+    mistakes::folder,
     operations::types::lookout::{Change, Lookout, Place},
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
+    waiting::patience,
 };
 
 /// The default time limit for a request.

@@ -13,12 +13,16 @@ mod cli;
 mod cluster;
 mod commands;
 mod connection;
+mod coordination;
 mod formats;
 mod invocation;
+mod mistakes;
 mod operations;
 mod output;
+mod redis_server;
 mod system;
 mod tui;
+mod waiting;
 
 use std::{env, ffi::OsString, process::ExitCode};
 

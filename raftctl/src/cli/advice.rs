@@ -4,8 +4,8 @@ use common::{Error, Rejection, types::Grant};
 
 use crate::{
     cluster::MEMBER_TIMEOUT,
-    connection::{creation, folder, typo},
     invocation::Invocation,
+    mistakes::{creation, folder, typo},
     output::{Failure, shell::word, text::quote},
 };
 

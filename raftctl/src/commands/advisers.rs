@@ -13,7 +13,7 @@ use common::{Client, types::Revision};
 
 use super::{Invocation, undo::offer};
 use crate::{
-    connection::typo,
+    mistakes::typo,
     operations::types::lookout::{Change, Lookout},
     output::Failure,
 };

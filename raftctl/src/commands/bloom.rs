@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     args::{KeyArgs, bytes},
-    connection::folder,
+    mistakes::folder,
     output::{
         Exit, Failure, Record, Table, Tone, Value,
         text::{counted, grouped, percent},

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Invocation, get::staleness};
 use crate::{
     args::{PastArgs, ReadArgs, bytes},
-    connection::typo,
+    mistakes::typo,
     output::{Failure, Record, Value},
 };
 

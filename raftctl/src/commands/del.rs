@@ -14,15 +14,16 @@ use super::{
 };
 use crate::{
     args::{ConditionArgs, bytes},
-    connection::{
+    mistakes::{
         folder::{self, Takes},
-        large, typo,
+        typo,
     },
     operations::types::lookout::Change,
     output::{
         Failure, Format, Record, Value,
         text::{counted, quote},
     },
+    waiting::large,
 };
 
 const DETAILS: &str = "\

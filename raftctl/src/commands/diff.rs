@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     args::{bytes, parse_state},
-    connection::creation,
+    mistakes::creation,
     operations::types::past::{Reader, Types},
     output::{
         Failure, Format, Record, Table, Tone, Value, diff,

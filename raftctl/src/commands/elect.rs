@@ -12,9 +12,10 @@ use common::{
 use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{bytes, parse_duration, parse_lease_ttl},
-    connection::{follow::Follow, hold::Claim, tenure::Kind},
+    coordination::{hold::Claim, tenure::Kind},
     output::{Failure, Output, Table, command, hint},
     system::signals::Signals,
+    waiting::follow::Follow,
 };
 
 /// The pause before a failed request is repeated.

@@ -8,7 +8,7 @@ use common::{
 
 use crate::{
     args::{KeyArgs, parse_page},
-    connection::folder,
+    mistakes::folder,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone,
         describe::fields,

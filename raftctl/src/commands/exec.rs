@@ -19,13 +19,13 @@ use super::{
 };
 use crate::{
     args::bytes,
-    connection::prefix::{Prefix, State},
     formats::write::env::{self, Variable},
     output::{self, Failure, Output},
     system::{
         child::supervisor::{self, Supervisor, Wake},
         signals,
     },
+    waiting::prefix::{Prefix, State},
 };
 
 /// The default time between SIGTERM and SIGKILL.

@@ -20,12 +20,13 @@ use super::{
 };
 use crate::{
     args::{KeyArgs, PastArgs, ReadArgs, bytes, parse_duration},
-    connection::{folder, wait},
+    mistakes::folder,
     operations::types::{self, kind::Type},
     output::{
         Failure, Format, Output, Record, Tone, Value, describe,
         text::{base64, escape_for_terminal, hex},
     },
+    waiting::wait,
 };
 
 const DETAILS: &str = "\

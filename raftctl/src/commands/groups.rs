@@ -11,7 +11,7 @@ use common::{
 use super::Invocation;
 use crate::{
     args::{KeyArgs, ReadArgs, bytes},
-    connection::folder,
+    mistakes::folder,
     output::{Exit, Failure, Format, Record, Table, Tone, Value, text::quote},
 };
 

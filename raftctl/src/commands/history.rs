@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::{Invocation, undo::Scope};
 use crate::{
     args::{ReadArgs, bytes, parse_page, parse_state},
-    connection::{
+    mistakes::{
         creation,
         folder::{self, Takes},
     },

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Invocation;
 use crate::{
     args::{KeyArgs, bytes},
-    connection::folder,
+    mistakes::folder,
     output::{Failure, Record, Value, text::counted},
     system::input,
 };

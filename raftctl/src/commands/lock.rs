@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{bytes, parse_duration, parse_lease_ttl},
-    connection::{hold::Claim, tenure::Kind},
+    coordination::{hold::Claim, tenure::Kind},
     output::{Exit, Failure},
 };
 

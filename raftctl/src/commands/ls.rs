@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     args::{PastArgs, ReadArgs, bytes, parse_page},
-    connection::typo,
+    mistakes::typo,
     operations::state::read,
     output::{
         Exit, Failure, Format, Output, Record, Table, Tone, Value,

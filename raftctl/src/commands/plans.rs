@@ -4,7 +4,6 @@ use bytes::Bytes;
 use common::{Error, ErrorCode, Rejection, types::Lifetime};
 
 use crate::{
-    connection::prefix::{Prefix, State},
     formats::{Item, read::excerpt, write::tree::Node},
     operations::{
         transfer::plan::{Difference, Plan},
@@ -15,6 +14,7 @@ use crate::{
         describe::summary,
         text::{counted, escape, quote},
     },
+    waiting::prefix::{Prefix, State},
 };
 
 /// How often the changes are planned while other clients write.

@@ -16,14 +16,11 @@ use tokio::time::timeout;
 use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{KeyArgs, bytes, parse_duration, parse_lease_ttl},
-    connection::{
-        folder,
-        follow::Outage,
-        tenure::{Kind, Tenure},
-        typo,
-    },
+    coordination::tenure::{Kind, Tenure},
+    mistakes::{folder, typo},
     output::{Failure, Output, Value, text::quote},
     system::child::supervisor::{self, Wake},
+    waiting::follow::Outage,
 };
 
 /// The pause before a failed request is repeated, and between two writes of the key.

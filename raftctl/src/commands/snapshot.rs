@@ -18,7 +18,6 @@ use tokio_util::io::SyncIoBridge;
 use super::Invocation;
 use crate::{
     args::ReadArgs,
-    connection::large,
     output::{
         Exit, Failure, PROGRESS, Record, Value,
         text::{counted, escape, size},
@@ -27,6 +26,7 @@ use crate::{
         file::{self, Destination},
         input::{self, Source},
     },
+    waiting::large,
 };
 
 /// How long a member may take for a snapshot of a large state on a slow disk.

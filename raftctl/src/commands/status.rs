@@ -14,12 +14,12 @@ use super::{
 use crate::{
     args::{INTERVALS, duration},
     cluster::{Survey, label},
-    connection::follow::Outage,
     output::{
         Failure, Format, Output, Record, Style, Table, Tone,
         text::{escape, exact, rounded},
     },
     system::signals::Signals,
+    waiting::follow::Outage,
 };
 
 /// The first digits of a cluster id tell clusters apart.

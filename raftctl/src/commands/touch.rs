@@ -3,7 +3,7 @@
 use super::Invocation;
 use crate::{
     args::{KeyArgs, LifetimeArgs},
-    connection::folder,
+    mistakes::folder,
     output::{Failure, Value},
 };
 

@@ -18,9 +18,8 @@ use rustix::process::Signal;
 use super::Invocation;
 use crate::{
     args::bytes,
-    connection::{
+    mistakes::{
         folder::{self, Takes},
-        follow::Follow,
         typo,
     },
     output::{
@@ -31,6 +30,7 @@ use crate::{
         child::{Child, exit_code},
         signals::Signals,
     },
+    waiting::follow::Follow,
 };
 
 /// Linux does not run a command with a longer variable than 128 KiB.

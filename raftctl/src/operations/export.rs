@@ -15,10 +15,10 @@ use common::{
 
 use super::state;
 use crate::{
-    connection::large,
     formats::jsonl::Writer,
     output::{Exit, Failure, Output},
     system::file::Destination,
+    waiting::large,
 };
 
 /// How often an export starts again without getting any further.

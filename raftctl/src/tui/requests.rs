@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{
     cluster::{DISTANT_TIMEOUT, MEMBER_TIMEOUT},
-    connection::browse,
+    operations::browse,
     output::Failure,
     system::editor::not_text,
 };

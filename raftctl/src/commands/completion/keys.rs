@@ -8,7 +8,7 @@ use common::{
     types::{Consistency, List},
 };
 
-use crate::connection::folder::is_separator;
+use crate::mistakes::folder::is_separator;
 
 /// The number of keys in a request, and of completions after which the search stops.
 const PAGE: u32 = 100;

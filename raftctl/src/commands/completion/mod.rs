@@ -26,7 +26,7 @@ use clap_complete::{
 
 use super::Invocation;
 use crate::{
-    connection::folder::is_separator,
+    mistakes::folder::is_separator,
     output::{Failure, shell, text::escape},
 };
 use line::Line;

@@ -30,8 +30,8 @@ use super::{Invocation, undo::offer::Offer};
 use crate::{
     args::bytes,
     cluster,
-    connection::typo,
     formats::{Item, read::excerpt},
+    mistakes::typo,
     operations::transfer::{
         Change, Destination, OnConflict, Outcome, RETRY_TIMEOUT, Rules, Writer, etcd, note_silence,
         place::Unit,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use common::types::WatchTarget;
 
 use crate::{
-    connection::folder,
+    mistakes::folder,
     output::{
         Failure,
         shell::{option, word},

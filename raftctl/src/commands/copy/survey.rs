@@ -15,8 +15,8 @@ use super::{
     source::{self, Event, Left},
 };
 use crate::{
-    connection::folder,
     formats::{Item, read::excerpt},
+    mistakes::folder,
     operations::transfer::{
         OnConflict,
         check::{Check, Options},

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     commands::undo::offer::{Extent, Offer, Undos, Written},
-    connection::folder,
     formats::read::excerpt,
+    mistakes::folder,
     operations::transfer::{Collections, OnConflict, Progress},
     output::{
         shell::{option, word},

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use common::types::{Entry, ValueType};
 
 use crate::{
-    connection::prefix::{State, is_plain},
     formats::{
         Item,
         read::{self, Event, Format, Options, Rule, Sink, excerpt},
@@ -18,6 +17,7 @@ use crate::{
     },
     operations::transfer::plan::{Plan, Wanted},
     output::{Exit, Failure},
+    waiting::prefix::{State, is_plain},
 };
 
 /// The new value of each key. `None` deletes it.

@@ -25,7 +25,7 @@ use super::{
 };
 use crate::{
     args::{KeyArgs, bytes},
-    connection::folder::{self, Takes},
+    mistakes::folder::{self, Takes},
     operations::types::{kind::Edited, lookout::Change},
     output::{
         self, Exit, Failure, Record, Value, command,

@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{
     commands::{plans, undo::offer::revert_keys},
-    connection::{folder::check_prefix, prefix::Prefix, typo},
     formats::{Item, read::excerpt},
+    mistakes::{folder::check_prefix, typo},
     operations::transfer::{
         Destination, Writer,
         plan::{Difference, Plan},
@@ -27,6 +27,7 @@ use crate::{
         text::{counted, quote},
     },
     system::editor::Draft,
+    waiting::prefix::Prefix,
 };
 
 /// The end of the name of the file. It tells the editor the format.

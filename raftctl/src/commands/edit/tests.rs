@@ -10,7 +10,7 @@ use super::{
     lifetimes::follow_elements,
     merge::merge,
 };
-use crate::connection::prefix::State;
+use crate::waiting::prefix::State;
 
 /// Returns the settings for words of `key=text` and `key:=json`.
 fn settings(keys: &str) -> Settings {

@@ -15,7 +15,6 @@ use super::{
 };
 use crate::{
     commands::program::StartupArgs,
-    connection::prefix::{Prefix, State},
     formats::write::{Pair, Written, csv, dialect::Dialect, dir, env, json, yaml},
     output::{self, Failure, Output},
     system::{
@@ -24,6 +23,7 @@ use crate::{
         prompt::Prompt,
         signals::Signals,
     },
+    waiting::prefix::{Prefix, State},
 };
 
 /// The format of a configuration.

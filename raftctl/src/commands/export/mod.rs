@@ -22,12 +22,12 @@ use common::{
 use super::Invocation;
 use crate::{
     args::{PastArgs, bytes},
-    connection::redis::Server,
     operations::{export, transfer::OnConflict},
     output::{
         self, Failure, Output, Record, Value,
         text::{counted, quote},
     },
+    redis_server::Server,
     system::{
         file::{self, Destination},
         prompt::Prompt,

@@ -5,18 +5,16 @@ use std::{collections::HashSet, time::Duration};
 use common::types::ValueType;
 
 use crate::{
-    connection::{
-        folder::{ends_with_separator, is_separator},
-        prefix::{State, is_plain},
-    },
     formats::{
         shape,
         write::{Pair, Problem, Written, env::Naming, holders},
     },
+    mistakes::folder::{ends_with_separator, is_separator},
     output::{
         self, Exit, Failure, Output, Tally,
         text::{counted, quote},
     },
+    waiting::prefix::{State, is_plain},
 };
 
 /// The options for keys that become configuration.

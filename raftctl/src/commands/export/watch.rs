@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::{config::Target, reload::ReloadArgs};
 use crate::{
-    connection::prefix::{Prefix, State},
     output::{self, Exit, Failure},
     system::signals::{Signals, has_terminal},
+    waiting::prefix::{Prefix, State},
 };
 
 /// How often the watch looks for a removed target, and retries a failed write.

@@ -12,7 +12,6 @@ use common::{
 
 use super::Invocation;
 use crate::{
-    connection::prefix::{Prefix, State},
     formats::read::excerpt,
     operations::transfer::plan::{Plan, Wanted},
     output::{
@@ -21,6 +20,7 @@ use crate::{
         text::counted,
         warning,
     },
+    waiting::prefix::{Prefix, State},
 };
 
 /// Fails if a plan overwrites, deletes or brings back a key that has changed after `since`. The plan was made at the

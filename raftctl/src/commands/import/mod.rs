@@ -22,8 +22,8 @@ use super::Invocation;
 use crate::{
     args::bytes,
     cluster,
-    connection::{folder::check_prefix, typo},
     formats::read::{Format, Target, leases},
+    mistakes::{folder::check_prefix, typo},
     operations::transfer::{
         Destination, OnConflict, RETRY_TIMEOUT, check::Options, etcd, place::Unit,
     },

@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     commands::plans::{ATTEMPTS, MAX_SHOWN, outpaced, preview, read, record, warn_of_types},
-    connection::prefix::{MAX_BYTES, Prefix},
     formats::{Item, read::excerpt},
     operations::transfer::{
         check::Check,
@@ -24,6 +23,7 @@ use crate::{
         text::{counted, size},
         warning,
     },
+    waiting::prefix::{MAX_BYTES, Prefix},
 };
 
 /// Shows the changes, and makes them unless this is a dry run.

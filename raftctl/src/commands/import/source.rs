@@ -20,13 +20,13 @@ use tokio::{
 
 use super::{Args, lists::Lists};
 use crate::{
-    connection::redis::Server,
     formats::{
         Item,
         read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis},
     },
     operations::transfer::{OnConflict, place::Unit},
     output::{Exit, Failure, Output, warning},
+    redis_server::Server,
     system::input,
 };
 

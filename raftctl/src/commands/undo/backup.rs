@@ -13,7 +13,7 @@ use futures::future::join_all;
 
 use super::{Invocation, Scope};
 use crate::{
-    connection::creation,
+    mistakes::creation,
     operations::stored::{Folder, is_base},
     output::{
         Failure, Hint, command, hint,

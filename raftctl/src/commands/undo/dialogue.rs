@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::{AT_RISK, Invocation, Undo, notes, report};
 use crate::{
-    connection::creation,
+    mistakes::creation,
     operations::undo::{Changes, Plan, changed},
     output::{self, Exit, Failure, Format, Output, Record, text::counted},
 };

@@ -22,16 +22,16 @@ use super::Invocation;
 use crate::{
     args::{bytes, parse_state},
     cluster,
-    connection::{
+    mistakes::{
         creation,
         folder::{self, Takes},
-        large,
     },
     operations::undo::{Changes, Plan, changed},
     output::{
         Failure, Output, command, hint,
         shell::{option, word},
     },
+    waiting::large,
 };
 
 const AT_RISK: &str =

@@ -7,11 +7,9 @@ use common::types::{Entry, Lifetime, MAX_DELETE_BYTES, ValueType};
 
 use super::change::{Action, Change, Guard};
 use crate::{
-    connection::{
-        folder::is_separator,
-        prefix::{State, is_plain},
-    },
     formats::{Item, shape::is_names_key, write::tree::Node},
+    mistakes::folder::is_separator,
+    waiting::prefix::{State, is_plain},
 };
 
 /// The keys of a source.

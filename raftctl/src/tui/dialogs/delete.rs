@@ -18,10 +18,10 @@ use super::{
     value::{look_out, show_notices},
 };
 use crate::{
-    connection::patience::for_many_keys,
     operations::types::lookout::Change,
     output::Failure,
     tui::{Dashboard, text::counted, widgets::dialog::Dialog},
+    waiting::patience::for_many_keys,
 };
 
 /// The maximum number of keys in a transaction. A larger one would delay other clients.

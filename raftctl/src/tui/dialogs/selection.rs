@@ -18,13 +18,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{Preview, Question, Sent, open_with};
 use crate::{
-    connection::patience::while_available,
     tui::{
         Dashboard,
         requests::reason,
         text::{self, counted, escape, grouped, size},
         widgets::dialog::Dialog,
     },
+    waiting::patience::while_available,
 };
 
 /// The number of reads at a time.

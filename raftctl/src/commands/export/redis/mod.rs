@@ -20,12 +20,12 @@ use self::{
 };
 use super::{Args, Invocation, OnConflict};
 use crate::{
-    connection::redis::Server,
     operations::export::{Export, Reading},
     output::{
         Exit, Failure, Record, Value, hint,
         text::{counted, grouped},
     },
+    redis_server::Server,
     system::signals::Signals,
 };
 

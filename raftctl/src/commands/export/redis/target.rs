@@ -11,9 +11,9 @@ use tokio::task::spawn_blocking;
 
 use super::OnConflict;
 use crate::{
-    connection::redis::{Server, evicted, info},
     formats::read::excerpt,
     output::{Exit, Failure},
+    redis_server::{Server, evicted, info},
 };
 
 /// Redis deletes a key at once if its TTL passes within `PEXPIRE`. The rename of a draft would then fail.

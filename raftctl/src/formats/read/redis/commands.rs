@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use redis::Connection;
 
 use crate::{
-    connection::redis::info,
     formats::read::Sink,
     output::text::{counted, quote},
+    redis_server::info,
 };
 
 /// The commands of raftnode, as `INFO commandstats` names them. A test compares them with the daemon's.

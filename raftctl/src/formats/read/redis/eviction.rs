@@ -8,9 +8,9 @@ use std::ops::Range;
 use redis::{Connection, RedisResult, Value, pipe};
 
 use crate::{
-    connection::redis::{evicted, info},
     formats::read::Sink,
     output::text::counted,
+    redis_server::{evicted, info},
 };
 
 /// A request to a cache ends before its replies exceed this size.

@@ -24,9 +24,9 @@ use self::{
 };
 use super::{Sink, excerpt, seen::Seen};
 use crate::{
-    connection::redis::Server,
     formats::{Item, collection::Parts},
     output::Failure,
+    redis_server::Server,
 };
 
 /// The number of keys that a request asks for.

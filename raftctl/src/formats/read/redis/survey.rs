@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use redis::{Connection, Value, cmd, from_redis_value};
 
 use crate::{
-    connection::redis::info,
     formats::read::{Sink, excerpt},
+    redis_server::info,
 };
 
 /// Warns of other databases, other nodes and functions. A user may lack the right to ask.

@@ -9,8 +9,8 @@ use common::{
 
 use super::Subject;
 use crate::{
-    connection::patience::for_many_keys,
     operations::undo::{self, Changes, changed},
+    waiting::patience::for_many_keys,
 };
 
 /// The number of differences that are read with their values.

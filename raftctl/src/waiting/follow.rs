@@ -11,7 +11,7 @@ use crate::output::{Failure, Output};
 pub(crate) struct Outage<'a> {
     /// The interrupted activity.
     what: &'static str,
-    pub(super) output: &'a Output,
+    pub(crate) output: &'a Output,
     noted: bool,
 }
 

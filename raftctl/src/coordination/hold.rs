@@ -6,12 +6,9 @@ use bytes::Bytes;
 use common::{Client, Error, Rejection, client::Contender};
 use futures::FutureExt;
 
-use super::{
-    follow::Outage,
-    tenure::{Kind, RELEASE_TIMEOUT, Tenure},
-    typo,
-};
+use super::tenure::{Kind, RELEASE_TIMEOUT, Tenure};
 use crate::{
+    mistakes::typo,
     output::{
         Exit, Failure, Output, Record, Tone, Value, command, hint,
         text::{exact, quote},
@@ -23,6 +20,7 @@ use crate::{
         },
         signals::Signals,
     },
+    waiting::follow::Outage,
 };
 
 /// The pause before a failed request is repeated.

@@ -1,0 +1,5 @@
+//! Recognizes common mistakes in the arguments of a command, and says what the user probably meant.
+
+pub(crate) mod creation;
+pub(crate) mod folder;
+pub(crate) mod typo;
