@@ -16,7 +16,7 @@ use crate::{
     cluster::{self, Health, MEMBER_TIMEOUT, MemberReport, Survey, label},
     connection::{credentials::Access, endpoint::parse_endpoint, saved::Saved},
     mistakes::folder,
-    operations::types::lookout::{Change, Lookout, Place},
+    operations::types::lookout::{Change, Lookout, WriteTarget},
     output::{Exit, Failure, Output, Record, Tone},
     system::prompt::Prompt,
     waiting::patience,
@@ -116,13 +116,13 @@ impl Invocation {
         if self.output.is_quiet() {
             return None;
         }
-        let place = Place {
+        let target = WriteTarget {
             client: client.clone(),
             namespace: namespace.to_owned(),
             has_token: self.credentials.is_some(),
             program: self.program().to_owned(),
         };
-        Some(Lookout::start(place, keys).await)
+        Some(Lookout::start(target, keys).await)
     }
 
     /// Notes the types and shapes that a write has changed.

@@ -67,9 +67,9 @@ pub(super) async fn run(
     let is_here = args.same_machine || (is_loopback && !is_short);
     let mut is_exposed = !is_loopback;
     if is_here {
-        let place = Place::find(cluster, old.map(|old| &old.member))?;
-        is_exposed |= !place.client.ip().is_loopback();
-        command += &place.options();
+        let settings = LocalSettings::find(cluster, old.map(|old| &old.member))?;
+        is_exposed |= !settings.client.ip().is_loopback();
+        command += &settings.options();
     }
     if cluster.is_closed {
         let ca = token::authority(invocation).await?;
@@ -126,7 +126,7 @@ fn is_on_loopback(cluster: &Survey, address: &str) -> bool {
 }
 
 /// What keeps a node apart from the members on this machine.
-struct Place {
+struct LocalSettings {
     /// `None` if it takes the name of the member that it replaces.
     name: Option<String>,
     client: SocketAddr,
@@ -134,7 +134,7 @@ struct Place {
     directory: String,
 }
 
-impl Place {
+impl LocalSettings {
     fn find(cluster: &Survey, old: Option<&Member>) -> Result<Self, Failure> {
         let members: Vec<&Member> = cluster.membership().map(|seen| &seen.member).collect();
         // With the addresses of the old member, clients need no change.

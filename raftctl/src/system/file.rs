@@ -10,7 +10,7 @@ use std::{
 use rustix::io::Errno;
 
 use super::{
-    place::{self, Place},
+    place::{self, PathTarget},
     replacement::Replacement,
 };
 use crate::output::{Failure, text::escape_json};
@@ -29,15 +29,15 @@ pub(crate) struct Destination {
 /// Returns the regular file that a [`Destination`] would replace. It replaces none behind `/dev/stdout`.
 pub(crate) fn existing(path: &Path) -> Option<Metadata> {
     match locate(path) {
-        Ok(Place::Name(path)) => fs::metadata(path).ok().filter(Metadata::is_file),
+        Ok(PathTarget::Name(path)) => fs::metadata(path).ok().filter(Metadata::is_file),
         _ => None,
     }
 }
 
-fn locate(path: &Path) -> io::Result<Place> {
+fn locate(path: &Path) -> io::Result<PathTarget> {
     match path.as_os_str().as_bytes() {
         // These work without `/proc`, too.
-        b"-" | b"/dev/stdout" => Ok(Place::Descriptor(STDOUT)),
+        b"-" | b"/dev/stdout" => Ok(PathTarget::Descriptor(STDOUT)),
         [.., b'/'] => Err(Errno::ISDIR.into()),
         _ => place::resolve(path),
     }
@@ -51,16 +51,16 @@ impl Destination {
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, Failure> {
         let path = path.unwrap_or(Path::new("-"));
         let name = path.display().to_string();
-        let place = locate(path);
-        let name = (!matches!(place, Ok(Place::Descriptor(STDOUT)))).then_some(name);
+        let target = locate(path);
+        let name = (!matches!(target, Ok(PathTarget::Descriptor(STDOUT)))).then_some(name);
         let stream = |file| (None, file);
-        let opened = place.and_then(|place| match place {
-            Place::Descriptor(number) => place::duplicate(number).map(stream),
-            Place::Foreign(path) => File::options().append(true).open(path).map(stream),
-            Place::Name(path) if fs::metadata(&path).is_ok_and(|it| !it.is_file()) => {
+        let opened = target.and_then(|target| match target {
+            PathTarget::Descriptor(number) => place::duplicate(number).map(stream),
+            PathTarget::Foreign(path) => File::options().append(true).open(path).map(stream),
+            PathTarget::Name(path) if fs::metadata(&path).is_ok_and(|it| !it.is_file()) => {
                 File::options().write(true).open(path).map(stream)
             }
-            Place::Name(path) => Replacement::start(path).map(|(it, file)| (Some(it), file)),
+            PathTarget::Name(path) => Replacement::start(path).map(|(it, file)| (Some(it), file)),
         });
         let (replacement, file) = opened.map_err(|error| failure(name.as_deref(), error))?;
         Ok(Self {

@@ -20,7 +20,7 @@ use rustix::{
 const MAX_LINKS: usize = 40;
 
 /// The end of all symbolic links of a path.
-pub(super) enum Place {
+pub(super) enum PathTarget {
     /// An absolute path without links. Its last part may not exist yet.
     Name(PathBuf),
     /// A descriptor of this process, such as `/dev/stdout`.
@@ -30,7 +30,7 @@ pub(super) enum Place {
 }
 
 /// Follows the links of a path, also those whose target does not exist.
-pub(super) fn resolve(path: &Path) -> io::Result<Place> {
+pub(super) fn resolve(path: &Path) -> io::Result<PathTarget> {
     // The kernel may refuse to follow a link, such as that of another user in `/tmp`.
     match fs::metadata(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -39,20 +39,20 @@ pub(super) fn resolve(path: &Path) -> io::Result<Place> {
     let mut path = path::absolute(path)?;
     for _ in 0..=MAX_LINKS {
         let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
-            return fs::canonicalize(path).map(Place::Name);
+            return fs::canonicalize(path).map(PathTarget::Name);
         };
         let folder = fs::canonicalize(folder)?;
         let here = folder.join(name);
         if folder.ends_with("fd") && statfs(&folder)?.f_type == PROC_SUPER_MAGIC {
             let is_own = fs::canonicalize("/proc/self").is_ok_and(|own| folder.starts_with(own));
             return Ok(match name.to_str().and_then(|name| name.parse().ok()) {
-                Some(number) if is_own => Place::Descriptor(number),
-                _ => Place::Foreign(here),
+                Some(number) if is_own => PathTarget::Descriptor(number),
+                _ => PathTarget::Foreign(here),
             });
         }
         match fs::read_link(&here) {
             Ok(next) => path = folder.join(next),
-            Err(_) => return Ok(Place::Name(here)),
+            Err(_) => return Ok(PathTarget::Name(here)),
         }
     }
     Err(Errno::LOOP.into())

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, Read};
 const MAX_BLANKS: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum ScanState {
     Outside,
     String,
     Escape,
@@ -27,7 +27,7 @@ pub(super) struct WithoutComments<R> {
 }
 
 struct Filter {
-    place: Place,
+    state: ScanState,
     output: Vec<u8>,
     /// A comma and the blanks after it. The next token decides whether it stays.
     held: Vec<u8>,
@@ -39,7 +39,7 @@ struct Filter {
 impl<R> WithoutComments<R> {
     pub(super) fn new(input: R) -> Self {
         let filter = Filter {
-            place: Place::Outside,
+            state: ScanState::Outside,
             output: Vec::new(),
             held: Vec::new(),
             follows_value: false,
@@ -58,35 +58,37 @@ impl Filter {
     fn push(&mut self, byte: u8) {
         let is_line_end = matches!(byte, b'\n' | b'\r');
         self.line += u64::from(byte == b'\n');
-        self.place = match (self.place, byte) {
-            (Place::String | Place::Escape, _) => {
+        self.state = match (self.state, byte) {
+            (ScanState::String | ScanState::Escape, _) => {
                 self.output.push(byte);
-                match (self.place, byte) {
-                    (Place::String, b'"') => Place::Outside,
-                    (Place::String, b'\\') => Place::Escape,
-                    _ => Place::String,
+                match (self.state, byte) {
+                    (ScanState::String, b'"') => ScanState::Outside,
+                    (ScanState::String, b'\\') => ScanState::Escape,
+                    _ => ScanState::String,
                 }
             }
-            (Place::Outside, b'/') => Place::Slash,
-            (Place::Outside, b' ' | b'\t' | b'\n' | b'\r') => self.blank(byte, Place::Outside),
-            (Place::Outside, _) => self.token(byte),
-            (Place::Slash, b'/') => Place::LineComment,
-            (Place::Slash, b'*') => {
+            (ScanState::Outside, b'/') => ScanState::Slash,
+            (ScanState::Outside, b' ' | b'\t' | b'\n' | b'\r') => {
+                self.blank(byte, ScanState::Outside)
+            }
+            (ScanState::Outside, _) => self.token(byte),
+            (ScanState::Slash, b'/') => ScanState::LineComment,
+            (ScanState::Slash, b'*') => {
                 self.comment_line = self.line;
-                self.blank(b' ', Place::BlockComment)
+                self.blank(b' ', ScanState::BlockComment)
             }
             // The parser rejects the slash.
-            (Place::Slash, _) => self.token(b'/'),
-            (Place::LineComment, _) if is_line_end => self.blank(byte, Place::Outside),
-            (Place::LineComment, _) => Place::LineComment,
-            (Place::Star, b'/') => Place::Outside,
-            (Place::BlockComment | Place::Star, b'*') => Place::Star,
-            _ if is_line_end => self.blank(byte, Place::BlockComment),
-            (Place::BlockComment | Place::Star, _) => Place::BlockComment,
+            (ScanState::Slash, _) => self.token(b'/'),
+            (ScanState::LineComment, _) if is_line_end => self.blank(byte, ScanState::Outside),
+            (ScanState::LineComment, _) => ScanState::LineComment,
+            (ScanState::Star, b'/') => ScanState::Outside,
+            (ScanState::BlockComment | ScanState::Star, b'*') => ScanState::Star,
+            _ if is_line_end => self.blank(byte, ScanState::BlockComment),
+            (ScanState::BlockComment | ScanState::Star, _) => ScanState::BlockComment,
         };
     }
 
-    fn blank(&mut self, byte: u8, next: Place) -> Place {
+    fn blank(&mut self, byte: u8, next: ScanState) -> ScanState {
         if (1..MAX_BLANKS).contains(&self.held.len()) {
             self.held.push(byte);
         } else {
@@ -96,7 +98,7 @@ impl Filter {
         next
     }
 
-    fn token(&mut self, byte: u8) -> Place {
+    fn token(&mut self, byte: u8) -> ScanState {
         if let (Some(comma), b']' | b'}') = (self.held.first_mut(), byte) {
             *comma = b' ';
         }
@@ -107,19 +109,19 @@ impl Filter {
         }
         self.follows_value = !matches!(byte, b'[' | b'{' | b',' | b':');
         match byte {
-            b'"' => Place::String,
-            _ => Place::Outside,
+            b'"' => ScanState::String,
+            _ => ScanState::Outside,
         }
     }
 
     fn finish(&mut self) -> io::Result<()> {
         self.output.append(&mut self.held);
-        match std::mem::replace(&mut self.place, Place::Outside) {
-            Place::BlockComment | Place::Star => {
+        match std::mem::replace(&mut self.state, ScanState::Outside) {
+            ScanState::BlockComment | ScanState::Star => {
                 let message = format!("the comment of line {} lacks its `*/`", self.comment_line);
                 return Err(io::Error::other(message));
             }
-            Place::Slash => self.output.push(b'/'),
+            ScanState::Slash => self.output.push(b'/'),
             _ => {}
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 const MAX_CELLS: usize = 16_384;
 
 #[derive(Clone, Copy)]
-enum Place {
+enum ScanState {
     CellStart,
     Unquoted,
     Quoted,
@@ -22,7 +22,7 @@ enum Place {
 pub(super) struct StrictQuotes<R> {
     input: R,
     delimiter: u8,
-    place: Place,
+    state: ScanState,
     /// The number of complete cells in the current row.
     cells: usize,
 }
@@ -32,7 +32,7 @@ impl<R> StrictQuotes<R> {
         Self {
             input,
             delimiter,
-            place: Place::CellStart,
+            state: ScanState::CellStart,
             cells: 0,
         }
     }
@@ -43,9 +43,11 @@ impl<R: Read> Read for StrictQuotes<R> {
         let length = self.input.read(buffer)?;
         for &byte in &buffer[..length] {
             let ends_cell = byte == self.delimiter || matches!(byte, b'\n' | b'\r');
-            self.place = match (self.place, byte) {
-                (Place::Quoted, b'"') => Place::AfterQuote,
-                (Place::Quoted, _) | (Place::CellStart | Place::AfterQuote, b'"') => Place::Quoted,
+            self.state = match (self.state, byte) {
+                (ScanState::Quoted, b'"') => ScanState::AfterQuote,
+                (ScanState::Quoted, _) | (ScanState::CellStart | ScanState::AfterQuote, b'"') => {
+                    ScanState::Quoted
+                }
                 _ if ends_cell => {
                     self.cells = if byte == self.delimiter {
                         self.cells + 1
@@ -56,15 +58,15 @@ impl<R: Read> Read for StrictQuotes<R> {
                         let message = format!("the row exceeds the limit of {MAX_CELLS} cells");
                         return Err(io::Error::other(message));
                     }
-                    Place::CellStart
+                    ScanState::CellStart
                 }
-                (Place::AfterQuote | Place::Padding, b' ') => Place::Padding,
-                (Place::AfterQuote | Place::Padding, _) => {
+                (ScanState::AfterQuote | ScanState::Padding, b' ') => ScanState::Padding,
+                (ScanState::AfterQuote | ScanState::Padding, _) => {
                     return Err(io::Error::other(
                         "text follows a closing quote; put the whole cell in quotes, and double those in it",
                     ));
                 }
-                (Place::CellStart | Place::Unquoted, _) => Place::Unquoted,
+                (ScanState::CellStart | ScanState::Unquoted, _) => ScanState::Unquoted,
             };
         }
         Ok(length)

@@ -115,12 +115,12 @@ type Versions = BTreeMap<Bytes, Option<(u64, Type)>>;
 pub(crate) struct Lookout {
     versions: JoinHandle<Versions>,
     sample: JoinHandle<Sample>,
-    place: Place,
+    target: WriteTarget,
 }
 
 /// Where a write goes.
 #[derive(Clone)]
-pub(crate) struct Place {
+pub(crate) struct WriteTarget {
     pub(crate) client: Client,
     pub(crate) namespace: String,
     /// Whether grants may limit the client.
@@ -131,10 +131,10 @@ pub(crate) struct Place {
 
 impl Lookout {
     /// Starts the reads for a write of these keys, which should follow at once.
-    pub(crate) async fn start(place: Place, keys: &[Bytes]) -> Self {
+    pub(crate) async fn start(target: WriteTarget, keys: &[Bytes]) -> Self {
         let keys = keys[..keys.len().min(MAX_KEYS)].to_vec();
-        let versions = tokio::spawn(place.clone().read_versions(keys.clone()));
-        let own = place.clone();
+        let versions = tokio::spawn(target.clone().read_versions(keys.clone()));
+        let own = target.clone();
         let sample = tokio::spawn(async move {
             Sample::read(&own.client, &own.namespace, &keys, own.has_token).await
         });
@@ -143,7 +143,7 @@ impl Lookout {
         Self {
             versions,
             sample,
-            place,
+            target,
         }
     }
 
@@ -156,10 +156,10 @@ impl Lookout {
                 for change in changes {
                     if let Change::Put(put, version @ 2..) = change {
                         let old = self
-                            .place
+                            .target
                             .replaced(&versions, &put.put.key, *version, revision);
                         if let Some(old) = old.await {
-                            notices.extend(self.place.retyped(old, put, revision).await);
+                            notices.extend(self.target.retyped(old, put, revision).await);
                         }
                     }
                 }
@@ -167,7 +167,7 @@ impl Lookout {
             // The shape can only be judged with all of the changes.
             if changes.len() <= MAX_KEYS && changes.iter().any(Change::is_structural) {
                 let sample = self.sample.await.unwrap_or_default();
-                notices.extend(self.place.reshaped(&sample, changes, revision).await);
+                notices.extend(self.target.reshaped(&sample, changes, revision).await);
             }
         };
         // The notices up to then still hold.
@@ -176,7 +176,7 @@ impl Lookout {
     }
 }
 
-impl Place {
+impl WriteTarget {
     async fn read_versions(self, keys: Vec<Bytes>) -> Versions {
         let read = async |key: Bytes| {
             // Only this query has the start of a value without the rest.

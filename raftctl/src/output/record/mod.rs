@@ -25,7 +25,7 @@ const FLATTENED: &str = "";
 
 /// Where a field appears.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Place {
+enum Visibility {
     Everywhere,
     /// Everywhere, except in a table of several records.
     Details,
@@ -37,7 +37,7 @@ enum Place {
 struct Field {
     name: &'static str,
     value: Value,
-    place: Place,
+    visibility: Visibility,
     /// The name in a table, if it is not made from `name`.
     title: Option<&'static str>,
     /// The text in a table, if it is not made from `value`.
@@ -87,22 +87,22 @@ impl Record {
 
     /// Adds a field. The methods below change the field that was added last.
     pub(crate) fn field(self, name: &'static str, value: impl Into<Value>) -> Self {
-        self.add(name, value.into(), Place::Everywhere)
+        self.add(name, value.into(), Visibility::Everywhere)
     }
 
     /// Adds a field that a table of several records does not show.
     pub(crate) fn detail(self, name: &'static str, value: impl Into<Value>) -> Self {
-        self.add(name, value.into(), Place::Details)
+        self.add(name, value.into(), Visibility::Details)
     }
 
     /// Adds a field that only tables show.
     pub(crate) fn table(self, name: &'static str, value: impl Into<Value>) -> Self {
-        self.add(name, value.into(), Place::Table)
+        self.add(name, value.into(), Visibility::Table)
     }
 
     /// Adds a field that only JSON has.
     pub(crate) fn json(self, name: &'static str, value: impl Into<Value>) -> Self {
-        self.add(name, value.into(), Place::Json)
+        self.add(name, value.into(), Visibility::Json)
     }
 
     /// Adds a field that only JSON has, and that is null without a value. Programs for the prerelease expect
@@ -114,11 +114,11 @@ impl Record {
         }
     }
 
-    fn add(mut self, name: &'static str, value: Value, place: Place) -> Self {
+    fn add(mut self, name: &'static str, value: Value, visibility: Visibility) -> Self {
         self.fields.push(Field {
             name,
             value,
-            place,
+            visibility,
             title: None,
             shown: None,
             tone: Tone::Normal,
@@ -180,7 +180,7 @@ impl Record {
     /// Adds the fields of an object to the JSON form.
     pub(crate) fn flatten(self, object: &impl Serialize) -> Self {
         let object = serde_json::to_value(object).unwrap_or_default();
-        self.add(FLATTENED, Value::Json(object), Place::Json)
+        self.add(FLATTENED, Value::Json(object), Visibility::Json)
     }
 
     /// Uses the JSON form that the HTTP API has, too.
@@ -192,7 +192,7 @@ impl Record {
     /// Returns the records inside this one, list by list.
     fn nested(&self) -> impl Iterator<Item = &[Self]> {
         self.fields.iter().filter_map(|field| match &field.value {
-            Value::Records(records) if field.place != Place::Json => Some(&records[..]),
+            Value::Records(records) if field.visibility != Visibility::Json => Some(&records[..]),
             _ => None,
         })
     }
@@ -202,7 +202,12 @@ impl Record {
         let fields: Vec<String> = self
             .fields
             .iter()
-            .filter(|field| matches!(field.place, Place::Everywhere | Place::Details))
+            .filter(|field| {
+                matches!(
+                    field.visibility,
+                    Visibility::Everywhere | Visibility::Details
+                )
+            })
             .filter(|field| !matches!(field.value, Value::Records(_)))
             .map(|field| field.value.plain())
             .collect();
@@ -216,7 +221,8 @@ impl Record {
 
     fn in_text(&self, details: bool) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(move |field| {
-            let shown = field.place != Place::Json && (details || field.place != Place::Details);
+            let shown = field.visibility != Visibility::Json
+                && (details || field.visibility != Visibility::Details);
             shown && field.has_text()
         })
     }
@@ -260,7 +266,7 @@ impl Serialize for Record {
         }
         let mut map = serializer.serialize_map(None)?;
         let fields = self.fields.iter();
-        for field in fields.filter(|field| field.in_json && field.place != Place::Table) {
+        for field in fields.filter(|field| field.in_json && field.visibility != Visibility::Table) {
             let name = field.name;
             match &field.value {
                 Value::None => {}

@@ -2,7 +2,7 @@
 
 use dialoguer::console::{measure_text_width, truncate_str};
 
-use super::{Field, GAP, Place, Record};
+use super::{Field, GAP, Record, Visibility};
 use crate::output::{Style, Tone};
 
 /// How much of a text that may be cut is worth more than the columns with a rank.
@@ -49,8 +49,8 @@ impl Table {
         };
         let mut wanted: Vec<usize> = (0..first.fields.len())
             .filter(|index| {
-                let place = first.fields[*index].place;
-                matches!(place, Place::Everywhere | Place::Table)
+                let visibility = first.fields[*index].visibility;
+                matches!(visibility, Visibility::Everywhere | Visibility::Table)
                     && (self.widths.is_some()
                         || self.wanted.contains(index)
                         || any(*index, Field::has_text))

@@ -28,7 +28,7 @@ use rustix::{
 
 use super::{
     attributes::{self, Writable},
-    place::{self, Place, is_mount_point},
+    place::{self, PathTarget, is_mount_point},
     replacement::warn_of_loss,
 };
 use crate::output::{
@@ -73,7 +73,7 @@ pub(crate) fn replace(
             .with_hint("the export needs a separate folder; name a new one")
     };
     let target = match place::resolve(target).map_err(failed)? {
-        Place::Name(target) if target.is_dir() || !target.exists() => target,
+        PathTarget::Name(target) if target.is_dir() || !target.exists() => target,
         _ => return Err(refused("it is not a folder")),
     };
     let is_current = env::current_dir().is_ok_and(|current| current.starts_with(&target));

@@ -13,7 +13,7 @@ use super::{Preview, field, inform, open, optional_ttl, undo::Action};
 use crate::{
     operations::types::{
         kind::Edited,
-        lookout::{Change, Lookout, Notice, Place},
+        lookout::{Change, Lookout, Notice, WriteTarget},
     },
     output::diff::Line,
     tui::{
@@ -153,13 +153,13 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
 
 /// Starts to look out for changes of types and shapes by a write of these keys.
 pub(super) async fn look_out(client: &Client, namespace: &str, keys: &[Bytes]) -> Lookout {
-    let place = Place {
+    let target = WriteTarget {
         client: client.clone(),
         namespace: namespace.to_owned(),
         has_token: true,
         program: "raftctl".to_owned(),
     };
-    Lookout::start(place, keys).await
+    Lookout::start(target, keys).await
 }
 
 /// Shows the types and shapes that a write has changed.
