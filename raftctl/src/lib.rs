@@ -5,8 +5,25 @@
 //! One thread is enough: even `bench` spends its time waiting for the cluster. Blocking work, such
 //! as a prompt or a pipe on stdin, runs on a separate thread, so that Ctrl-C always works.
 //!
-//! A module imports only from those after it: [`cli`] and [`commands`], which know each other, then [`tui`],
-//! [`operations`], [`cluster`], [`formats`], [`connection`], [`system`] and [`output`].
+//! Each module is a layer, and imports only the layers below it. `tests/structure` checks the source against this table.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`cli`] | Parses the command line, chooses the command, and has the help. |
+//! | [`commands`] | Defines the arguments of each command, runs it, and prints its result. |
+//! | [`invocation`] | Gives a command its client, its output and its prompts. |
+//! | [`args`] | Defines the arguments that several commands share. |
+//! | [`tui`] | Runs the dashboard. |
+//! | [`operations`] | Does work of several requests, such as a transfer or an undo. |
+//! | [`cluster`] | Asks all members for their status, and judges their health. |
+//! | [`formats`] | Reads and writes the formats of imports and exports. |
+//! | [`coordination`] | Holds a lock, an office or a registered key while a command runs. |
+//! | [`waiting`] | Waits for changes of keys, for the end of an outage, and for work on many keys. |
+//! | [`mistakes`] | Recognizes common mistakes in arguments, such as a misspelled namespace. |
+//! | [`redis_server`] | Connects to a Redis, for an import or an export. |
+//! | [`connection`] | Chooses the addresses and the credentials of the cluster. |
+//! | [`system`] | Uses the local machine: files, child processes, prompts and signals. |
+//! | [`output`] | Prints records, notes and errors. |
 
 mod args;
 mod cli;
