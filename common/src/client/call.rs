@@ -2,30 +2,22 @@
 
 use std::{
     future::{Future, pending},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::atomic::Ordering::Relaxed,
     time::{Duration, Instant},
 };
 
 use tarpc::{client::RpcError, context};
 
 use super::{
-    Client, Writes,
+    Client,
     link::Link,
-    local::Line,
-    retry::{Kind, MAX_BACKOFF, Outlook, Retries},
-    session::{Sessions, Ticket},
+    retry::{Kind, Outlook, Retries},
 };
 use crate::{
     error::{Error, format_duration},
-    protocol::{
-        Command, DataClient, Feature, HistoryQuery, HistoryReply, Outcome, Payload, Query,
-        QueryReply, ReadIndex, Requeue, Retry, Run, Since, Step, TypedList, Witness, mismatch,
-    },
+    protocol::Since,
     transport::{OversizedMessage, context_until},
-    types::{
-        self, Consistency, FeatureLevel, GetRevision, Moment, OpenSession, ReadQuery, Rejection,
-        Tag, WriteCommand,
-    },
+    types::GetRevision,
 };
 
 /// The shortest time for an attempt that can be repeated at another member. A member that hangs must
@@ -50,376 +42,20 @@ const LEADER_CHECK: Duration = Duration::from_millis(10);
 /// How often a client outside a member checks that its read waits for the current leader.
 const READ_CHECK: Duration = Duration::from_millis(500);
 
-/// The timeout of a write that has none.
-const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
-
 impl Client {
-    /// Applies a command and returns its reply.
-    ///
-    /// # Errors
-    /// [`Error::Rejected`] if the command changed nothing, [`Error::OutcomeUnknown`] if its reply was
-    /// lost, or why it was not sent.
-    pub async fn write<C: WriteCommand>(&self, command: C) -> Result<C::Reply, Error> {
-        let outcome = self.submit(&Command::from(command)).await?;
-        outcome
-            .into_public()
-            .and_then(C::reply)
-            .ok_or_else(mismatch)
-    }
-
-    /// Runs a query and returns its reply.
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn read<Q: ReadQuery>(
-        &self,
-        query: Q,
-        consistency: Consistency,
-    ) -> Result<Q::Reply, Error> {
-        let reply = self.query(&Query::from(query), consistency).await?;
-        reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
-    }
-
-    /// Runs any query. See [`Client::read`].
-    ///
-    /// # Errors
-    /// See [`Error`].
-    pub async fn run(
-        &self,
-        query: &types::Query,
-        consistency: Consistency,
-    ) -> Result<types::QueryReply, Error> {
-        let reply = self.query(&query.clone().into(), consistency).await?;
-        reply.into_public().ok_or_else(mismatch)
-    }
-
-    /// See [`Client::run`]. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn query(
-        &self,
-        query: &Query,
-        consistency: Consistency,
-    ) -> Result<QueryReply, Error> {
-        let consistency = match query {
-            // The leader has the view.
-            Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_some() => {
-                Consistency::Linearizable
-            }
-            _ => consistency,
-        };
-        self.send_read(query.since(), consistency, |data, context| {
-            let query = query.clone();
-            async move {
-                data.read(context, self.on_behalf_of, consistency, query)
-                    .await
-            }
-        })
-        .await
-    }
-
-    /// Returns whether the user has a right, as the cluster confirms. Only `raftnoded` and `raftctl` may use it.
-    #[doc(hidden)]
-    pub async fn is_allowed(&self, right: impl FnOnce(&types::Sender) -> bool) -> bool {
-        let sender = self.read(types::WhoAmI, Consistency::Linearizable).await;
-        sender.is_ok_and(|sender| right(&sender))
-    }
-
-    /// Like [`Client::read`], for the payload of any query. Only `raftctl` may use it.
-    #[doc(hidden)]
-    pub async fn ask<P: Payload<Query>>(
-        &self,
-        payload: P,
-        consistency: Consistency,
-    ) -> Result<P::Reply, Error> {
-        let query = payload.into_request();
-        P::reply(self.query(&query, consistency).await?)
-    }
-
-    /// Like [`Client::ask`], but reads a past state if there is a moment.
-    pub(super) async fn ask_at<P: Payload<Query>>(
-        &self,
-        payload: P,
-        moment: Option<Moment>,
-        consistency: Consistency,
-    ) -> Result<P::Reply, Error> {
-        match moment {
-            None => self.ask(payload, consistency).await,
-            Some(moment) => {
-                let past = (moment, payload.into_request());
-                P::reply(self.ask_history(past, consistency).await?)
-            }
-        }
-    }
-
-    /// Like [`Client::read`], for the payload of any query of a history.
-    pub(super) async fn ask_history<P: Payload<HistoryQuery>>(
-        &self,
-        payload: P,
-        consistency: Consistency,
-    ) -> Result<P::Reply, Error> {
-        let query = payload.into_request();
-        P::reply(self.run_history(&query, consistency).await?)
-    }
-
-    /// Runs any query of a history. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn run_history(
-        &self,
-        query: &HistoryQuery,
-        consistency: Consistency,
-    ) -> Result<HistoryReply, Error> {
-        match (self.send_history(query, consistency).await, query) {
-            (Err(Error::UpgradeRequired { .. }), HistoryQuery::At(Moment::Ago(ago), query)) => {
-                // Boxed to keep the request's future small.
-                Box::pin(self.read_by_date(*ago, query, consistency)).await
-            }
-            (reply, _) => reply,
-        }
-    }
-
-    pub(super) async fn send_history(
-        &self,
-        query: &HistoryQuery,
-        consistency: Consistency,
-    ) -> Result<HistoryReply, Error> {
-        self.send_read(query.since(), consistency, |data, context| {
-            let query = query.clone();
-            async move {
-                data.history(context, self.on_behalf_of, consistency, query)
-                    .await
-            }
-        })
-        .await
-        .map(HistoryReply::join_details)
-    }
-
-    /// Asks the leader for the read index. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn read_index(&self, witness: Witness) -> Result<ReadIndex, Error> {
-        let ask = |data: DataClient<Line>, context| async move {
-            data.read_index(context, witness).await
-        };
-        self.send_read(
-            Feature::FollowerReads.into(),
-            Consistency::Linearizable,
-            ask,
-        )
-        .await
-    }
-
-    /// Returns whether the leader itself replies on the connection for writes. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn reaches_leader(&self) -> bool {
-        let deadline = Instant::now() + self.timeout;
-        let greeted = self.call(deadline, Kind::Idempotent, |link, context| async move {
-            // Writes take a detour through another member.
-            if !link.leads() {
-                return Ok(Ok(false));
-            }
-            let welcome = link.data.greet(context, None).await?;
-            Ok(welcome.and_then(|welcome| match welcome.leader {
-                Some(leader) if leader.id == welcome.node_id => Ok(true),
-                leader => Err(Error::NotLeader { leader }),
-            }))
-        });
-        greeted.await.unwrap_or(false)
-    }
-
-    /// Sends a read to a member that has its features.
-    async fn send_read<T, F, Fut>(
-        &self,
-        since: Since,
-        consistency: Consistency,
-        read: F,
-    ) -> Result<T, Error>
-    where
-        F: Fn(DataClient<Line>, context::Context) -> Fut,
-        Fut: Future<Output = Result<Result<T, Error>, RpcError>>,
-    {
-        let deadline = Instant::now() + self.timeout;
-        if let Some(member) = &self.router.local {
-            let line = Line::local(member, !consistency.is_stale());
-            match read(line.into(), context_until(deadline)).await {
-                Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}
-                Ok(reply) => return reply,
-                // A `LocalMember` does not know the query. The call below checks the protocol.
-                Err(RpcError::Send(_)) => {}
-                Err(_) => return Err(self.not_sent(None)),
-            }
-        }
-        let read = &read;
-        self.call(
-            deadline,
-            Kind::Read(consistency),
-            |link, context| async move {
-                match require(&link, since) {
-                    Ok(()) => read(link.data, context).await,
-                    Err(error) => Ok(Err(error)),
-                }
-            },
-        )
-        .await
-    }
-
-    /// Applies any command. See [`Client::write`].
-    ///
-    /// # Errors
-    /// See [`Client::write`].
-    pub async fn apply(&self, command: &types::Command) -> Result<types::Outcome, Error> {
-        let outcome = self.submit(&command.clone().into()).await?;
-        outcome.into_public().ok_or_else(mismatch)
-    }
-
-    /// Raises the feature level of the cluster, and returns the level that it has then. After that, no
-    /// member can go back to a release without this level. It is safe to repeat.
-    ///
-    /// # Errors
-    /// [`Error::UpgradeBlocked`] or [`Error::UpgradeRequired`] unless all members run and support the
-    /// level. See [`Client::write`], too.
-    pub async fn finish_upgrade(&self, level: FeatureLevel) -> Result<FeatureLevel, Error> {
-        self.request(level).await
-    }
-
-    /// Like [`Client::write`], for the payload of any command. Only `raftnoded` and `raftctl` may use it.
-    #[doc(hidden)]
-    pub async fn request<P: Payload<Command>>(&self, payload: P) -> Result<P::Reply, Error> {
-        let command = payload.into_request();
-        P::reply(self.submit(&command).await?)
-    }
-
-    /// See [`Client::apply`]. Only `raftnoded` may use it.
-    #[doc(hidden)]
-    pub async fn submit(&self, command: &Command) -> Result<Outcome, Error> {
-        let deadline = Instant::now() + self.write_timeout();
-        let sessions = match &self.writes {
-            _ if command.retry() == Retry::Idempotent => {
-                return self.send(deadline, Kind::Idempotent, None, command).await;
-            }
-            Writes::Tagged(tag) => {
-                let kind = match tag {
-                    Some(_) if !self.router.config.relay => Kind::Once,
-                    _ => Kind::Write,
-                };
-                return self.send(deadline, kind, *tag, command).await;
-            }
-            Writes::Sessions(sessions) => sessions,
-        };
-        loop {
-            let ticket = match sessions.take() {
-                Some(ticket) => ticket,
-                // Boxed to keep the request's future small.
-                None => Box::pin(self.new_ticket(sessions, deadline)).await?,
-            };
-            let cluster = self.router.restored_at();
-            let sent = self
-                .send(deadline, Kind::Once, Some(ticket.tag), command)
-                .await;
-            match sent {
-                // A retry was refused before it reached the log, as by a full cluster.
-                Err(unknown @ Error::OutcomeUnknown { .. }) if Instant::now() < deadline => {
-                    // Boxed to keep the request's future small.
-                    match Box::pin(self.settle(deadline, ticket.tag, command)).await {
-                        _ if self.router.restored_at() != cluster => return Err(unknown),
-                        Ok(Some(outcome)) => return Ok(outcome),
-                        Ok(None) => {}
-                        Err(_) => return Err(unknown),
-                    }
-                }
-                // Only the first attempt returns these errors: nothing was applied.
-                Err(Error::Rejected(Rejection::SessionExpired { session }))
-                    if Instant::now() < deadline =>
-                {
-                    sessions.discard(session);
-                }
-                Err(Error::Rejected(Rejection::SessionRequired))
-                    if Instant::now() + MAX_BACKOFF < deadline =>
-                {
-                    // Sessions have room again when other writes are acknowledged.
-                    if let Tag::Session { .. } = ticket.tag {
-                        drop(ticket);
-                        tokio::time::sleep(MAX_BACKOFF).await;
-                    }
-                }
-                result => return result,
-            }
-        }
-    }
-
-    /// Finds out whether a write was applied, and returns its reply if so. Otherwise it never will be, because an empty
-    /// write has taken its tag.
-    async fn settle(
-        &self,
-        deadline: Instant,
-        tag: Tag,
-        command: &Command,
-    ) -> Result<Option<Outcome>, Error> {
-        let empty = Command::Run(Run {
-            steps: vec![Step::Requeue(Requeue)],
-            ..Run::default()
-        });
-        let send = |command| self.send(deadline, Kind::Once, Some(tag), command);
-        match send(&empty).await {
-            Err(Error::Rejected(Rejection::TagReused)) => send(command).await.map(Some),
-            sent => sent.map(|_| None),
-        }
-    }
-
-    fn write_timeout(&self) -> Duration {
-        self.is_withdrawn.as_ref().map_or(self.timeout, |_| FOREVER)
-    }
-
     fn is_withdrawn(&self) -> bool {
         self.is_withdrawn
             .as_ref()
             .is_some_and(|it| it.load(Relaxed))
     }
 
-    /// Returns a tag for a write that fits into no open session.
-    async fn new_ticket(
-        &self,
-        sessions: &Arc<Sessions>,
-        deadline: Instant,
-    ) -> Result<Ticket, Error> {
-        let opening = sessions.ticket(self.write_timeout(), |ttl| async move {
-            let open = Command::OpenSession(OpenSession { ttl });
-            match self.send(deadline, Kind::Idempotent, None, &open).await {
-                Ok(outcome) => <OpenSession as Payload<Command>>::reply(outcome),
-                // The write itself was not sent.
-                Err(Error::OutcomeUnknown { reason }) => Err(Error::NoLeader { reason }),
-                Err(error) => Err(error),
-            }
-        });
-        let opened = tokio::time::timeout_at(deadline.into(), opening).await;
-        opened.unwrap_or_else(|_| Err(self.not_sent(None)))
-    }
-
-    async fn send(
+    /// Repeats `attempt` until it has a reply, an error that a retry does not fix, or no time left.
+    pub(super) async fn call<T, F, Fut>(
         &self,
         deadline: Instant,
         kind: Kind,
-        tag: Option<Tag>,
-        command: &Command,
-    ) -> Result<Outcome, Error> {
-        let sent = self.call(deadline, kind, |link, context| {
-            let command = command.clone();
-            async move {
-                if let Err(error) = require(&link, command.since()) {
-                    return Ok(Err(error));
-                }
-                let write = link.data.write(context, self.on_behalf_of, tag, command);
-                write.await
-            }
-        });
-        let revision = match sent.await {
-            Err(Error::InProgress { revision }) if !self.router.config.relay => revision,
-            result => return result,
-        };
-        // Boxed to keep the request's future small.
-        Box::pin(self.await_job(revision)).await
-    }
-
-    /// Repeats `attempt` until it has a reply, an error that a retry does not fix, or no time left.
-    async fn call<T, F, Fut>(&self, deadline: Instant, kind: Kind, attempt: F) -> Result<T, Error>
+        attempt: F,
+    ) -> Result<T, Error>
     where
         F: Fn(Link, context::Context) -> Fut,
         Fut: Future<Output = Result<Result<T, Error>, RpcError>>,
@@ -599,7 +235,7 @@ impl Client {
     }
 
     /// Returns the error of a request that was not sent before its time was up.
-    fn not_sent(&self, last: Option<Error>) -> Error {
+    pub(super) fn not_sent(&self, last: Option<Error>) -> Error {
         let timeout = self.timeout;
         last.map_or(Error::DeadlineExceeded { timeout }, |last| {
             self.final_error(last)
@@ -657,7 +293,7 @@ impl Client {
 }
 
 /// Fails if a member lacks the protocol version of a request.
-fn require(link: &Link, since: Since) -> Result<(), Error> {
+pub(super) fn require(link: &Link, since: Since) -> Result<(), Error> {
     if since.protocol > link.protocol() {
         let reason = format!("the member at {} runs an older release", link.address());
         return Err(Error::UpgradeRequired { reason });

@@ -30,6 +30,7 @@ mod local;
 mod members;
 mod namespace;
 mod observer;
+mod read;
 mod request;
 mod retry;
 mod route;
@@ -42,6 +43,7 @@ mod tests;
 mod typed;
 mod undo;
 mod watch;
+mod write;
 
 use std::{
     sync::{Arc, atomic::AtomicBool},

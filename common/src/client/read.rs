@@ -1,0 +1,212 @@
+//! Sends reads.
+
+use std::time::Instant;
+
+use tarpc::{client::RpcError, context};
+
+use super::{Client, call::require, local::Line, retry::Kind};
+use crate::{
+    error::Error,
+    protocol::{
+        DataClient, Feature, HistoryQuery, HistoryReply, Payload, Query, QueryReply, ReadIndex,
+        Since, TypedList, Witness, mismatch,
+    },
+    transport::context_until,
+    types::{self, Consistency, Moment, ReadQuery},
+};
+
+impl Client {
+    /// Runs a query and returns its reply.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn read<Q: ReadQuery>(
+        &self,
+        query: Q,
+        consistency: Consistency,
+    ) -> Result<Q::Reply, Error> {
+        let reply = self.query(&Query::from(query), consistency).await?;
+        reply.into_public().and_then(Q::reply).ok_or_else(mismatch)
+    }
+
+    /// Runs any query. See [`Client::read`].
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn run(
+        &self,
+        query: &types::Query,
+        consistency: Consistency,
+    ) -> Result<types::QueryReply, Error> {
+        let reply = self.query(&query.clone().into(), consistency).await?;
+        reply.into_public().ok_or_else(mismatch)
+    }
+
+    /// See [`Client::run`]. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn query(
+        &self,
+        query: &Query,
+        consistency: Consistency,
+    ) -> Result<QueryReply, Error> {
+        let consistency = match query {
+            // The leader has the view.
+            Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_some() => {
+                Consistency::Linearizable
+            }
+            _ => consistency,
+        };
+        self.send_read(query.since(), consistency, |data, context| {
+            let query = query.clone();
+            async move {
+                data.read(context, self.on_behalf_of, consistency, query)
+                    .await
+            }
+        })
+        .await
+    }
+
+    /// Returns whether the user has a right, as the cluster confirms. Only `raftnoded` and `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn is_allowed(&self, right: impl FnOnce(&types::Sender) -> bool) -> bool {
+        let sender = self.read(types::WhoAmI, Consistency::Linearizable).await;
+        sender.is_ok_and(|sender| right(&sender))
+    }
+
+    /// Like [`Client::read`], for the payload of any query. Only `raftctl` may use it.
+    #[doc(hidden)]
+    pub async fn ask<P: Payload<Query>>(
+        &self,
+        payload: P,
+        consistency: Consistency,
+    ) -> Result<P::Reply, Error> {
+        let query = payload.into_request();
+        P::reply(self.query(&query, consistency).await?)
+    }
+
+    /// Like [`Client::ask`], but reads a past state if there is a moment.
+    pub(super) async fn ask_at<P: Payload<Query>>(
+        &self,
+        payload: P,
+        moment: Option<Moment>,
+        consistency: Consistency,
+    ) -> Result<P::Reply, Error> {
+        match moment {
+            None => self.ask(payload, consistency).await,
+            Some(moment) => {
+                let past = (moment, payload.into_request());
+                P::reply(self.ask_history(past, consistency).await?)
+            }
+        }
+    }
+
+    /// Like [`Client::read`], for the payload of any query of a history.
+    pub(super) async fn ask_history<P: Payload<HistoryQuery>>(
+        &self,
+        payload: P,
+        consistency: Consistency,
+    ) -> Result<P::Reply, Error> {
+        let query = payload.into_request();
+        P::reply(self.run_history(&query, consistency).await?)
+    }
+
+    /// Runs any query of a history. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn run_history(
+        &self,
+        query: &HistoryQuery,
+        consistency: Consistency,
+    ) -> Result<HistoryReply, Error> {
+        match (self.send_history(query, consistency).await, query) {
+            (Err(Error::UpgradeRequired { .. }), HistoryQuery::At(Moment::Ago(ago), query)) => {
+                // Boxed to keep the request's future small.
+                Box::pin(self.read_by_date(*ago, query, consistency)).await
+            }
+            (reply, _) => reply,
+        }
+    }
+
+    pub(super) async fn send_history(
+        &self,
+        query: &HistoryQuery,
+        consistency: Consistency,
+    ) -> Result<HistoryReply, Error> {
+        self.send_read(query.since(), consistency, |data, context| {
+            let query = query.clone();
+            async move {
+                data.history(context, self.on_behalf_of, consistency, query)
+                    .await
+            }
+        })
+        .await
+        .map(HistoryReply::join_details)
+    }
+
+    /// Asks the leader for the read index. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn read_index(&self, witness: Witness) -> Result<ReadIndex, Error> {
+        let ask = |data: DataClient<Line>, context| async move {
+            data.read_index(context, witness).await
+        };
+        self.send_read(
+            Feature::FollowerReads.into(),
+            Consistency::Linearizable,
+            ask,
+        )
+        .await
+    }
+
+    /// Returns whether the leader itself replies on the connection for writes. Only `raftnoded` may use it.
+    #[doc(hidden)]
+    pub async fn reaches_leader(&self) -> bool {
+        let deadline = Instant::now() + self.timeout;
+        let greeted = self.call(deadline, Kind::Idempotent, |link, context| async move {
+            // Writes take a detour through another member.
+            if !link.leads() {
+                return Ok(Ok(false));
+            }
+            let welcome = link.data.greet(context, None).await?;
+            Ok(welcome.and_then(|welcome| match welcome.leader {
+                Some(leader) if leader.id == welcome.node_id => Ok(true),
+                leader => Err(Error::NotLeader { leader }),
+            }))
+        });
+        greeted.await.unwrap_or(false)
+    }
+
+    /// Sends a read to a member that has its features.
+    async fn send_read<T, F, Fut>(
+        &self,
+        since: Since,
+        consistency: Consistency,
+        read: F,
+    ) -> Result<T, Error>
+    where
+        F: Fn(DataClient<Line>, context::Context) -> Fut,
+        Fut: Future<Output = Result<Result<T, Error>, RpcError>>,
+    {
+        let deadline = Instant::now() + self.timeout;
+        if let Some(member) = &self.router.local {
+            let line = Line::local(member, !consistency.is_stale());
+            match read(line.into(), context_until(deadline)).await {
+                Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}
+                Ok(reply) => return reply,
+                // A `LocalMember` does not know the query. The call below checks the protocol.
+                Err(RpcError::Send(_)) => {}
+                Err(_) => return Err(self.not_sent(None)),
+            }
+        }
+        let read = &read;
+        self.call(
+            deadline,
+            Kind::Read(consistency),
+            |link, context| async move {
+                match require(&link, since) {
+                    Ok(()) => read(link.data, context).await,
+                    Err(error) => Ok(Err(error)),
+                }
+            },
+        )
+        .await
+    }
+}
