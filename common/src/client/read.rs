@@ -1,4 +1,7 @@
 //! Sends reads.
+//!
+//! A read changes nothing, so it needs no tag, and [`Client::call`] can repeat it freely. A linearizable read goes to
+//! the leader, and a stale one may go to any member. A client inside a member asks that member first.
 
 use std::time::Instant;
 
@@ -50,12 +53,13 @@ impl Client {
         consistency: Consistency,
     ) -> Result<QueryReply, Error> {
         let consistency = match query {
-            // The leader has the view.
+            // Only the leader keeps the view of a list, so a stale read must not go to another member.
             Query::List(list) | Query::ListTyped(TypedList(list)) if list.view.is_some() => {
                 Consistency::Linearizable
             }
             _ => consistency,
         };
+
         self.send_read(query.since(), consistency, |data, context| {
             let query = query.clone();
             async move {
@@ -165,6 +169,7 @@ impl Client {
             if !link.leads() {
                 return Ok(Ok(false));
             }
+
             let welcome = link.data.greet(context, None).await?;
             Ok(welcome.and_then(|welcome| match welcome.leader {
                 Some(leader) if leader.id == welcome.node_id => Ok(true),
@@ -174,7 +179,7 @@ impl Client {
         greeted.await.unwrap_or(false)
     }
 
-    /// Sends a read to a member that has its features.
+    /// Sends a read until it has a reply. `since` says which protocol the member must speak.
     async fn send_read<T, F, Fut>(
         &self,
         since: Since,
@@ -186,9 +191,12 @@ impl Client {
         Fut: Future<Output = Result<Result<T, Error>, RpcError>>,
     {
         let deadline = Instant::now() + self.timeout;
+
+        // A client inside a member tries that member first, which needs no connection.
         if let Some(member) = &self.router.local {
             let line = Line::local(member, !consistency.is_stale());
             match read(line.into(), context_until(deadline)).await {
+                // The member cannot serve the read now, so ask the leader below.
                 Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}
                 Ok(reply) => return reply,
                 // A `LocalMember` does not know the query. The call below checks the protocol.
@@ -196,6 +204,7 @@ impl Client {
                 Err(_) => return Err(self.not_sent(None)),
             }
         }
+
         let read = &read;
         self.call(
             deadline,

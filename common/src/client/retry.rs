@@ -16,16 +16,16 @@ pub(super) const MIN_BACKOFF: Duration = Duration::from_millis(2);
 /// The longest pause before a retry.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The effect of a retry.
+/// The kind of a request, by what a retry of it would do.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Write a second time.
+    /// A write that must not be repeated after a lost reply. It has no tag, or the client is a relay.
     Write,
-    /// Return the first reply: the write has a tag.
+    /// A write with a tag. A retry returns the first reply.
     Once,
-    /// Have the same effect as one attempt.
+    /// A write whose retry has the same effect as one attempt.
     Idempotent,
-    /// Read.
+    /// A read, which changes nothing.
     Read(Consistency),
 }
 
@@ -76,15 +76,23 @@ impl Retries {
 
     /// Takes the error of an attempt. Returns the pause before the next one, or the error of the request.
     pub(super) fn next(&mut self, error: Error, outlook: Outlook) -> Result<Duration, Error> {
+        debug_assert!(
+            self.kind != Kind::Write || !self.is_in_doubt(),
+            "a write that could apply twice ends at its first lost reply"
+        );
+
         let error = self.check_retryable(error, outlook)?;
         if outlook.is_relay {
             return Err(error);
         }
+
         let pause = self.pause_after(&error, outlook);
-        // A member may request any pause, even one that does not fit into an instant.
+        // Give up if the pause would outlast the request. Compare durations: a member may request a pause so long that
+        // adding it to an instant would overflow.
         if pause >= outlook.time_left {
             return Err(self.doubt.take().unwrap_or(error));
         }
+
         self.backoff = MAX_BACKOFF.min(self.backoff * 2);
         self.last = Some(error);
         Ok(pause)
@@ -93,35 +101,47 @@ impl Retries {
     /// Passes an error on if another attempt is safe and may help. Otherwise it fails with the error of the request.
     fn check_retryable(&mut self, error: Error, outlook: Outlook) -> Result<Error, Error> {
         let was_locked = matches!(self.last, Some(Error::Locked { .. }));
+
         match error {
+            // The reply is lost, so the write is now in doubt. A retry is safe, and can end the doubt.
             Error::OutcomeUnknown { .. } if self.kind != Kind::Write => {
                 self.doubt = Some(error.clone());
                 Ok(error)
             }
+
+            // The caller waits for the lock itself. A doubt is more important, so it is reported instead.
             Error::Locked { .. } if outlook.reports_locks => {
                 Err(self.doubt.take().unwrap_or(error))
             }
-            // The last attempt had too little time to find the lock again.
+
+            // The last attempt had too little time to find the lock again. Report the lock, which is the real cause.
             Error::NoLeader { .. } | Error::DeadlineExceeded { .. }
                 if was_locked && outlook.time_left <= MAX_BACKOFF =>
             {
                 Err(self.give_up().unwrap_or(error))
             }
+
+            // This attempt was refused, which says nothing about the earlier one. So the outcome stays unknown.
             _ if self.is_in_doubt() && error.is_attempt_error() => {
                 let reason = format!("an attempt was interrupted, then: {error}");
                 Err(Error::OutcomeUnknown { reason })
             }
+
+            // An attempt of such a write gets all the remaining time, so none is left for another.
             Error::DeadlineExceeded { .. } if self.kind == Kind::Write => Err(error),
+
             _ if error.is_retryable() => Ok(error),
             _ => Err(error),
         }
     }
 
+    /// Returns how long to wait before the next attempt.
     fn pause_after(&self, error: &Error, outlook: Outlook) -> Duration {
         match error {
             Error::Overloaded { retry_after, .. } => self.backoff.max(*retry_after),
-            // The next attempt goes to another member.
+            // The next attempt goes to another member, so it need not wait.
             Error::TooStale { .. } if outlook.has_other_member => Duration::ZERO,
+            // The same holds here, but only once: members that name each other must not cause a busy loop.
             Error::NotLeader { leader: Some(_) } | Error::ShuttingDown if !self.has_retried() => {
                 Duration::ZERO
             }

@@ -5,6 +5,16 @@
 //!
 //! A session allows at most [`SESSION_WINDOW`] concurrent writes. The client opens another session if
 //! it needs more. It does not use a session that was idle for long, because that may have expired.
+//!
+//! Each tag also tells the cluster which replies it can forget. Suppose that a session has sent the writes 1 to 5, and
+//! still waits for 3 and 5:
+//!
+//! ```text
+//! write     1  2  3  4  5
+//! waiting   0  0  1  0  1     next = 6, first_unacked = 3
+//! ```
+//!
+//! The tag of write 6 then has `first_unacked: 3`, and the cluster forgets the replies to 1 and 2.
 
 use std::{
     sync::Arc,
@@ -35,25 +45,55 @@ pub(super) struct Sessions {
 
 struct Session {
     id: u64,
+    /// The number of the next write. The first is 1.
     next: u64,
     /// The writes without a reply: bit 0 for the last number, bit 1 for the one before it.
     waiting: u64,
+    /// When it was opened, or last gave out a tag.
     used: Instant,
 }
 
 const _: () = assert!(SESSION_WINDOW <= u64::BITS as u64);
 
 impl Session {
+    /// Returns the number of the oldest write without a reply, or `next` if there is none.
     fn first_unacked(&self) -> u64 {
-        self.next - u64::from(u64::BITS - self.waiting.leading_zeros())
+        let writes_since = u64::BITS - self.waiting.leading_zeros();
+        self.next - u64::from(writes_since)
     }
 
     fn has_room(&self) -> bool {
         self.next - self.first_unacked() < SESSION_WINDOW
     }
+
+    /// Numbers a write, and marks it as waiting. The session must have room.
+    fn begin_write(&mut self) -> Tag {
+        debug_assert!(self.has_room(), "the shift would lose a waiting write");
+
+        let seq = self.next;
+        self.next += 1;
+        self.waiting = self.waiting << 1 | 1;
+
+        Tag::Session {
+            session: self.id,
+            seq,
+            first_unacked: self.first_unacked(),
+        }
+    }
+
+    /// Notes that a write no longer waits.
+    ///
+    /// It ignores a number outside the window. That can happen, because a restored cluster may give the id of a
+    /// discarded session to a new one.
+    fn end_write(&mut self, seq: u64) {
+        let age = (self.next - 1).checked_sub(seq);
+        let position = age.and_then(|age| u32::try_from(age).ok());
+        let bit = position.map_or(0, |position| 1_u64.unbounded_shl(position));
+        self.waiting &= !bit;
+    }
 }
 
-/// The tag of one write, while the client waits for its reply.
+/// The tag of one write, while the client waits for its reply. Dropping it acknowledges the write.
 pub(super) struct Ticket {
     sessions: Arc<Sessions>,
     pub(super) tag: Tag,
@@ -61,15 +101,16 @@ pub(super) struct Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        let Tag::Session { session, seq, .. } = self.tag else {
+        let Tag::Session {
+            session: id, seq, ..
+        } = self.tag
+        else {
             return;
         };
+
         let mut pool = self.sessions.pool.lock();
-        if let Some(session) = pool.iter_mut().find(|one| one.id == session) {
-            // A restored cluster may have given the id of a discarded session to this one.
-            let age = (session.next - 1).checked_sub(seq);
-            let age = age.and_then(|it| u32::try_from(it).ok());
-            session.waiting &= !age.map_or(0, |age| 1_u64.unbounded_shl(age));
+        if let Some(session) = pool.iter_mut().find(|session| session.id == id) {
+            session.end_write(seq);
         }
     }
 }
@@ -100,12 +141,15 @@ impl Sessions {
         if let Some(ticket) = self.take().or_else(|| self.single(timeout)) {
             return Ok(ticket);
         }
+
+        // Open a session, unless another write has opened one while this one waited for the lock.
         let _one_at_a_time = self.opening.lock().await;
         loop {
             if let Some(ticket) = self.take() {
                 return Ok(ticket);
             }
-            // The cluster starts the TTL later than this.
+
+            // Take the time before the request. The cluster starts the TTL later, so the client errs on the safe side.
             let used = Instant::now();
             let id = open(self.ttl).await?;
             self.pool.lock().push(Session {
@@ -122,11 +166,13 @@ impl Sessions {
     fn single(self: &Arc<Self>, timeout: Duration) -> Option<Ticket> {
         let now = Instant::now();
         let mut last = self.single.lock();
+
         if self.ttl.max(timeout.saturating_mul(2)) > ONCE_RETENTION
             || last.is_some_and(|at| now - at < self.ttl)
         {
             return None;
         }
+
         *last = Some(now);
         Some(Ticket {
             sessions: Arc::clone(self),
@@ -138,29 +184,26 @@ impl Sessions {
     pub(super) fn take(self: &Arc<Self>) -> Option<Ticket> {
         let now = Instant::now();
         let stale_at = now.checked_sub(self.fresh);
-        let is_fresh = |one: &Session| Some(one.used) > stale_at;
+        let is_fresh = |session: &Session| Some(session.used) > stale_at;
+
+        // Forget the sessions that may have expired, once their last write has ended.
         let mut pool = self.pool.lock();
-        pool.retain(|one| one.waiting != 0 || is_fresh(one));
+        pool.retain(|session| session.waiting != 0 || is_fresh(session));
+
         let session = pool
             .iter_mut()
-            .find(|one| one.has_room() && is_fresh(one))?;
-        let seq = session.next;
-        session.next += 1;
-        session.waiting = session.waiting << 1 | 1;
+            .find(|session| session.has_room() && is_fresh(session))?;
         session.used = now;
+
         Some(Ticket {
             sessions: Arc::clone(self),
-            tag: Tag::Session {
-                session: session.id,
-                seq,
-                first_unacked: session.first_unacked(),
-            },
+            tag: session.begin_write(),
         })
     }
 
     /// Removes a session that has expired.
     pub(super) fn discard(&self, id: u64) {
-        self.pool.lock().retain(|one| one.id != id);
+        self.pool.lock().retain(|session| session.id != id);
     }
 }
 
