@@ -81,11 +81,13 @@ impl Backup {
         let deadline = Instant::now() + timeout;
         let route = route.into();
         let control = link::control(&route, client.credentials(), timeout).await?;
+
         let request = OpenBackupRequest { consistency };
         let opened = control
             .client
             .open_backup(context_until(deadline), request)
             .await;
+
         Ok(Self {
             about: reply(opened, timeout)?,
             control,
@@ -113,6 +115,8 @@ impl Backup {
     /// reached. Then start another backup.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let read = self.read().await;
+
+        // The token may be rotated during a long backup. Connect with the new one, and continue at the same offset.
         if let (Err(Error::Unauthenticated { .. }), Some(credentials)) = (&read, &*self.credentials)
             && credentials
                 .await_reload(self.control.token.as_ref(), Instant::now() + self.timeout)
@@ -124,6 +128,7 @@ impl Backup {
         read
     }
 
+    /// Requests the part at the current offset. An empty part is the end.
     async fn read(&mut self) -> Result<Option<Bytes>, Error> {
         let context = context_until(Instant::now() + self.timeout);
         let request = ReadBackupRequest {
@@ -132,6 +137,7 @@ impl Backup {
         };
         let read = self.control.client.read_backup(context, request).await;
         let bytes = reply(read, self.timeout)?.bytes;
+
         self.offset += bytes.len() as u64;
         Ok(Some(bytes).filter(|bytes| !bytes.is_empty()))
     }
@@ -148,6 +154,7 @@ impl Backup {
             output.write_all(&bytes).await?;
         }
         output.flush().await?;
+
         let bytes = self.offset;
         self.close().await;
         Ok(bytes)
@@ -166,6 +173,7 @@ impl Backup {
     }
 }
 
+/// Returns the reply of a member, or an error that says why there is none.
 pub(super) fn reply<T>(
     replied: Result<Result<T, Error>, RpcError>,
     timeout: Duration,

@@ -44,10 +44,12 @@ pub(super) async fn greet(
             let reply = exchange(&mut connection, hello.clone()).await?;
             Ok((connection, reply))
         };
-        // The handshake of TCP has measured a round trip. TLS and the hello take two more.
+
+        // The handshake of TCP has measured a round trip. TLS and the hello take two more, so allow for them.
         let limit = timeout.saturating_add(2 * began.elapsed());
         Ok(time::timeout(limit, greeting).await)
     };
+
     let first = names::race(targets, attempt).await;
     first.unwrap_or_else(|refusal| Ok(Err(refusal)))
 }

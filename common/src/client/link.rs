@@ -1,4 +1,7 @@
 //! A connection to one member.
+//!
+//! A [`Link`] carries reads, writes and watches, and a [`Control`] carries the requests of operators, such as a change
+//! of members or a backup. Both begin with the same [greeting](super::greeting).
 
 use std::{
     io,
@@ -106,12 +109,18 @@ impl Link {
     ) -> Result<(Self, Welcome), Error> {
         let (mut connection, welcome, token) =
             connect(address, credentials, hello, timeout).await?;
+
         connection.set_backpressure_boundary(WRITE_BUFFER);
-        connection
-            .codec_mut()
-            .limit_sent(usize::try_from(welcome.max_request_bytes).unwrap_or(usize::MAX));
+
+        // Refuse an oversized request on this side. The member would close the connection, which fails all other
+        // requests.
+        let max_request = usize::try_from(welcome.max_request_bytes).unwrap_or(usize::MAX);
+        connection.codec_mut().limit_sent(max_request);
+
         let (dispatch, serving) = Dispatch::new(connection);
         let link = Self::new(address, Line::Connection(dispatch.into()), &welcome, token);
+
+        // Serve the connection in a task, and mark the link as closed when that task ends.
         let closing = Arc::clone(&link.about);
         tokio::spawn(async move {
             let ended = serving.await;
@@ -120,6 +129,7 @@ impl Link {
                 tracing::debug!(%error, "connection lost");
             }
         });
+
         Ok((link, welcome))
     }
 
@@ -159,6 +169,7 @@ impl Link {
             self.close();
             return None;
         };
+
         self.leads = leads(&welcome);
         self.restored_at = Lineage::of(&welcome.cluster_id).restored_at;
         Some((self, welcome))
@@ -250,12 +261,13 @@ where
         let used = credentials.map(Credentials::latest);
         let token = used.as_ref().and_then(Credentials::token);
         let opened = connect_once(address, used.as_ref(), hello.clone(), timeout).await;
+
         match (&opened, credentials) {
             (Ok(_), Some(credentials)) => credentials.note_accepted(),
             (Err(Error::Unauthenticated { message }), Some(credentials)) => {
                 match credentials.reload(token) {
                     Reload::Replaced if std::mem::take(&mut is_first) => continue,
-                    // The caller retries, and finds the new token then.
+                    // Return an error that the caller retries. Its next attempt then finds the new token.
                     Reload::Replaced | Reload::Expected => {
                         let reason = message.clone();
                         return Err(Error::Unreachable { reason });
@@ -275,6 +287,7 @@ fn no_reply(timeout: Duration) -> Error {
     }
 }
 
+/// Opens a connection with one token, and turns a refusal into an error.
 async fn connect_once<Req, Resp>(
     address: &str,
     credentials: Option<&Credentials>,
@@ -290,13 +303,15 @@ where
             reason: format!("the local token is valid at {only} only"),
         });
     }
+
     hello.token = credentials.and_then(|credentials| credentials.token().cloned());
+
+    // Offer the latest protocol. raftnode 0.1 accepts only its own version, so offer that one after a refusal.
     hello.protocol = LATEST_PROTOCOL;
     let opened = async {
         loop {
             let targets = names::resolve(address);
             match greet(address, targets, credentials, &hello, timeout).await {
-                // raftnode 0.1 accepts only its own version.
                 Ok(Ok((_, HelloReply::Refused { .. }))) if hello.protocol > PROTOCOL_VERSION => {
                     hello.protocol = PROTOCOL_VERSION;
                 }
@@ -305,6 +320,7 @@ where
         }
     }
     .await;
+
     let opened = opened.map_err(|_| no_reply(timeout))?;
     let (connection, reply) = opened.map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => Error::Unauthenticated {
@@ -314,6 +330,7 @@ where
             reason: transport::describe_io_error(&error),
         },
     })?;
+
     match reply {
         HelloReply::Welcome(welcome) => {
             Ok((reframe(connection, MAX_REPLY_BYTES), welcome, hello.token))
@@ -364,6 +381,8 @@ pub(super) async fn control(
             .await
             .unwrap_or_else(|_| Err(no_reply(timeout)))
     };
+
+    // Try the member's own address first. If there is a relay, that address only gets a head start.
     let hello = Hello::new(Service::Control, true);
     let mut direct = Box::pin(open(&route.address, hello.clone(), timeout));
     let Some((relay, id)) = &route.relay else {
@@ -374,15 +393,18 @@ pub(super) async fn control(
         Ok(Err(error)) => Some(error),
         Err(_) => None,
     };
+
+    // Then try the relay. If that fails, too, the direct attempt decides.
     let hello = Hello {
         member: Some(*id),
         ..hello
     };
     let timeout = timeout.saturating_sub(HEAD_START);
-    let needs_relay = credentials.is_some_and(|it| it.elsewhere(&route.address).is_some());
+    let needs_relay =
+        credentials.is_some_and(|credentials| credentials.elsewhere(&route.address).is_some());
     match (open(relay, hello, timeout).await, failure) {
         (Ok(opened), _) => Ok(connected(opened, true)),
-        // Only the relay has tried to reach the member.
+        // A local token is not valid at the member's own address, so only the error of the relay says anything.
         (Err(error), _) if needs_relay => Err(error),
         (Err(_), Some(failure)) => Err(failure),
         (Err(_), None) => Ok(connected(direct.await?, false)),

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use tarpc::{client::RpcError, context::Context};
 
-use super::{Client, Route, backup::reply, link};
+use super::{Client, Route, backup::reply, link, retry::MIN_BACKOFF};
 use crate::{
     error::Error,
     protocol::{Compare, Comparison, ControlClient, Feature},
@@ -78,6 +78,7 @@ impl Client {
         reply(control.client.compare(context, request).await, self.timeout)
     }
 
+    /// Sends a change to the leader. It repeats the change only after an attempt that has certainly had no effect.
     // Not an `AsyncFn`, because its future could not be `Send`.
     async fn at_leader<T, F>(
         &self,
@@ -87,42 +88,50 @@ impl Client {
         F: Future<Output = Result<Result<T, Error>, RpcError>>,
     {
         let deadline = Instant::now() + self.timeout;
-        let late = || Error::OutcomeUnknown {
-            reason: format!("no reply within {:?}", self.timeout),
-        };
-        let mut named = None;
+        let has_time = || Instant::now() < deadline;
+        let mut named_leader = None;
+
         loop {
-            let leader = match named.take() {
+            // Connect to the leader that the previous reply has named, or else search for one.
+            let leader = match named_leader.take() {
                 Some(route) => route,
                 None => self.route_to_leader(deadline).await?,
             };
-            let left = deadline.saturating_duration_since(Instant::now());
-            let control = match link::control(&leader, self.credentials(), left).await {
+            let time_left = deadline.saturating_duration_since(Instant::now());
+            let control = match link::control(&leader, self.credentials(), time_left).await {
                 Ok(control) => control,
-                // It may have failed, and another one is elected.
-                Err(error) if error.is_retryable() && Instant::now() < deadline => {
-                    tokio::time::sleep(super::retry::MIN_BACKOFF).await;
+                // The leader may have failed, so look for its successor.
+                Err(error) if error.is_retryable() && has_time() => {
+                    tokio::time::sleep(MIN_BACKOFF).await;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
+
             match attempt(control.client, context_until(deadline)).await {
-                Ok(Err(Error::NotLeader { leader: next })) if Instant::now() < deadline => {
-                    named = next.map(|next| leader.redirected_to(&next));
+                Ok(Err(Error::NotLeader { leader: next })) if has_time() => {
+                    named_leader = next.map(|next| leader.redirected_to(&next));
                 }
-                Ok(Err(error)) if error.is_retryable() && Instant::now() < deadline => {}
+                Ok(Err(error)) if error.is_retryable() && has_time() => {}
                 Ok(reply) => return reply,
-                Err(RpcError::DeadlineExceeded) => return Err(late()),
+
+                // A change has no tag. So after a lost reply, the caller must decide whether to repeat it.
+                Err(RpcError::DeadlineExceeded) => {
+                    return Err(Error::OutcomeUnknown {
+                        reason: format!("no reply within {:?}", self.timeout),
+                    });
+                }
                 Err(error) => {
                     return Err(Error::OutcomeUnknown {
                         reason: format!("the connection to the leader broke ({error})"),
                     });
                 }
             }
-            tokio::time::sleep(super::retry::MIN_BACKOFF).await;
+            tokio::time::sleep(MIN_BACKOFF).await;
         }
     }
 
+    /// Returns a route to the leader. If the client cannot reach the leader itself, a follower relays the connection.
     async fn route_to_leader(&self, deadline: Instant) -> Result<Route, Error> {
         loop {
             let error = match self.router.link(false, &[]).await {
@@ -135,10 +144,11 @@ impl Client {
                 },
                 Err(error) => error,
             };
+
             if Instant::now() >= deadline || !error.is_retryable() {
                 return Err(error);
             }
-            tokio::time::sleep(super::retry::MIN_BACKOFF).await;
+            tokio::time::sleep(MIN_BACKOFF).await;
         }
     }
 }

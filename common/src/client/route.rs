@@ -1,4 +1,9 @@
 //! Routes requests: holds what the client knows about the cluster, and the connection in use.
+//!
+//! A request calls [`Router::current`], which returns the open connection to the leader. If there is none,
+//! [`Router::link`] runs a [search](super::search), and all waiting requests share its result. A request that fails
+//! tells the router why: [`Router::follow`] notes a new leader, and [`Router::forget`] drops a connection. The next
+//! request then searches again.
 
 use std::{
     collections::HashMap,
@@ -48,9 +53,9 @@ pub(super) struct State {
     /// The leader that the member in this process knew when `link` was found. It may lag behind.
     pub(super) local_leader: Option<Leader>,
     pub(super) members: Vec<Member>,
-    /// The first member's address and cluster. Members of other clusters are rejected, until
+    /// The cluster of the first member that replied. Members of other clusters are rejected, until
     /// [`Router::follow_restore`] chooses one.
-    cluster: Option<(String, String, Lineage)>,
+    cluster: Option<ChosenCluster>,
     /// The member that forwards through this client.
     own: Option<Member>,
     /// Whether [`Router::compare_endpoints`] has succeeded.
@@ -65,7 +70,26 @@ pub(super) struct State {
     listed: Option<Instant>,
 }
 
+/// The one cluster that a client uses.
+struct ChosenCluster {
+    id: String,
+    lineage: Lineage,
+    /// The address at which the client first met it, for errors.
+    met_at: String,
+}
+
+impl ChosenCluster {
+    fn new(id: &str, met_at: &str) -> Self {
+        Self {
+            id: id.to_owned(),
+            lineage: Lineage::of(id),
+            met_at: met_at.to_owned(),
+        }
+    }
+}
+
 impl State {
+    /// Returns the open connection to an address, if there is one.
     pub(super) fn cached_link(&mut self, address: &str) -> Option<Link> {
         self.open.retain(|_, link| !link.is_closed());
         self.open.get(address).cloned()
@@ -75,9 +99,12 @@ impl State {
 /// Keeps a connection to each voter, so that a change of leader needs no TLS handshake.
 async fn keep_standby(router: Weak<Router>) {
     tokio::time::sleep(STANDBY_DELAY).await;
+
     while let Some(router) = router.upgrade() {
         let voters = router.members().into_iter().filter(|member| member.voter);
         let voters: Vec<String> = voters.map(|voter| voter.client_address).collect();
+
+        // Drop the connections to former voters, and open the missing ones.
         router
             .state()
             .open
@@ -87,6 +114,8 @@ async fn keep_standby(router: Weak<Router>) {
                 let _ = router.greet(address, None).await;
             }
         }
+
+        // Do not keep the router alive during the pause, so that it ends with its last client.
         drop(router);
         tokio::time::sleep(STANDBY_INTERVAL).await;
     }
@@ -104,6 +133,7 @@ pub(super) fn successor(error: &Error) -> Option<&str> {
     }
 }
 
+/// Finds the connection for each request. All clones of a client share it.
 pub(super) struct Router {
     pub(super) config: ClientConfig,
     /// The member in this process.
@@ -148,6 +178,7 @@ impl Router {
         self.state().leader.clone()
     }
 
+    /// Returns the configured endpoints, followed by the other known members.
     pub(super) fn addresses(&self) -> Vec<String> {
         let mut all = self.config.endpoints.clone();
         for member in &self.state().members {
@@ -171,8 +202,11 @@ impl Router {
         let mut state = self.state();
         let avoided = |link: &Link| avoid.iter().any(|address| address == link.address());
         let live = |link: &&Link| !link.is_closed() && !avoided(link);
+
         match state.link.as_ref().filter(live).cloned() {
             Some(link) => {
+                // Keep the route up to date, without delaying the request. A client inside a member, and a relay, need
+                // no list of members.
                 if !link.leads() {
                     self.search_in_background(&mut state, None);
                 } else if self.local.is_none() && !self.config.relay {
@@ -195,27 +229,32 @@ impl Router {
         avoid: &'a [String],
     ) -> BoxFuture<'a, Result<Link, Error>> {
         Box::pin(async move {
-            let began = Instant::now();
-            let mut last = self.search.lock().await;
+            let waiting_since = Instant::now();
+            let mut last_failure = self.search.lock().await;
+
+            // Another search may have ended during the wait for the lock. Share its result, good or bad.
             if let Some(link) = self.current(stale, avoid) {
                 return Ok(link);
             }
-            if let Some((at, error)) = &*last
-                && *at >= began
+            if let Some((failed_at, error)) = &*last_failure
+                && *failed_at >= waiting_since
             {
                 return Err(error.clone());
             }
+
             let began = Instant::now();
-            let mut found = self
-                .look_for_leader(stale, !self.config.relay, avoid, None)
-                .await;
-            let (compared, cluster) = {
+            let may_forward = !self.config.relay;
+            let mut found = self.look_for_leader(stale, may_forward, avoid, None).await;
+
+            // Before the first request, make sure that the endpoints do not name two clusters. A relay has only one
+            // endpoint, so it needs no check.
+            let is_unchecked = {
                 let state = self.state();
-                (state.compared, state.cluster.is_some())
+                state.cluster.is_some() && !state.compared
             };
-            // A member that forwards has only one endpoint.
-            if cluster && !compared && !self.config.relay {
+            if is_unchecked && !self.config.relay {
                 let compared = self.compare_endpoints(began.elapsed()).await;
+
                 let mut state = self.state();
                 state.compared = compared.is_ok();
                 if !state.compared {
@@ -223,20 +262,28 @@ impl Router {
                 }
                 found = compared.and(found);
             }
+
             if found.is_ok() && self.needs_standby() {
-                let start =
-                    || AbortOnDropHandle::new(tokio::spawn(keep_standby(Arc::downgrade(self))));
-                self.state().standby.get_or_insert_with(start);
+                self.start_standby();
             }
-            *last = found.clone().err().map(|error| (Instant::now(), error));
+
+            *last_failure = found.clone().err().map(|error| (Instant::now(), error));
             found
         })
     }
 
+    /// Starts [`keep_standby`], unless it runs already.
+    fn start_standby(self: &Arc<Self>) {
+        self.state().standby.get_or_insert_with(|| {
+            let task = tokio::spawn(keep_standby(Arc::downgrade(self)));
+            AbortOnDropHandle::new(task)
+        });
+    }
+
     /// Chooses the cluster before the first member can.
     pub(super) fn keep_to(&self, cluster: &str, own: Option<Member>) {
-        let (first, mut state) = ("this member".to_owned(), self.state());
-        state.cluster = Some((first, cluster.to_owned(), Lineage::of(cluster)));
+        let mut state = self.state();
+        state.cluster = Some(ChosenCluster::new(cluster, "this member"));
         state.own = own;
     }
 
@@ -245,6 +292,7 @@ impl Router {
         let Some(local) = &self.local else {
             return self.state().own.clone();
         };
+
         let Welcome {
             node_id, members, ..
         } = local.welcome();
@@ -272,22 +320,24 @@ impl Router {
     /// Rejects members of another cluster than the first member's. A member whose data directory was
     /// deleted may have formed a new cluster.
     fn check_cluster(&self, address: &str, cluster: &str) -> Result<(), Error> {
-        // It is empty while the cluster is being formed.
+        // A member has no id while its cluster is being formed, so there is nothing to compare.
         if cluster.is_empty() {
             return Ok(());
         }
+
         let mut state = self.state();
-        let (first, first_cluster, _) = state
+        let chosen = state
             .cluster
-            .get_or_insert_with(|| (address.to_owned(), cluster.to_owned(), Lineage::of(cluster)));
-        if *first_cluster == cluster {
+            .get_or_insert_with(|| ChosenCluster::new(cluster, address));
+        if chosen.id == cluster {
             return Ok(());
         }
+
         Err(Error::OtherCluster {
             address: address.to_owned(),
             cluster: cluster.to_owned(),
-            first: first.clone(),
-            first_cluster: first_cluster.clone(),
+            first: chosen.met_at.clone(),
+            first_cluster: chosen.id.clone(),
         })
     }
 
@@ -302,6 +352,7 @@ impl Router {
         if replied > voters / 2 || self.local.is_some() || self.config.relay {
             return false;
         }
+
         let successors = failed
             .iter()
             .filter_map(|(address, error)| Some((address, successor(error)?)));
@@ -309,8 +360,10 @@ impl Router {
         else {
             return false;
         };
+
+        // Move, and forget all connections to the old cluster.
         tracing::debug!(%address, %cluster, "the cluster was restored");
-        state.cluster = Some((address.clone(), cluster.to_owned(), Lineage::of(cluster)));
+        state.cluster = Some(ChosenCluster::new(cluster, address));
         (state.link, state.any, state.leader, state.silent) = (None, None, None, None);
         state.open.clear();
         true
@@ -322,7 +375,7 @@ impl Router {
         state
             .cluster
             .as_ref()
-            .map_or(0, |(.., lineage)| lineage.restored_at)
+            .map_or(0, |cluster| cluster.lineage.restored_at)
     }
 
     /// Whether the connection for writes is open, and belongs to this cluster.
@@ -345,13 +398,15 @@ impl Router {
         let known = self.local_leader();
         let mut state = self.state();
         if self.local.is_some() {
-            return known != state.local_leader
-                && known.is_some_and(|it| it.address != link.address());
+            let has_changed = known != state.local_leader;
+            return has_changed && known.is_some_and(|leader| leader.address != link.address());
         }
-        // The member may only be slow. A greeting that times out would close its connection.
+
+        // Leave this member out of the search. It may only be slow, and a greeting that times out would close its
+        // connection.
         self.search_in_background(&mut state, Some(link.address()));
         let current = state.link.as_ref();
-        current.is_some_and(|it| it.leads() && it.address() != link.address())
+        current.is_some_and(|current| current.leads() && current.address() != link.address())
     }
 
     /// Drops a connection whose token was rejected, if there is a new token. Returns whether there is.
@@ -359,6 +414,7 @@ impl Router {
         let Some(credentials) = &self.config.credentials else {
             return false;
         };
+
         let is_replaced = credentials.await_reload(link.token(), deadline).await;
         if is_replaced {
             self.forget(link, false);
@@ -370,18 +426,10 @@ impl Router {
     /// Through a tunnel, this applies to all endpoints. They get little more time than the first
     /// contact took.
     async fn compare_endpoints(&self, contact: Duration) -> Result<(), Error> {
-        let unknown: Vec<String> = {
-            let state = self.state();
-            let first = state.cluster.as_ref().map(|(first, ..)| first);
-            let named = |address: &&String| {
-                let mut members = state.members.iter();
-                members.any(|member| member.client_address == **address)
-            };
-            let endpoints = self.config.endpoints.iter();
-            let unknown = endpoints.filter(|one| first != Some(one) && !named(one));
-            unknown.cloned().collect()
-        };
+        let unknown = self.unknown_endpoints();
         let limit = (contact * 3).clamp(MIN_COMPARISON, MAX_COMPARISON);
+
+        // Only a reply from another cluster is an error. An endpoint may well be down.
         let checks = unknown.iter().map(|address| async move {
             match tokio::time::timeout(limit, self.dial(address, false)).await {
                 Ok(Err(error @ Error::OtherCluster { .. })) => Err(error),
@@ -389,6 +437,20 @@ impl Router {
             }
         });
         futures::future::try_join_all(checks).await.map(drop)
+    }
+
+    /// Returns the endpoints that are not known to belong to the cluster.
+    fn unknown_endpoints(&self) -> Vec<String> {
+        let state = self.state();
+        let met_at = state.cluster.as_ref().map(|cluster| &cluster.met_at);
+        let is_member = |address: &String| {
+            let mut members = state.members.iter();
+            members.any(|member| member.client_address == *address)
+        };
+
+        let mut unknown = self.config.endpoints.clone();
+        unknown.retain(|endpoint| met_at != Some(endpoint) && !is_member(endpoint));
+        unknown
     }
 
     /// Looks for the leader in the background, while a member forwards requests or is slow to reply.
@@ -400,6 +462,7 @@ impl Router {
             return;
         }
         state.looked = Some(Instant::now());
+
         let (this, except) = (Arc::clone(self), except.map(str::to_owned));
         tokio::spawn(async move {
             let _one_at_a_time = this.search.lock().await;
@@ -416,6 +479,7 @@ impl Router {
             return;
         }
         state.listed = Some(now);
+
         let (this, data) = (Arc::clone(self), link.data.clone());
         tokio::spawn(async move {
             let greeting = data.greet(context_until(now + MEMBERS_INTERVAL), None);
@@ -427,7 +491,7 @@ impl Router {
         });
     }
 
-    /// Notes the leader that a member named.
+    /// Notes the leader that a member has named. The connection to that member then only serves stale reads.
     pub(super) fn follow(&self, link: &Link, leader: Option<&Leader>) {
         let mut state = self.state();
         state.leader = leader.cloned();
@@ -439,12 +503,15 @@ impl Router {
     /// Drops a connection that is broken, or whose member is `silent`.
     pub(super) fn forget(&self, link: &Link, silent: bool) {
         link.close();
+
         let mut state = self.state();
         let state = &mut *state;
         state.open.retain(|_, open| !open.is(link));
-        for place in [&mut state.link, &mut state.any] {
-            if place.as_ref().is_some_and(|held| held.is(link)) {
-                *place = None;
+
+        // Many requests may report the same connection. A late report must not drop the one that has replaced it.
+        for slot in [&mut state.link, &mut state.any] {
+            if slot.as_ref().is_some_and(|held| held.is(link)) {
+                *slot = None;
                 state.leader = None;
                 if silent {
                     state.silent = Some(link.address().to_owned());

@@ -32,13 +32,17 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// The state of one search.
 #[derive(Default)]
 struct Search {
+    /// The addresses to try, in order.
     waiting: VecDeque<String>,
+    /// The addresses to skip, because a greeting was sent to them.
     tried: Vec<String>,
+    /// The members that have replied, and do not lead.
     replied: Vec<String>,
     /// The voters that have replied. A node that waits to join is none.
     voters: BTreeSet<NodeId>,
     /// Members that were tried twice, because another one named them as the leader.
     repeated: Vec<String>,
+    /// The addresses that could not be used, and why.
     failed: Vec<(String, Error)>,
     /// The member that stopped responding. Others may still name it as the leader.
     silent: Option<String>,
@@ -52,6 +56,8 @@ impl Search {
     fn begin(router: &Router, avoid: &[String]) -> Self {
         let mut addresses = router.addresses();
         let state = router.state();
+
+        // Try the last known leader first, and the members that have failed last.
         if let Some(leader) = &state.leader {
             addresses.retain(|address| *address != leader.address);
             addresses.insert(0, leader.address.clone());
@@ -62,6 +68,7 @@ impl Search {
                 addresses.push(avoided.clone());
             }
         }
+
         Self {
             waiting: addresses.into(),
             silent: state.silent.clone(),
@@ -89,12 +96,16 @@ impl Search {
     /// Notes the reply of a member that does not lead.
     fn note(&mut self, address: String, welcome: Welcome) {
         self.replied.push(address.clone());
+
+        // The member may know addresses that the client lacks.
         for member in welcome.members {
             if member.voter && member.id == welcome.node_id {
                 self.voters.insert(member.id);
             }
             self.waiting.push_back(member.client_address);
         }
+
+        // Try the leader that it names next, unless that one has just stopped responding.
         match welcome.leader {
             Some(leader) => {
                 self.repeat(&leader.address);
@@ -141,6 +152,7 @@ impl Search {
 
     /// Returns why there is no connection to a leader.
     fn failure(self, reached: bool) -> Error {
+        // What a member has said about the leader is the best explanation.
         if let Some((_, leader)) = &self.follower {
             let Leader { name, address, .. } = leader;
             return Error::NoLeader {
@@ -153,18 +165,23 @@ impl Search {
                 },
             };
         }
+
         if let Some(address) = self.leaderless {
             return Error::NoLeader {
                 reason: format!("{address} knows no leader"),
             };
         }
-        let rejected = |error: &&(String, Error)| !matches!(error.1, Error::Unreachable { .. });
-        // A busy member may accept a connection later; one of another version will not.
-        let busy = |error: &&(String, Error)| matches!(error.1, Error::Overloaded { .. });
-        let busy = self.failed.iter().find(busy);
-        if let Some((_, error)) = busy.or_else(|| self.failed.iter().find(rejected)) {
+
+        // Otherwise report a refusal. Prefer that of a busy member: it may accept a connection later, unlike one of
+        // another version.
+        let errors = || self.failed.iter().map(|(_, error)| error);
+        let busy = errors().find(|error| matches!(error, Error::Overloaded { .. }));
+        let refusal = errors().find(|error| !matches!(error, Error::Unreachable { .. }));
+        if let Some(error) = busy.or(refusal) {
             return error.clone();
         }
+
+        // Nobody has replied. If a member did earlier, the cluster exists, and is probably restarting.
         let seen: Vec<_> = self
             .failed
             .iter()
@@ -179,6 +196,7 @@ impl Search {
     }
 }
 
+/// Returns why a member failed, for a list that names its address.
 pub(super) fn reason(error: &Error) -> String {
     match error {
         Error::Unreachable { reason } => reason.clone(),
@@ -199,55 +217,65 @@ impl Router {
     ) -> Result<Link, Error> {
         let mut search = Search::begin(self, avoid);
         search.tried.extend(except.clone());
-        let mut awaited = false;
-        let mut dials = FuturesUnordered::new();
+        let mut has_awaited = false;
+        let mut greetings = FuturesUnordered::new();
+
         loop {
+            // Greet one more member. The earlier greetings continue.
             if let Some(address) = search.next() {
-                dials.push(async move {
-                    let dialled = self.greet(&address, None).await;
-                    (address, dialled)
+                greetings.push(async move {
+                    let greeted = self.greet(&address, None).await;
+                    (address, greeted)
                 });
             }
+
+            // Wait a little for any reply. Without one, go on to the next member, or ask those that have replied again.
             let pause = if search.waiting.is_empty() {
                 RETRY_INTERVAL
             } else {
                 STAGGER
             };
-            let Ok(reply) = tokio::time::timeout(pause, dials.next()).await else {
+            let Ok(reply) = tokio::time::timeout(pause, greetings.next()).await else {
                 if search.waiting.is_empty() {
                     search.try_again();
                 }
                 continue;
             };
+
             match reply {
-                // All members were tried.
-                None if search.waiting.is_empty() => {
-                    // A follower may reach a leader that this client cannot.
-                    if search.detour().is_none()
-                        && except.is_none()
-                        && self.follow_restore(search.voters.len(), &search.failed)
-                    {
-                        search = Search::begin(self, avoid);
-                        continue;
-                    }
-                    if awaited || !forwarding || stale {
-                        break;
-                    }
-                    awaited = true;
-                    if let Some(link) = self.await_leader(&mut search).await {
-                        return Ok(link);
-                    }
-                }
-                None => {}
-                Some((address, Err(error))) => search.failed.push((address, error)),
                 Some((address, Ok((link, welcome)))) => {
-                    if self.install(&link, &welcome) || stale {
+                    let leads = self.install(&link, &welcome);
+                    if leads || stale {
                         return Ok(link);
                     }
                     search.note(address, welcome);
                 }
+                Some((address, Err(error))) => search.failed.push((address, error)),
+                None if !search.waiting.is_empty() => {}
+
+                // All members were tried, and none leads.
+                None => {
+                    // Start again if the cluster was restored. Do not move if it may still work: a follower may reach a
+                    // leader that this client cannot, and the member that was left out may lead.
+                    let may_still_work = search.detour().is_some() || except.is_some();
+                    if !may_still_work && self.follow_restore(search.voters.len(), &search.failed) {
+                        search = Search::begin(self, avoid);
+                        continue;
+                    }
+
+                    // An election may be running, so wait once for its result.
+                    if has_awaited || !forwarding || stale {
+                        break;
+                    }
+                    has_awaited = true;
+                    if let Some(link) = self.await_leader(&mut search).await {
+                        return Ok(link);
+                    }
+                }
             }
         }
+
+        // If the leader cannot be reached from here, let one of its followers forward the requests.
         if forwarding && let Some(through) = search.detour() {
             let through = through.to_owned();
             match self.dial(&through, false).await {
@@ -258,6 +286,7 @@ impl Router {
                 Err(error) => search.failed.push((through, error)),
             }
         }
+
         let reached = self.state().reached;
         Err(search.failure(reached))
     }
@@ -273,6 +302,7 @@ impl Router {
         if welcome.leader.is_some() {
             state.leader.clone_from(&welcome.leader);
         }
+
         if link.leads() {
             state.link = Some(link.clone());
             state.local_leader = local_leader;
@@ -298,6 +328,8 @@ impl Router {
         Ok(link)
     }
 
+    /// Opens a connection to a member of this cluster. With `follow_leader`, the member names the leader instead of
+    /// forwarding requests to it.
     pub(super) async fn dial(
         &self,
         address: &str,
@@ -307,14 +339,17 @@ impl Router {
         if self.config.relay {
             hello.program.push_str(FORWARDING);
         }
+
         let timeout = self
             .config
             .connect_timeout
             .saturating_add(2 * self.allowance());
+
         let (link, welcome) = match &self.local {
             Some(member) if member.address() == address => Link::local(member, hello),
             _ => Link::open(address, self.config.credentials.as_ref(), hello, timeout).await?,
         };
+
         self.check_greeting(&link, &welcome)?;
         Ok((link, welcome))
     }
@@ -328,6 +363,7 @@ impl Router {
         let wait = await_leader
             .as_ref()
             .map_or(Duration::ZERO, |awaited| awaited.timeout);
+
         let open = self.state().cached_link(address);
         // A firewall may have dropped the idle connection, so the timeout is short.
         if let Some(link) = open
@@ -338,6 +374,7 @@ impl Router {
             self.check_greeting(&link, &welcome)?;
             return Ok((link, welcome));
         }
+
         let (link, welcome) = self.dial(address, true).await?;
         self.state().open.insert(address.to_owned(), link.clone());
         Ok((link, welcome))
@@ -359,6 +396,7 @@ impl Router {
                 async move { (self.greet(&address, await_leader).await, address) }
             })
             .collect();
+
         while let Some((dialled, address)) = dials.next().await {
             match dialled {
                 Ok((link, welcome)) if self.install(&link, &welcome) => return Some(link),
