@@ -2,6 +2,9 @@
 //!
 //! A `GetMany` fails as a whole, ends at a size limit, describes collections, and hides a missing namespace. A get
 //! whose own reply could differ is sent again alone.
+//!
+//! Suppose that the gets 8 to 11 are unsent when the task runs. They leave as one message with the id `8 + 4 *
+//! SIZE_UNIT`. Its reply has the same id, from which [`group`] finds the four callers again.
 
 use std::{
     mem,
@@ -43,8 +46,12 @@ pub(super) fn group(id: u64) -> Option<Range<u64>> {
     (size > 0).then_some(first..first + size)
 }
 
+/// The token on whose behalf a get runs, and its consistency. All gets of a group have the same.
+type Manner = (Option<TokenId>, Consistency);
+
 impl Call {
-    fn unsent_get(&self) -> Option<(&Get, (Option<TokenId>, Consistency))> {
+    /// Returns the get of this call, if it can join a group.
+    fn unsent_get(&self) -> Option<(&Get, Manner)> {
         match &self.stage {
             Stage::Unsent(DataRequest::Read {
                 on_behalf_of,
@@ -63,17 +70,29 @@ impl Table {
         if start < self.alone_until || self.next_id - start < MIN_GETS as u64 {
             return None;
         }
-        let call = self.calls.get(&start)?;
-        let (deadline, (first, manner)) = (call.deadline, call.unsent_get()?);
+
+        // Find the gets that are like the first one. They must follow it without a gap, because a group is a range of
+        // ids.
+        let first_call = self.calls.get(&start)?;
+        let deadline = first_call.deadline;
+        let (first, manner) = first_call.unsent_get()?;
         let alike = (start..self.next_id).take(MAX_GETS).map_while(|id| {
             let call = self.calls.get(&id)?;
-            let (get, own) = call.unsent_get()?;
+            let (get, own_manner) = call.unsent_get()?;
             let apart = call.deadline.max(deadline) - call.deadline.min(deadline);
-            (own == manner && get.namespace == first.namespace && apart <= SLACK).then_some(get)
+
+            let fits = own_manner == manner && get.namespace == first.namespace && apart <= SLACK;
+            fits.then_some(get)
         });
-        let size = Some(alike.clone().count()).filter(|it| *it >= MIN_GETS)?;
+
+        let size = alike.clone().count();
+        if size < MIN_GETS {
+            return None;
+        }
         let mut keys = Vec::with_capacity(size);
         keys.extend(alike.cloned());
+
+        // Each call keeps its own request, in case it must be sent again alone.
         self.first_unsent += size as u64;
         let due = Instant::now() + PATIENCE;
         self.wake_by(due);
@@ -84,21 +103,30 @@ impl Table {
                 call.stage = Stage::Grouped(request, due);
             }
         }
+
+        let id = start + size as u64 * SIZE_UNIT;
+        debug_assert_eq!(
+            group(id),
+            Some(start..self.first_unsent),
+            "the id of a group names its gets"
+        );
+
+        let (on_behalf_of, consistency) = manner;
         Some(Request {
             context: context_until(deadline),
-            id: start + size as u64 * SIZE_UNIT,
+            id,
             message: DataRequest::Read {
-                on_behalf_of: manner.0,
-                consistency: manner.1,
+                on_behalf_of,
+                consistency,
                 query: Query::GetMany(GetMany { keys }),
             },
         })
     }
 
-    /// Hands out the reply to a group.
+    /// Hands out the reply to a group. Each get that it does not answer is sent again alone.
     pub(super) fn finish_group(&mut self, mut ids: Range<u64>, reply: Reply) {
         match reply {
-            // Any entry proves that the namespace exists.
+            // Use the reply only if it has an entry. Without one, the namespace may be missing, which a get reports.
             Ok(DataResponse::Read(Ok(QueryReply::Found(found))))
                 if found.entries.iter().any(Option::is_some) =>
             {
@@ -107,6 +135,7 @@ impl Table {
                         self.send_alone(id);
                         continue;
                     }
+
                     let reply = QueryReply::Entry(GetReply {
                         entry,
                         revision: found.revision,
@@ -122,6 +151,8 @@ impl Table {
             }
             _ => {}
         }
+
+        // The arms above have consumed the ids that they handled. The rest go alone.
         ids.for_each(|id| self.send_alone(id));
     }
 
@@ -131,6 +162,7 @@ impl Table {
             Stage::Grouped(_, due) => Some((*id, due)),
             _ => None,
         });
+
         for (id, due) in Vec::from_iter(grouped) {
             match due <= now {
                 true => self.send_alone(id),
@@ -139,6 +171,7 @@ impl Table {
         }
     }
 
+    /// Queues a get of a group again, and pauses the grouping. Does nothing if the get has left its group.
     fn send_alone(&mut self, id: u64) {
         if let Some(call) = self.calls.get_mut(&id)
             && matches!(call.stage, Stage::Grouped(..))
@@ -152,6 +185,7 @@ impl Table {
     }
 }
 
+/// Returns whether an entry has its whole value, and is not only a description.
 fn has_value(entry: &Entry) -> bool {
     entry.bloom.is_none() && entry.value.len() as u64 == entry.size
 }

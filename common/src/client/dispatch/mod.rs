@@ -5,6 +5,14 @@
 //!
 //! A request leaves the table when its caller stops waiting. So the deadline also applies to a request that a slow
 //! member has kept from being sent, and such requests do not pile up.
+//!
+//! ```text
+//! caller                     table         task of the connection
+//! polls `Calling`     --->   Unsent
+//!                            Sent    <---  writes the request
+//!                            Done    <---  reads the reply, and wakes the caller
+//! polls `Calling`     --->   removed
+//! ```
 
 mod gets;
 
@@ -38,11 +46,15 @@ type Reply = Result<DataResponse, RpcError>;
 
 type Failure = ChannelError<dyn std::error::Error + Send + Sync>;
 
+/// How far a request has come.
 enum Stage {
+    /// It waits for the task of the connection.
     Unsent(DataRequest),
+    /// It waits for its reply.
     Sent,
     /// It was sent with other [`gets`], so its caller cannot cancel it. At the given time, it is retried alone.
     Grouped(DataRequest, Instant),
+    /// It waits for its caller to take the reply.
     Done(Reply),
 }
 
@@ -54,6 +66,7 @@ struct Call {
 }
 
 impl Call {
+    /// Stores the reply, and wakes the caller. Only the first reply counts.
     fn finish(&mut self, reply: Reply) {
         if !matches!(self.stage, Stage::Done(_)) {
             self.stage = Stage::Done(reply);
@@ -62,6 +75,7 @@ impl Call {
     }
 }
 
+/// The requests of a connection. The callers and the task share it.
 #[derive(Default)]
 struct Table {
     /// The client chooses the ids, so a fixed seed is safe. Calls then fail in the same order in each simulation.
@@ -89,15 +103,22 @@ impl Table {
 
     /// Makes the timer due no later than `at`.
     fn wake_by(&mut self, at: Instant) {
-        self.earliest = Some(self.earliest.map_or(at, |it| it.min(at)));
+        self.earliest = Some(self.earliest.map_or(at, |earliest| earliest.min(at)));
     }
 
-    /// Takes the next message to send.
+    /// Takes the next message to send: the requests in their order, and then the cancellations.
     fn next_message(&mut self) -> Option<ClientMessage<DataRequest>> {
+        debug_assert!(
+            self.first_unsent <= self.next_id,
+            "a request is sent only after it has an id"
+        );
+
         while self.first_unsent < self.next_id {
             if let Some(group) = self.next_group() {
                 return Some(ClientMessage::Request(group));
             }
+
+            // Skip a request whose caller has left, or that is no longer unsent.
             let id = self.first_unsent;
             self.first_unsent += 1;
             if let Some(call) = self.calls.get_mut(&id)
@@ -111,12 +132,14 @@ impl Table {
                 }));
             }
         }
+
         Some(ClientMessage::Cancel {
             trace_context: tarpc::trace::Context::default(),
             request_id: self.cancelled.pop()?,
         })
     }
 
+    /// Hands a reply to its caller, or to the callers of a group. A reply that nobody waits for is dropped.
     fn finish(&mut self, id: u64, reply: Reply) {
         if let Some(ids) = gets::group(id) {
             self.finish_group(ids, reply);
@@ -129,10 +152,13 @@ impl Table {
     fn expire(&mut self, now: Instant) {
         let deadlines = self.calls.values().map(|call| call.deadline);
         self.earliest = deadlines.filter(|deadline| *deadline > now).min();
+
         for call in self.calls.values_mut().filter(|call| call.deadline <= now) {
             call.finish(Err(RpcError::DeadlineExceeded));
         }
         self.split_overdue(now);
+
+        // Free the memory that a burst of requests has left.
         self.calls.shrink_to(2 * self.calls.len());
     }
 }
@@ -149,11 +175,13 @@ impl Dispatch {
             table: Arc::clone(&table),
             timer: Box::pin(sleep_until(Instant::now().into())),
         };
+
         let serving = async move {
             let ended = poll_fn(|context| task.poll(context)).await;
             let is_unused = task.table.lock().is_closed;
             task.close(ended.as_ref().err());
-            // Otherwise the link must learn at once that it is closed.
+
+            // Close gracefully only if the dispatch was dropped. After a failure, the link must learn of it at once.
             if is_unused {
                 let _ = timeout(LINGER, task.connection.close()).await;
             }
@@ -194,22 +222,30 @@ impl Future for Calling<'_> {
     type Output = Reply;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Reply> {
-        let (table, deadline) = (&mut *self.table.lock(), self.deadline);
+        let table = &mut *self.table.lock();
+
+        // The first poll puts the request into the table, and wakes the task to send it.
         let Some(id) = self.id else {
             let Some(request) = self.request.take().filter(|_| !table.is_closed) else {
                 return Poll::Ready(Err(RpcError::Shutdown));
             };
+            let (id, deadline) = (table.next_id, self.deadline);
             let call = Call {
                 stage: Stage::Unsent(request),
                 deadline,
                 caller: context.waker().clone(),
             };
-            table.calls.insert(*self.id.insert(table.next_id), call);
+
+            self.id = Some(id);
+            table.calls.insert(id, call);
             table.next_id += 1;
+
             table.wake_by(deadline);
             table.wake_task();
             return Poll::Pending;
         };
+
+        // Later polls look for the reply.
         let Entry::Occupied(mut call) = table.calls.entry(id) else {
             return Poll::Ready(Err(RpcError::Shutdown));
         };
@@ -217,6 +253,8 @@ impl Future for Calling<'_> {
             call.get_mut().caller.clone_from(context.waker());
             return Poll::Pending;
         }
+
+        // The request leaves the table with its reply, so the drop has nothing to cancel.
         self.id = None;
         Poll::Ready(match call.remove().stage {
             Stage::Done(reply) => reply,
@@ -228,6 +266,8 @@ impl Future for Calling<'_> {
 impl Drop for Calling<'_> {
     fn drop(&mut self) {
         let Some(id) = self.id else { return };
+
+        // If the member works on this request alone, tell it to stop.
         let mut table = self.table.lock();
         if let Some(Stage::Sent) = table.calls.remove(&id).map(|call| call.stage) {
             table.cancelled.push(id);
@@ -246,6 +286,7 @@ struct Task {
 impl Task {
     /// Transfers messages until either side closes the connection.
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        // Store the waker first, so that a request that arrives during this poll causes another one.
         {
             let mut table = self.table.lock();
             if table.is_closed {
@@ -253,8 +294,10 @@ impl Task {
             }
             table.task.get_or_insert_with(|| context.waker().clone());
         }
+
+        // Read before writing. A failed write ends the task, and would fail requests whose replies have already
+        // arrived.
         let broken = |error| Failure::Read(Arc::new(error));
-        // Replies come first, because a broken connection fails the requests that lack one.
         while let Poll::Ready(received) = self.connection.poll_next_unpin(context) {
             let Some(response) = received.transpose().map_err(broken)? else {
                 return Poll::Ready(Ok(()));
@@ -262,9 +305,12 @@ impl Task {
             let reply = response.message.map_err(RpcError::Server);
             self.table.lock().finish(response.request_id, reply);
         }
+
         if let Poll::Ready(Err(error)) = self.poll_send(context) {
             return Poll::Ready(Err(Failure::Write(Arc::new(error))));
         }
+
+        // Set the timer to the earliest deadline, and fail the requests that are overdue.
         let mut table = self.table.lock();
         while let Some(earliest) = table.earliest {
             if earliest != self.timer.deadline().into_std() {
@@ -276,17 +322,19 @@ impl Task {
         Poll::Pending
     }
 
+    /// Encodes all waiting messages, and then flushes them together.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(self.connection.poll_ready_unpin(context))?;
             let Some(message) = self.table.lock().next_message() else {
                 return self.connection.poll_flush_unpin(context);
             };
+
             let id = match &message {
                 ClientMessage::Request(request) => Some(request.id),
                 _ => None,
             };
-            // A request that is too large fails alone.
+            // A request that cannot be encoded, such as an oversized one, fails alone. The connection stays usable.
             if let (Err(error), Some(id)) = (self.connection.start_send_unpin(message), id) {
                 let reply = Err(RpcError::Send(Box::new(error)));
                 self.table.lock().finish(id, reply);
@@ -305,7 +353,7 @@ impl Task {
     }
 }
 
-/// The runtime may end before the callers do.
+/// The runtime may drop the task while callers wait, so fail their requests.
 impl Drop for Task {
     fn drop(&mut self) {
         self.close(None);
