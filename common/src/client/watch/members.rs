@@ -1,4 +1,7 @@
 //! Requests for changes, to one member after another.
+//!
+//! Any member can serve a watch. But one that hears from no leader may miss changes, so its empty reply proves nothing.
+//! The watch stays with a member while that one is in contact, and otherwise tries the addresses in turn.
 
 use std::{
     sync::Arc,
@@ -60,8 +63,10 @@ impl Members {
         let Some(local) = self.router().local.clone() else {
             return self.poll_any(request).await;
         };
+
         match self.poll_local(&local, request).await {
-            // Others may have older changes. Later ones come from this member again.
+            // Other members may still have the older changes. Wait there only briefly, so that the watch soon returns
+            // to this member.
             Err(Error::Compacted { .. }) => {
                 let mut request = request.clone();
                 request.max_wait = request.max_wait.min(PAUSE);
@@ -82,6 +87,7 @@ impl Members {
     ) -> Result<WatchReply, Error> {
         let began = Instant::now();
         let data = DataClient::from(Line::local(member, false));
+
         loop {
             let until = Instant::now() + request.max_wait + GRACE;
             let (context, sender) = (context_until(until), self.client.on_behalf_of);
@@ -89,9 +95,11 @@ impl Members {
             let reply = reply.map_err(|error| Error::Unreachable {
                 reason: error.to_string(),
             })??;
+
             if reply.in_contact || !reply.events.is_empty() {
                 return Ok(reply);
             }
+
             if began.elapsed() >= self.client.timeout {
                 return Err(Error::NoLeader {
                     reason: format!("{} hears from no leader, or is behind", member.address()),
@@ -106,7 +114,9 @@ impl Members {
         let began = Instant::now();
         let mut failed = 0;
         let mut failures = Failures::default();
+
         loop {
+            // Ask the current member. Changes are valid from any member, but an empty reply only from one in contact.
             let address = self.address()?;
             let error = match self.poll_one(&address, request).await {
                 Ok(reply) => {
@@ -118,13 +128,14 @@ impl Members {
                         }
                         return Ok(reply);
                     }
-                    // It may miss changes.
                     Error::NoLeader {
                         reason: format!("{address} hears from no leader, or is behind"),
                     }
                 }
                 Err(error) => error,
             };
+
+            // If an open connection rejects the token, only a new token can help.
             if let (Error::Unauthenticated { .. }, Some(link)) = (&error, self.link.take()) {
                 let deadline = Instant::now() + self.client.timeout;
                 match self.router().replace_token(&link, deadline).await {
@@ -132,6 +143,8 @@ impl Members {
                     false => return Err(error),
                 }
             }
+
+            // Go on to the next member, unless every member would refuse the request.
             self.try_next_member();
             failed += 1;
             match &error {
@@ -144,23 +157,26 @@ impl Members {
             if failed < self.router().addresses().len() {
                 continue;
             }
-            // No member that replied has the changes.
+
+            // All members have failed. If some replied that they no longer have the changes, those are lost.
             if let Some(oldest) = self.compacted.iter().map(|(_, oldest)| *oldest).min() {
                 self.compacted.clear();
                 return Err(Error::Compacted { oldest });
             }
-            if failures.take(|it| successor(it).is_some()).is_some() {
-                // The search for a leader decides whether the client moves.
+
+            let is_restored = |error: &Error| successor(error).is_some();
+            let is_rejected = |error: &Error| matches!(error, Error::Unauthenticated { .. });
+            if failures.take(is_restored).is_some() {
+                // An address leads to a restored cluster. Make any read: its search decides whether the client moves.
                 self.client.revision().await?;
                 (failed, failures) = (0, Failures::default());
-            } else if let Some(error) =
-                failures.take(|it| matches!(it, Error::Unauthenticated { .. }))
-            {
-                // Only now, because one of the addresses may belong to another cluster.
+            } else if let Some(error) = failures.take(is_rejected) {
+                // A rejected handshake ends the request only now, because that address may belong to another cluster.
                 return Err(error);
             } else if began.elapsed() >= self.client.timeout {
                 return Err(failures.final_error());
             }
+
             tokio::time::sleep(PAUSE).await;
         }
     }
@@ -174,10 +190,12 @@ impl Members {
         self.at += 1;
     }
 
+    /// Returns the address of the member whose turn it is.
     fn address(&self) -> Result<String, Error> {
         if let Some(link) = &self.link {
             return Ok(link.address().to_owned());
         }
+
         let mut addresses = self.router().addresses();
         if addresses.is_empty() {
             return Err(Error::Unreachable {
@@ -187,11 +205,13 @@ impl Members {
         Ok(addresses.swap_remove(self.at % addresses.len()))
     }
 
+    /// Requests changes from one member.
     async fn poll_one(
         &mut self,
         address: &str,
         request: &WatchRequest,
     ) -> Result<WatchReply, Error> {
+        // Keep the connection, unless it is closed or the client has moved to a restored cluster.
         let link = match &self.link {
             Some(link) if !link.is_closed() && link.restored_at == self.router().restored_at() => {
                 link.clone()
@@ -203,10 +223,13 @@ impl Members {
                 link
             }
         };
+
+        // While the members hear from no leader, do not wait at any of them, so that a fit one is found soon.
         let mut request = request.clone();
         if self.adrift {
             request.max_wait = Duration::ZERO;
         }
+
         let until = Instant::now() + request.max_wait + GRACE.min(self.client.timeout);
         let (context, sender) = (context_until(until), self.client.on_behalf_of);
         match link.data.watch(context, sender, request).await {
@@ -245,9 +268,10 @@ impl Failures {
 
     /// Returns the error of a member that replied, or else the reasons of all.
     fn final_error(mut self) -> Error {
-        if let Some(error) = self.take(|it| !matches!(it, Error::Unreachable { .. })) {
+        if let Some(error) = self.take(|error| !matches!(error, Error::Unreachable { .. })) {
             return error;
         }
+
         let describe = |(address, error): &(String, Error)| format!("{address}: {}", reason(error));
         let reasons = Vec::from_iter(self.last.iter().map(describe));
         Error::Unreachable {

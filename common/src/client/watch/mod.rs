@@ -10,6 +10,14 @@
 //! its own revision. A change is delivered only if the page that covers its key was read at a lower
 //! revision; otherwise the page shows the change. So there are no gaps and no duplicates, and no member
 //! keeps anything for the watch.
+//!
+//! For example, the first page has the keys up to `f` at revision 10, and the second has the rest at revision 20:
+//!
+//! | change | delivered as an event? |
+//! | --- | --- |
+//! | `c` at revision 15 | yes: its page is older |
+//! | `m` at revision 15 | no: its page already shows it |
+//! | `m` at revision 21 | yes |
 
 mod members;
 mod pages;
@@ -28,8 +36,8 @@ use super::{Client, Namespace};
 use crate::{
     error::Error,
     types::{
-        Cursor, Entry, Event, EventKind, List, ListReply, MAX_KEY_BYTES, Rejection, WatchRequest,
-        WatchTarget,
+        Cursor, Entry, Event, EventKind, List, ListReply, MAX_KEY_BYTES, Rejection, WatchReply,
+        WatchRequest, WatchTarget,
     },
 };
 use members::Members;
@@ -88,6 +96,7 @@ pub struct Watch {
     phase: Phase,
     /// Whether a member has replied.
     begun: bool,
+    /// The items that were received, and not delivered yet.
     ready: VecDeque<Pending>,
 }
 
@@ -104,16 +113,24 @@ impl From<WatchItem> for Pending {
     }
 }
 
+/// What a watch does next.
 enum Phase {
-    /// No request was sent yet.
+    /// It has no position yet.
     Begin(Start),
+    /// It reads the current keys, and the changes between their pages.
     Listing {
+        /// The pages that were read.
         pages: Pages,
+        /// The token of the next page.
         page: Option<Bytes>,
+        /// The position of the next change.
         cursor: Cursor,
     },
+    /// It reads only changes.
     Following {
+        /// The pages that were read, until the cursor has passed them all.
         pages: Pages,
+        /// The position of the next change.
         cursor: Cursor,
     },
 }
@@ -137,7 +154,7 @@ impl Watch {
     pub fn cursor(&self) -> Option<Cursor> {
         match (self.ready.front(), &self.phase) {
             (Some(pending), _) => pending.at,
-            // From there, changes that a page has shown would be repeated.
+            // The cursor must have passed all pages. Otherwise another watch would repeat the changes that they show.
             (None, Phase::Following { cursor, pages }) if !pages.reach(cursor.revision) => {
                 Some(*cursor)
             }
@@ -180,6 +197,7 @@ impl Watch {
         self.step(Duration::ZERO).await
     }
 
+    /// Makes the next requests of the current phase, and queues the items that they bring.
     async fn step(&mut self, max_wait: Duration) -> Result<(), Error> {
         match &self.phase {
             Phase::Begin(Start::Now) => {
@@ -194,15 +212,21 @@ impl Watch {
                 self.follow(cursor);
                 self.poll(cursor, max_wait).await?;
             }
+
             Phase::Begin(Start::Initial) => self.read_page(None).await?,
+
+            // Read the changes before each further page, so that the watch does not fall behind during a long list.
             Phase::Listing { cursor, .. } => {
                 let cursor = *cursor;
                 self.poll(cursor, Duration::ZERO).await?;
+
+                // The poll may have started the watch again, and then there is no next page.
                 if let Phase::Listing { page, .. } = &self.phase {
                     let page = page.clone();
                     self.read_page(page).await?;
                 }
             }
+
             Phase::Following { cursor, .. } => {
                 let cursor = *cursor;
                 self.poll(cursor, max_wait).await?;
@@ -211,6 +235,7 @@ impl Watch {
         Ok(())
     }
 
+    /// Follows the changes from a position on, without any pages.
     fn follow(&mut self, cursor: Cursor) {
         self.phase = Phase::Following {
             pages: Pages::default(),
@@ -229,7 +254,7 @@ impl Watch {
         let reply = match page.clone() {
             None => self.first_page().await?,
             page => match self.members.list(self.listing(page)).await {
-                // It was deleted after the previous page.
+                // The namespace was deleted after the previous page, so the delivered keys are void.
                 Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => {
                     self.resync();
                     return Ok(());
@@ -238,17 +263,23 @@ impl Watch {
             },
         };
         self.begun = true;
+
+        // The first page decides where the changes begin.
         let (mut pages, cursor) = match &mut self.phase {
             Phase::Listing { pages, cursor, .. } => (std::mem::take(pages), *cursor),
             _ => (Pages::default(), Cursor::at(reply.revision + 1)),
         };
+
+        // Note which keys this page covers: all that are left, those up to its last key, or none.
         match (&reply.next, reply.entries.last()) {
             (None, _) => pages.add(None, reply.revision),
             (Some(_), Some(last)) => pages.add(Some(last.key.clone()), reply.revision),
             (Some(_), None) => {}
         }
+
         let entries = reply.entries.into_iter().map(WatchItem::Entry);
         self.ready.extend(entries.map(Pending::from));
+
         self.phase = if reply.next.is_none() {
             self.ready.push_back(WatchItem::Ready.into());
             Phase::Following { pages, cursor }
@@ -269,7 +300,8 @@ impl Watch {
             Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => {}
             reply => return reply,
         }
-        // The namespace may be created at any time, so look again after the revision is known.
+
+        // The error has no revision, so ask for one. Then look again: the namespace may have been created before it.
         let revision = self.members.client.revision().await?;
         match self.members.list(request).await {
             Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(ListReply {
@@ -282,15 +314,18 @@ impl Watch {
         }
     }
 
+    /// Returns the request for a page of the watched keys.
     fn listing(&self, page: Option<Bytes>) -> List {
         let mut request = List {
             namespace: self.options.namespace.clone(),
             page,
             ..List::default()
         };
+
         match &self.options.target {
             WatchTarget::Prefix(prefix) => request.prefix = prefix.clone(),
             WatchTarget::Key(key) => {
+                // End the list right after the key. A key of the maximum length is the only one with that prefix.
                 request.prefix = key.clone();
                 if key.len() < MAX_KEY_BYTES {
                     request.end = Some([key, &b"\0"[..]].concat().into());
@@ -310,6 +345,7 @@ impl Watch {
             keys_only: self.options.keys_only,
             max_wait,
         };
+
         let reply = match self.members.poll(&request).await {
             Ok(reply) => reply,
             Err(Error::Compacted { .. }) if self.options.resync => {
@@ -318,38 +354,49 @@ impl Watch {
             }
             Err(error) => return Err(error),
         };
+
         self.begun = true;
+        self.queue_changes(reply);
+        Ok(())
+    }
+
+    /// Queues the changes of a reply that no page shows, and moves the cursor behind the reply.
+    fn queue_changes(&mut self, reply: WatchReply) {
         let (pages, cursor, listing) = match &mut self.phase {
             Phase::Listing { pages, cursor, .. } => (pages, cursor, true),
             Phase::Following { pages, cursor } => (pages, cursor, false),
-            Phase::Begin(_) => return Ok(()),
+            Phase::Begin(_) => return,
         };
-        let mut at = std::mem::replace(cursor, reply.next);
+        let mut position = std::mem::replace(cursor, reply.next);
         let filtered = listing || !pages.is_empty();
+
         for event in reply.events {
-            if event.revision > at.revision {
-                at = Cursor::at(event.revision);
+            // Find the position of this event. Another watch can continue there only if no page reaches that far.
+            if event.revision > position.revision {
+                position = Cursor::at(event.revision);
             }
-            let exact = !listing && !pages.reach(at.revision);
-            let place = exact.then_some(at);
-            at.seen += 1;
+            let can_resume = !listing && !pages.reach(position.revision);
+            let at = can_resume.then_some(position);
+            position.seen += 1;
+
+            // If the namespace was deleted between two pages, they show different namespaces. So list the keys again.
             if event.kind == EventKind::NamespaceDeleted
                 && (listing || pages.are_cut_by(event.revision))
             {
                 self.resync();
-                return Ok(());
+                return;
             }
+
             if !filtered || pages.is_unlisted(&event) {
-                self.ready.push_back(Pending {
-                    at: place,
-                    item: WatchItem::Event(event),
-                });
+                let item = WatchItem::Event(event);
+                self.ready.push_back(Pending { at, item });
             }
         }
+
+        // Once the cursor has passed all pages, they can no longer show any change.
         if !listing {
             pages.forget_before(reply.next.revision);
         }
-        Ok(())
     }
 }
 

@@ -12,8 +12,12 @@ pub(super) struct Pages {
 }
 
 impl Pages {
-    /// Adds a page.
+    /// Adds the next page. `end` is its last key, or `None` for the last page.
     pub(super) fn add(&mut self, end: Option<Bytes>, revision: Revision) {
+        debug_assert!(
+            self.read.last().is_none_or(|(end, _)| end.is_some()),
+            "no page follows the last one"
+        );
         self.read.push((end, revision));
     }
 
@@ -26,6 +30,7 @@ impl Pages {
         let covers = |end: &Option<Bytes>| end.as_ref().is_none_or(|end| event.key <= *end);
         match self.read.iter().find(|(end, _)| covers(end)) {
             Some((_, revision)) => event.revision > *revision,
+            // A later page covers the key, and will show the change.
             None => false,
         }
     }
