@@ -1,4 +1,12 @@
 //! Encodes and decodes frames.
+//!
+//! For example, this frame cancels request 7:
+//!
+//! ```text
+//! 00 00 00 02    the length of the message, big-endian
+//! 01             the variant `WireRequest::Cancel`
+//! 07             the id, as a varint
+//! ```
 
 use std::{
     io,
@@ -14,6 +22,9 @@ use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio_util::codec::{Decoder, Encoder};
 
 use super::{Hello, HelloReply, MAX_TIMEOUT, PROTOCOL_VERSION};
+
+/// The size of the length that starts each frame.
+const LENGTH_BYTES: usize = size_of::<u32>();
 
 /// The error for a message that is too large for the other side. The encoder returns it inside an
 /// [`io::Error`].
@@ -158,6 +169,7 @@ impl Wire for Hello {
 
     fn read(bytes: &[u8]) -> io::Result<Self> {
         match postcard::take_from_bytes::<Self>(bytes) {
+            // Ignore the bytes after the known fields, but only if the client is newer than the base protocol.
             Ok((hello, _)) if hello.protocol > PROTOCOL_VERSION => Ok(hello),
             _ => read_postcard(bytes),
         }
@@ -181,15 +193,15 @@ impl<T: Serialize + DeserializeOwned> Wire for ClientMessage<T> {
     fn write(&self, buffer: &mut BytesMut) -> io::Result<()> {
         let wire = match self {
             ClientMessage::Request(request) => {
-                let timeout = request
-                    .context
-                    .deadline
-                    .saturating_duration_since(Instant::now());
+                // Send the time that is left, because the two sides share no clock. Round it up, so that the rest of a
+                // timeout does not become zero.
+                let deadline = request.context.deadline;
+                let timeout = deadline.saturating_duration_since(Instant::now());
+                let timeout_ms = timeout.as_micros().div_ceil(1000);
+
                 WireRequest::Request {
                     id: request.id,
-                    // Rounded up, so that the rest of a timeout does not become zero.
-                    timeout_ms: u64::try_from(timeout.as_micros().div_ceil(1000))
-                        .unwrap_or(u64::MAX),
+                    timeout_ms: u64::try_from(timeout_ms).unwrap_or(u64::MAX),
                     message: &request.message,
                 }
             }
@@ -236,6 +248,7 @@ pub(crate) fn context_until(deadline: Instant) -> tarpc::context::Context {
     context
 }
 
+/// A [`Response`] as it is sent.
 #[derive(Serialize, Deserialize)]
 struct WireResponse<T> {
     id: u64,
@@ -267,9 +280,11 @@ impl<In: Wire, Out> Decoder for MessageCodec<In, Out> {
     type Error = io::Error;
 
     fn decode(&mut self, source: &mut BytesMut) -> io::Result<Option<In>> {
-        let Some(head) = source.first_chunk::<4>() else {
+        let Some(head) = source.first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
         };
+
+        // Check the length before reserving memory for it, because the other side may be anyone.
         let length = u32::from_be_bytes(*head) as usize;
         if length > self.max_in {
             return Err(io::Error::new(
@@ -280,13 +295,17 @@ impl<In: Wire, Out> Decoder for MessageCodec<In, Out> {
                 ),
             ));
         }
-        if source.len() < 4 + length {
-            source.reserve(4 + length - source.len());
+
+        // Wait for the rest of the frame, and make room for all of it at once.
+        let frame_bytes = LENGTH_BYTES + length;
+        if source.len() < frame_bytes {
+            source.reserve(frame_bytes - source.len());
             return Ok(None);
         }
-        let message = In::read(&source[4..4 + length]);
-        source.advance(4 + length);
-        self.received += 4 + length as u64;
+
+        let message = In::read(&source[LENGTH_BYTES..frame_bytes]);
+        source.advance(frame_bytes);
+        self.received += frame_bytes as u64;
         message.map(Some)
     }
 }
@@ -295,10 +314,13 @@ impl<In, Out: Wire> Encoder<Out> for MessageCodec<In, Out> {
     type Error = io::Error;
 
     fn encode(&mut self, message: Out, buffer: &mut BytesMut) -> io::Result<()> {
+        // The length is only known after the message is encoded, so leave room for it.
         let start = buffer.len();
+        let message_start = start + LENGTH_BYTES;
         buffer.put_u32(0);
+
         let written = message.write(buffer).and_then(|()| {
-            let size = buffer.len() - start - 4;
+            let size = buffer.len() - message_start;
             let limit = self.max_out;
             match u32::try_from(size) {
                 Ok(length) if size <= limit => Ok(length),
@@ -308,9 +330,10 @@ impl<In, Out: Wire> Encoder<Out> for MessageCodec<In, Out> {
                 )),
             }
         });
+
         match written {
-            Ok(length) => buffer[start..start + 4].copy_from_slice(&length.to_be_bytes()),
-            // Keep the messages before this one.
+            Ok(length) => buffer[start..message_start].copy_from_slice(&length.to_be_bytes()),
+            // Remove only this frame, so that the earlier ones are still sent.
             Err(_) => buffer.truncate(start),
         }
         written.map(drop)

@@ -4,6 +4,14 @@
 //! starts with a [`Hello`] from the client and a [`HelloReply`] from the server. After that it carries
 //! the tarpc messages of the requested service.
 //!
+//! ```text
+//! client                                      member
+//!   | -- Hello: protocol, service, token ------> |
+//!   | <--- Welcome: protocol, leader, members -- |
+//!   | -- request 0, request 1 -----------------> |
+//!   | <--------------------- reply 1, reply 0 -- |     in any order
+//! ```
+//!
 //! This differs from tarpc's own transport, because the bytes may come from anyone:
 //!
 //! - A request has a timeout in milliseconds, limited to [`MAX_TIMEOUT`]. tarpc panics on very long
@@ -194,6 +202,7 @@ pub type Connection<In, Out> = Framed<Socket, MessageCodec<In, Out>>;
 /// If the operating system rejects an option.
 pub fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
+
     let keepalive = socket2::TcpKeepalive::new()
         .with_time(KEEPALIVE)
         .with_interval(KEEPALIVE)
@@ -214,7 +223,7 @@ where
     framed
 }
 
-/// Changes the message types of a connection.
+/// Changes the message types of a connection, as after its handshake.
 pub fn reframe<S, A, B, In, Out>(
     old: Framed<S, MessageCodec<A, B>>,
     max_in: usize,
@@ -224,10 +233,12 @@ where
     B: Wire,
     Out: Wire,
 {
+    // Keep both buffers: the first message may have arrived together with the handshake.
     let old = old.into_parts();
     let mut parts = FramedParts::new::<Out>(old.io, MessageCodec::new(max_in));
     parts.read_buf = old.read_buf;
     parts.write_buf = old.write_buf;
+
     let mut framed = Framed::from_parts(parts);
     framed.set_backpressure_boundary(WRITE_BOUNDARY);
     framed
@@ -247,6 +258,7 @@ where
     Out: Wire,
 {
     framed.send(message).await?;
+
     match framed.next().await {
         Some(Err(error)) if error.kind() == io::ErrorKind::InvalidData => Err(io::Error::new(
             io::ErrorKind::InvalidData,

@@ -113,7 +113,9 @@ impl AsyncRead for Socket {
             Self::Plain(socket) => Pin::new(socket).poll_read(cx, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
         })?;
-        // Otherwise a task reads a hundred large messages before the tasks run that use and free them.
+
+        // Charge a large read to the task's budget as several operations. Otherwise the task would read a hundred large
+        // messages before the tasks that use and free them can run.
         for _ in 0..(room - buffer.remaining()) / OPERATION_BYTES {
             match coop::poll_proceed(cx) {
                 Poll::Ready(operation) => operation.made_progress(),
@@ -244,7 +246,10 @@ impl Peer {
 
     /// Returns the certificate of the CA with this key as PEM, if the peer sent it.
     pub fn ca_certificate(&self, ca: KeyHash) -> Option<String> {
-        let certificate = self.certificates.iter().find(|it| key_of(it) == Some(ca))?;
+        let certificate = self
+            .certificates
+            .iter()
+            .find(|certificate| key_of(certificate) == Some(ca))?;
         // Lines have 64 characters (RFC 7468, section 2).
         let lines: String = certificate
             .chunks(48)
@@ -262,8 +267,12 @@ impl Peer {
         let Some((own, others)) = self.certificates.split_first() else {
             return false;
         };
+
+        // The peer sends the certificate of its CA, too. Trust that one only if it has the expected key.
+        let has_ca_key = |certificate: &&CertificateDer<'_>| key_of(certificate) == Some(ca);
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(others.iter().filter(|it| key_of(it) == Some(ca)).cloned());
+        roots.add_parsable_certificates(others.iter().filter(has_ca_key).cloned());
+
         let algorithms = PROVIDER.signature_verification_algorithms.all;
         ParsedCertificate::try_from(own).is_ok_and(|own| {
             verify_server_cert_signed_by_trust_anchor(&own, &roots, &[], always, algorithms).is_ok()
@@ -554,6 +563,7 @@ pub(crate) async fn secure(
     let Some(credentials) = credentials else {
         return Ok(socket.into());
     };
+
     let denied = |message| Err(io::Error::new(io::ErrorKind::PermissionDenied, message));
     let socket = match credentials.encrypt(socket).await {
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -564,6 +574,8 @@ pub(crate) async fn secure(
         }
         socket => socket?,
     };
+
+    // The handshake accepts any certificate. So check whose it is now, before the caller sends its token.
     match socket.peer() {
         Some(peer) if credentials.belongs(&peer) => Ok(socket),
         // It may be the replacement of a member, so clients must keep trying.
