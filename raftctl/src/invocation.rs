@@ -1,4 +1,8 @@
 //! The connection settings, output and prompts that every command receives.
+//!
+//! A command reaches the cluster in one of two ways. [`Invocation::connect`] returns a client that follows the leader,
+//! for reads and writes. [`Invocation::survey`] and [`Invocation::ask`] contact each member, so they also work without
+//! a leader.
 
 use std::time::Duration;
 
@@ -55,9 +59,11 @@ impl Invocation {
             .or(access.endpoints.first())
             .cloned()
             .unwrap_or_default();
+
         if access.is_by_token {
             output.note(format!("using the addresses of the context {cluster:?}"));
         }
+
         Self {
             output,
             prompt: prompt.about(&cluster, name.is_some()),
@@ -78,9 +84,10 @@ impl Invocation {
     /// Returns whether the token is that of `--local`, which only the member on this machine accepts.
     pub(crate) fn is_local(&self) -> bool {
         let credentials = self.credentials.as_ref();
-        credentials.is_some_and(|it| it.only().is_some())
+        credentials.is_some_and(|credentials| credentials.only().is_some())
     }
 
+    /// Returns the settings of a client for this cluster.
     pub(crate) fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new(self.endpoints.clone());
         config.credentials = self.credentials.clone();
@@ -116,6 +123,7 @@ impl Invocation {
         if self.output.is_quiet() {
             return None;
         }
+
         let target = WriteTarget {
             client: client.clone(),
             namespace: namespace.to_owned(),
@@ -146,15 +154,18 @@ impl Invocation {
     ) -> Result<Client, Failure> {
         let mut config = self.config();
         change(&mut config);
+
         let endpoints = config.endpoints.join(", ");
         self.output.verbose(&format!("connecting to {endpoints}"));
         let client = Client::connect(config).await?;
+
         let members = client.members().into_iter();
         self.remember(members.map(|member| member.client_address).collect());
         Ok(client)
     }
 
-    /// Saves the addresses of the members in the context. A read-only file must not fail the command.
+    /// Saves the addresses of the members in the context, so that a later command finds the cluster after a change of
+    /// members. It only logs a failure, because a read-only file must not fail the command.
     fn remember(&self, members: Vec<String>) {
         if let Some(context) = &self.context
             && let Err(failure) = context.follow(members)
@@ -191,6 +202,7 @@ impl Invocation {
     pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
         let mut addresses = self.endpoints.clone();
         addresses.extend_from_slice(also);
+
         let survey = cluster::ask(&self.client(), &addresses, self.timeout).await?;
         self.remember(survey.addresses());
         Ok(survey)
@@ -204,20 +216,27 @@ impl Invocation {
             Ok(address) => Ok((address.clone(), Route::from(address))),
             Err(message) => Err(Failure::usage(message, "use HOST:PORT")),
         };
+
+        // Addresses need no survey, so they also work if the endpoints do not respond.
         if !names.is_empty() && names.iter().all(is_address) {
             return names.iter().map(by_address).collect();
         }
+
         let cluster = self.survey().await?;
         let route = |seen: &MemberReport| {
             let member = &seen.member;
             (label(member).to_owned(), cluster.route_to(member))
         };
+
         if names.is_empty() {
+            // Healthy members come first. Among them, followers come before the leader, and those that lag less before
+            // others.
             let mut members: Vec<&MemberReport> = cluster.membership().collect();
             members
                 .sort_by_key(|seen| (seen.health != Health::Ok, seen.leads(), seen.entries_behind));
             return Ok(members.into_iter().map(route).collect());
         }
+
         let named = names.iter().map(|name| match is_address(name) {
             true => by_address(name),
             false => cluster.find(name).map(route),
@@ -250,6 +269,7 @@ impl Invocation {
             let record = record.extend(fields(reply));
             record.field("error", error).tone(Tone::Bad)
         });
+
         self.output.table(records)?;
         if failed { Exit::ERROR } else { Exit::OK }.result()
     }
@@ -271,6 +291,7 @@ impl Invocation {
         self.output
             .verbose(&format!("asking {}", self.endpoints.join(", ")));
         let cluster = self.look(&[]).await?;
+
         for remark in &cluster.remarks {
             self.output.note(remark);
         }

@@ -1,11 +1,14 @@
 //! `raftctl`, the command line of raftnode.
 //!
-//! `main` parses the command line, runs one command, and turns its result into an exit code.
+//! [`main`] parses the command line, runs one command, and turns its result into an exit code. For `raftctl put`,
+//! [`cli`] parses the arguments and builds an [`Invocation`](invocation::Invocation). [`commands::put`] gets a client
+//! from that, sends the write, and gives the reply to [`output`].
 //!
 //! One thread is enough: even `bench` spends its time waiting for the cluster. Blocking work, such
 //! as a prompt or a pipe on stdin, runs on a separate thread, so that Ctrl-C always works.
 //!
-//! Each module is a layer, and imports only the layers below it. `tests/structure` checks the source against this table.
+//! Each module is a layer, and imports only the layers below it. `tests/structure` checks the source against this
+//! table.
 //!
 //! | layer | job |
 //! | --- | --- |
@@ -93,6 +96,9 @@ pub async fn tolerates(
 /// Runs the program. This library has no stable interface.
 pub fn main() -> ExitCode {
     let arguments: Vec<OsString> = env::args_os().collect();
+
+    // Two callers are not users: raftctl starts itself as the guard of a child process, and a shell asks for
+    // completions.
     if let Some(exit) = system::child::guard::run(&arguments) {
         return exit;
     }
@@ -100,10 +106,12 @@ pub fn main() -> ExitCode {
     if let Some(exit) = commands::completion::answer::<Cli>(&arguments, &topics) {
         return exit;
     }
+
     let cli = match connection::local::parse_with_directory(&arguments, Cli::from_arguments) {
         Ok(cli) => cli,
         Err(error) => return not_parsed(&error, &arguments),
     };
+
     match run(&cli) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -113,8 +121,10 @@ pub fn main() -> ExitCode {
     }
 }
 
+/// Runs the command until it ends, or until the user presses Ctrl-C.
 fn run(cli: &Cli) -> Result<(), Failure> {
     let invocation = cli.invocation()?;
+
     let result = system::block_on(async {
         tokio::select! {
             result = cli.run(&invocation) => result,
@@ -125,10 +135,11 @@ fn run(cli: &Cli) -> Result<(), Failure> {
         }
     });
     let result = result.map_err(|error| Failure::io("cannot start", &error))?;
+
+    // Print what is still buffered. If that fails, report it only if the command has no error to report.
     let flushed = invocation.output.flush();
     match result {
         Ok(()) | Err(Failure::Silent(_)) => flushed.and(result),
-        // If stdout is broken, the failure at hand is still the one to report.
         failed => failed,
     }
 }
@@ -136,10 +147,11 @@ fn run(cli: &Cli) -> Result<(), Failure> {
 /// Prints the help, the version or a usage error.
 fn not_parsed(error: &clap::Error, arguments: &[OsString]) -> ExitCode {
     if !error.use_stderr() {
-        // If the pipe is closed, nobody reads.
+        // Ignore a closed pipe, as in `raftctl --help | head`.
         let _ = error.print();
         return ExitCode::SUCCESS;
     }
+
     if cli::wants_json(arguments) {
         output::print_json_failure(&cli::usage_failure(error));
     } else {

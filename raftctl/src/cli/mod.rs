@@ -272,50 +272,60 @@ impl Cli {
     /// # Errors
     /// A message from clap, help and version included.
     pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        Self::as_typed(arguments).or_else(|error| {
-            let words = Words::of(arguments);
-            let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
-            match guess::synonym(&words) {
-                Some(line) if is_unknown => {
-                    Self::as_typed(&line).map_err(|error| explain(error, &line))
-                }
-                // The command exists, so its own help and errors apply.
-                Some(line) if error.use_stderr() => {
-                    Self::as_typed(&line).map_err(|_| explain(error, arguments))
-                }
-                _ => Err(help::topic(&words).unwrap_or_else(|| explain(error, arguments))),
+        let error = match Self::as_typed(arguments) {
+            Ok(cli) => return Ok(cli),
+            Err(error) => error,
+        };
+
+        // The line may be the spelling of another tool. If so, parse its translation.
+        let words = Words::of(arguments);
+        let is_unknown = error.kind() == ErrorKind::InvalidSubcommand;
+        match guess::synonym(&words) {
+            Some(line) if is_unknown => {
+                Self::as_typed(&line).map_err(|error| explain(error, &line))
             }
-        })
+            // The command exists, so its own help and errors apply.
+            Some(line) if error.use_stderr() => {
+                Self::as_typed(&line).map_err(|_| explain(error, arguments))
+            }
+            _ => Err(help::topic(&words).unwrap_or_else(|| explain(error, arguments))),
+        }
     }
 
     /// Parses the command line without guessing.
     fn as_typed(arguments: &[OsString]) -> Result<Self, clap::Error> {
-        let parsed = Self::try_parse_from(arguments);
-        // A value may begin with a dash, but clap takes it for an option: `put NS KEY -h` must store
-        // "-h", not print help.
-        if parsed.is_err()
-            && let Some((last, before)) = arguments.split_last()
-            && let Some(rest) = last.as_encoded_bytes().strip_prefix(b"-")
-            && !rest.starts_with(b"-")
-            && let Ok(cli) = Self::try_parse_from(before.iter().chain([&"--".into(), last]))
-            && cli
-                .command
-                .value()
-                .is_some_and(|value| value == last.as_bytes())
-        {
-            return Ok(cli);
+        // A value may begin with a dash, but clap takes it for an option. So try two other readings before failing.
+        Self::try_parse_from(arguments).or_else(|error| {
+            Self::with_option_as_value(arguments)
+                .or_else(|| Self::with_dashed_value(arguments))
+                .ok_or(error)
+        })
+    }
+
+    /// Parses a command line whose last word is a value that looks like a short option. `put NS KEY -h` must store
+    /// "-h", and not print help.
+    fn with_option_as_value(arguments: &[OsString]) -> Option<Self> {
+        let (last, before) = arguments.split_last()?;
+        let after_dash = last.as_encoded_bytes().strip_prefix(b"-")?;
+        if after_dash.starts_with(b"-") {
+            return None;
         }
-        parsed.or_else(|error| Self::with_dashed_value(arguments).ok_or(error))
+
+        let cli = Self::try_parse_from(before.iter().chain([&"--".into(), last])).ok()?;
+        let is_value = cli.command.value()? == last.as_bytes();
+        is_value.then_some(cli)
     }
 
     /// Parses a command line whose value begins with a dash and is no option, such as `-x` or `--- a`.
     fn with_dashed_value(arguments: &[OsString]) -> Option<Self> {
-        let allow =
-            |command: clap::Command| command.mut_arg("value", |it| it.allow_hyphen_values(true));
+        let allow = |command: clap::Command| {
+            command.mut_arg("value", |value| value.allow_hyphen_values(true))
+        };
         let command = Self::command()
             .mut_subcommand("put", allow)
             .mut_subcommand("elect", allow);
         let cli = Self::from_arg_matches(&command.try_get_matches_from(arguments).ok()?).ok()?;
+
         let is_misspelled_option = matches!(cli.command.value()?[..], [b'-', b'-', next, ..] if next.is_ascii_alphabetic());
         (!is_misspelled_option).then_some(cli)
     }
@@ -333,12 +343,13 @@ impl Cli {
         .with_access(&globals.access.typed())
     }
 
-    /// Prepares the command.
+    /// Checks the global options, and chooses the cluster.
     pub(crate) fn invocation(&self) -> Result<Invocation, Failure> {
         let globals = &self.globals;
         globals.format.resolve()?;
+
         let access = match &self.command {
-            // The cluster of the last login has no effect on these.
+            // These commands ignore the saved contexts: a login names its cluster, and the others need none.
             Command::Login(login) => {
                 Access::new(vec![login.endpoint.clone()], globals.access.token()?)
             }
@@ -347,6 +358,7 @@ impl Cli {
             }
             _ => globals.access.resolve()?,
         };
+
         let prompt = Prompt::new(globals.yes, globals.no_input);
         Ok(Invocation::new(
             access,
@@ -362,6 +374,8 @@ impl Cli {
         let result = self.command.run(invocation).await;
         let took = format!("took {}", milliseconds(began.elapsed()));
         invocation.output.verbose(&took);
+
+        // The cluster knows nothing of the command line, so add advice to its error.
         match result {
             Err(Failure::Api(error)) => {
                 Err(advice::improve(error, self.command.keys(), invocation).await)

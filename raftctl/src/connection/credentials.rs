@@ -69,18 +69,26 @@ impl Access {
         token: Option<Token>,
     ) -> Result<Self, Failure> {
         let from = format!("the token of the context {name:?}");
-        let stored = context.token.as_ref().map(|it| parse_token(it, &from));
+        let stored = context.token.as_ref().map(|text| parse_token(text, &from));
         let stored = stored.transpose()?;
+
+        // A given token must be for the cluster of the context.
         let foreign = |what: &str| {
             let message = format!("{what} does not belong to the context {name:?}");
             Failure::usage(message, "omit one of them, or log in to the other cluster")
         };
-        if token.as_ref().is_some_and(|it| !shares_ca(context, it)) {
+        if token
+            .as_ref()
+            .is_some_and(|token| !shares_ca(context, token))
+        {
             return Err(foreign("the token"));
         }
+
+        // In an open cluster, only its address shows that a server is a member. So accept only saved addresses there.
         let endpoints = endpoints.unwrap_or_else(|| context.endpoints.clone());
-        // In an open cluster, only the address shows that a server is a member.
-        let unknown = endpoints.iter().find(|it| !context.endpoints.contains(it));
+        let unknown = endpoints
+            .iter()
+            .find(|address| !context.endpoints.contains(address));
         if let (None, Some(address)) = (&stored, unknown) {
             return Err(foreign(address));
         }
@@ -88,6 +96,7 @@ impl Access {
             let message = format!("the context {name:?} has no endpoints");
             return Err(Failure::usage(message, "log in again"));
         }
+
         Ok(Self {
             context: Some(Saved::new(name, context.endpoints.clone())),
             ..Self::new(endpoints, token.or(stored))
@@ -158,15 +167,21 @@ impl AccessArgs {
     /// It may block for a handshake, so a task must not call it.
     pub(crate) fn resolve(&self) -> Result<Access, Failure> {
         let mut access = self.choose()?;
-        // A pipe can be read only once.
+
+        // Read the token file again if its token is rejected later, so that a long command survives a rotation. A pipe
+        // cannot be read twice.
         if let Some(path) = self.token_file.clone().filter(|path| path.is_file()) {
             let load = move || read_token(&path).ok().map(Credentials::new);
-            access.credentials = access.credentials.map(|it| it.with_reload(load));
+            access.credentials = access
+                .credentials
+                .map(|credentials| credentials.with_reload(load));
         }
         Ok(access)
     }
 
+    /// Tries each way to name a cluster, in the order of precedence.
     fn choose(&self) -> Result<Access, Failure> {
+        // `--local` and `--context` name the cluster, so they ignore the environment.
         if let Some(directory) = &self.local {
             return local::access(directory.as_deref());
         }
@@ -175,6 +190,8 @@ impl AccessArgs {
             let token = self.token_file.as_deref().map(read_token).transpose()?;
             return Access::of_context((name, Contexts::load()?.get(name)?), option, token);
         }
+
+        // A variable may name a context, but `--endpoints` beats it.
         let token = self.token()?;
         let listed = variable(ENDPOINTS_VARIABLE);
         let selected = variable(CONTEXT_VARIABLE);
@@ -185,37 +202,60 @@ impl AccessArgs {
             }
             return Access::of_context((name, Contexts::load()?.get(name)?), None, token);
         }
+
+        // Addresses or a token identify the cluster, and a context may supply the rest.
         let has_endpoints = option.is_some() || listed.is_some();
         let endpoints = endpoints(&self.endpoints, &listed.unwrap_or_default())?;
-        if !has_endpoints && token.is_none() {
-            let contexts = Contexts::load()?;
-            return match contexts.current().zip(contexts.find(None)?) {
-                Some(current) => Access::of_context(current, None, None),
-                None => Ok(local::access(None).unwrap_or_else(|_| Access::new(endpoints, None))),
-            };
+        if has_endpoints || token.is_some() {
+            return complete_from_context(endpoints, has_endpoints, token, selected.as_deref());
         }
-        // A script that names its cluster must not depend on the file.
-        let contexts = Contexts::load().unwrap_or_default();
-        let all = contexts.list().map(|(name, context, _)| (name, context));
-        let has_all = |context: &Context| endpoints.iter().all(|it| context.endpoints.contains(it));
-        let mut same: Vec<_> = all
-            .filter(|(_, it)| !has_endpoints || has_all(it))
-            .collect();
-        match &token {
-            Some(token) => same.retain(|(_, it)| shares_ca(it, token)),
-            None => retain_current_owner(&mut same, &endpoints),
+
+        // Nothing was given. Use the current context, or else the member on this machine, or else the default address.
+        let contexts = Contexts::load()?;
+        match contexts.current().zip(contexts.find(None)?) {
+            Some(current) => Access::of_context(current, None, None),
+            None => Ok(local::access(None).unwrap_or_else(|_| Access::new(endpoints, None))),
         }
-        let preferred = selected.as_deref().or(contexts.current());
-        let preferred = same.iter().find(|(name, _)| Some(*name) == preferred);
-        // Several contexts of one cluster are different users.
-        let only = same.first().filter(|_| same.len() == 1);
-        match preferred.or(only) {
-            Some(named) => Ok(Access {
-                is_by_token: !has_endpoints,
-                ..Access::of_context(*named, has_endpoints.then_some(endpoints), token)?
-            }),
-            None => Ok(Access::new(endpoints, token)),
-        }
+    }
+}
+
+/// Completes the endpoints or the token that the user gave from a context of the same cluster, if there is one.
+///
+/// Without `has_endpoints`, `endpoints` is only the default. `selected` is the context that the environment names.
+fn complete_from_context(
+    endpoints: Vec<String>,
+    has_endpoints: bool,
+    token: Option<Token>,
+    selected: Option<&str>,
+) -> Result<Access, Failure> {
+    // Ignore a file that cannot be read, because a script that names its cluster must not depend on it.
+    let contexts = Contexts::load().unwrap_or_default();
+
+    // Find the contexts of this cluster.
+    let has_all = |context: &Context| {
+        let mut given = endpoints.iter();
+        given.all(|address| context.endpoints.contains(address))
+    };
+    let all = contexts.list().map(|(name, context, _)| (name, context));
+    let mut candidates: Vec<_> = all
+        .filter(|(_, context)| !has_endpoints || has_all(context))
+        .collect();
+    match &token {
+        Some(token) => candidates.retain(|(_, context)| shares_ca(context, token)),
+        None => retain_current_owner(&mut candidates, &endpoints),
+    }
+
+    // Several contexts of one cluster are different users. So take only the one that is in use, or the only one.
+    let in_use = selected.or(contexts.current());
+    let preferred = candidates.iter().find(|(name, _)| Some(*name) == in_use);
+    let only = candidates.first().filter(|_| candidates.len() == 1);
+
+    match preferred.or(only) {
+        Some(named) => Ok(Access {
+            is_by_token: !has_endpoints,
+            ..Access::of_context(*named, has_endpoints.then_some(endpoints), token)?
+        }),
+        None => Ok(Access::new(endpoints, token)),
     }
 }
 
@@ -251,9 +291,13 @@ fn shares_ca(context: &Context, token: &Token) -> bool {
 
 /// Keeps the contexts whose cluster still has these saved addresses. Keeps all if no server responds.
 fn retain_current_owner(contexts: &mut Vec<Named<'_>>, endpoints: &[String]) {
-    let Some(token) = contexts.iter().find_map(|(_, it)| stored_token(it)) else {
+    let Some(token) = contexts
+        .iter()
+        .find_map(|(_, context)| stored_token(context))
+    else {
         return;
     };
+
     if let Ok(server) = handshake::identify_any(endpoints, &Credentials::new(token)) {
         contexts.retain(|(_, context)| match (&server, stored_token(context)) {
             (Some(server), Some(token)) => server.is_certified_by(token.ca()),
@@ -267,14 +311,16 @@ fn endpoints(option: &[String], variable: &str) -> Result<Vec<String>, Failure> 
     if !option.is_empty() {
         return Ok(option.to_vec());
     }
-    // A list that a script builds often ends with a comma.
+
+    // Skip empty parts, because a list that a script builds often ends with a comma.
     let mut listed = variable
         .split(',')
-        .filter(|it| !it.trim().is_empty())
+        .filter(|part| !part.trim().is_empty())
         .peekable();
     if listed.peek().is_none() {
         return Ok(vec![DEFAULT_ENDPOINT.to_owned()]);
     }
+
     let endpoints = listed.map(parse_endpoint);
     endpoints.collect::<Result<_, _>>().map_err(|message| {
         let message = format!("{ENDPOINTS_VARIABLE}: {message}");
@@ -287,9 +333,10 @@ fn read_token(path: &Path) -> Result<Token, Failure> {
     let name = path.display();
     let text =
         read_file(path).map_err(|error| Failure::io(format!("cannot read {name}"), &error))?;
+
     let first = (1..)
         .zip(text.lines())
-        .find(|(_, it)| !it.trim().is_empty());
+        .find(|(_, line)| !line.trim().is_empty());
     let (number, line) = first.unwrap_or((1, ""));
     parse_token(line, &format!("{name}, line {number}"))
 }
