@@ -1,8 +1,11 @@
 //! `raftctl members`: lists and changes the members of the cluster.
 //!
-//! The leader makes every change. The command shows the effect on the quorum, asks for confirmation
-//! if a working member loses its vote, sends the request, and waits until the membership shows the
-//! result.
+//! The leader makes every change, and completes it even if this command ends. A change has four steps here:
+//!
+//! 1. [`run`] asks all members for their status.
+//! 2. A method of [`Changes`] shows the effect on the quorum, and asks before a working voter is lost.
+//! 3. [`Changes::send`] sends the request to the leader.
+//! 4. [`Changes::finish`] waits until the membership shows the result, and prints it.
 
 use std::time::{Duration, Instant};
 
@@ -168,9 +171,12 @@ impl WaitArgs {
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let cluster = &invocation.survey().await?;
+
+    // Only the list works without a leader. All other commands fail now, before they ask the user anything.
     if !matches!(command, Command::Ls) {
         cluster.leader()?;
     }
+
     let changes = Changes {
         cluster,
         invocation,
@@ -271,26 +277,21 @@ impl NewNode<'_> {
 
 /// Changes the membership.
 struct Changes<'a> {
+    /// The cluster before the change.
     cluster: &'a Survey,
     invocation: &'a Invocation,
 }
 
 impl Changes<'_> {
+    /// Adds a node, or replaces the member `old` with it. Without `wait`, it returns once the leader has accepted the
+    /// change.
     async fn add(
         &self,
         node: NewNode<'_>,
         old: Option<&MemberReport>,
         wait: Option<Duration>,
     ) -> Result<(), Failure> {
-        // If the node does not respond here, the leader tries the same address.
-        let client = self.invocation.client();
-        let status = client.status_of(node.address, MEMBER_TIMEOUT).await.ok();
-        if let Some(message) = status.as_ref().and_then(|own| node.other_name(&own.name)) {
-            let message = format!("{message}; nothing was changed");
-            let hint = "check the address, or start the node with that --name";
-            return Err(Failure::new(Exit::PRECONDITION, "other_member", message).with_hint(hint));
-        }
-        let address = status.map_or_else(|| node.address.to_owned(), |own| own.peer_address);
+        let address = self.peer_address_of(node).await?;
 
         let learner = node.learner;
         let replaces = old.map(|old| old.member.id);
@@ -302,6 +303,7 @@ impl Changes<'_> {
             let clause = format!("this replaces {}, which is up", described(old));
             self.invocation.prompt.confirm(clause).await?;
         }
+
         let action = Action {
             replaced: old.map(|old| &old.member),
             ..Action::begin(if old.is_some() { "replaced" } else { "added" })
@@ -319,9 +321,11 @@ impl Changes<'_> {
             Ok(member)
         });
         let id = added.await?;
+
+        // The change is complete when the old member is gone, and the new one has its final role.
         let is_done = |cluster: &Survey| {
             let is_gone = replaces.is_none_or(|old| cluster.member(old).is_none());
-            // A node also stays a learner if it was started as one, or replaces one.
+            // Do not rely on `learner` here. A node also stays a learner if it was started as one, or replaces one.
             let is_ready = |new: &MemberReport| match new.member.stays_learner {
                 true => new.health == Health::Ok,
                 false => new.member.voter,
@@ -330,6 +334,22 @@ impl Changes<'_> {
         };
         self.finish(&action, id, wait, is_done).await?;
         self.advise_endpoints().await
+    }
+
+    /// Asks a new node for the address at which members reach it. Fails if the node has another name than expected.
+    async fn peer_address_of(&self, node: NewNode<'_>) -> Result<String, Failure> {
+        let client = self.invocation.client();
+        let Ok(status) = client.status_of(node.address, MEMBER_TIMEOUT).await else {
+            // The leader may reach a node that this machine cannot, so let it try the same address.
+            return Ok(node.address.to_owned());
+        };
+
+        if let Some(message) = node.other_name(&status.name) {
+            let message = format!("{message}; nothing was changed");
+            let hint = "check the address, or start the node with that --name";
+            return Err(Failure::new(Exit::PRECONDITION, "other_member", message).with_hint(hint));
+        }
+        Ok(status.peer_address)
     }
 
     /// Tells a person whose `raftctl` depends on one member how to name all. A context follows the members by itself,
@@ -365,15 +385,18 @@ impl Changes<'_> {
         }
 
         if self.has_local_token_of(&seen.member) {
-            // The removed member stops, and no other one accepts its local token.
+            // The result cannot be observed: the removed member stops, and no other one accepts its local token. So
+            // report the expected result.
             let effect = Effect::of(Change::Remove(seen), self.cluster);
             return self.report(&action, &seen.member, effect.after);
         }
+
         let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, |cluster| cluster.member(id).is_none())
             .await
     }
 
+    /// Returns whether the command runs with `--local` on this member.
     fn has_local_token_of(&self, member: &Member) -> bool {
         let credentials = self.invocation.credentials.as_ref();
         credentials.and_then(Credentials::only) == Some(&member.client_address)
@@ -415,6 +438,7 @@ impl Changes<'_> {
 
     async fn promote(&self, seen: &MemberReport, wait: Option<Duration>) -> Result<(), Failure> {
         self.show_effect(Change::Promote(seen));
+
         let action = Action {
             changed: !seen.member.voter,
             ..Action::begin("promoted")
@@ -424,6 +448,7 @@ impl Changes<'_> {
             ..unchanged(seen)
         };
         let id = self.set(request).await?;
+
         let is_voter = |cluster: &Survey| cluster.member(id).is_some_and(|seen| seen.member.voter);
         self.finish(&action, id, wait, is_voter).await
     }
@@ -431,6 +456,7 @@ impl Changes<'_> {
     async fn demote(&self, seen: &MemberReport, force: bool) -> Result<(), Failure> {
         self.confirm_loss("takes the vote from", seen, force)
             .await?;
+
         let is_learner = |seen: &MemberReport| Kind::of(&seen.member) == Kind::Learner;
         let action = Action {
             changed: !is_learner(seen),
@@ -442,6 +468,7 @@ impl Changes<'_> {
             ..unchanged(seen)
         };
         let id = self.set(request).await?;
+
         let is_learner = |cluster: &Survey| cluster.member(id).is_some_and(is_learner);
         let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, is_learner).await
@@ -455,24 +482,9 @@ impl Changes<'_> {
     ) -> Result<(), Failure> {
         let (id, name) = (seen.member.id, label(&seen.member));
         if let Some(address) = client_address {
-            // The leader only checks the address for members.
-            match self
-                .invocation
-                .client()
-                .status_of(address, MEMBER_TIMEOUT)
-                .await
-            {
-                Ok(status) if status.id != id => {
-                    let message =
-                        format!("{address} is the address of {}, not of {name}", status.name);
-                    return Err(Failure::new(Exit::PRECONDITION, "other_member", message));
-                }
-                Ok(_) => {}
-                Err(_) => {
-                    output::warning(&format!("{name} does not respond at {address} yet"));
-                }
-            }
+            self.check_client_address(&seen.member, address).await?;
         }
+
         let action = Action::begin("updated");
         let request = SetMemberRequest {
             client_address: client_address.clone(),
@@ -488,6 +500,7 @@ impl Changes<'_> {
             .with_hint(format!("start {name} with its new addresses first")),
             other => other,
         })?;
+
         let is_set = |old: &String, new: &Option<String>| new.as_ref().is_none_or(|new| new == old);
         let is_done = |cluster: &Survey| {
             cluster.member(id).is_some_and(|seen| {
@@ -497,6 +510,22 @@ impl Changes<'_> {
         };
         let wait = Some(self.invocation.timeout);
         self.finish(&action, id, wait, is_done).await
+    }
+
+    /// Fails if another member responds at the new client address of a member. The leader checks only the peer address.
+    async fn check_client_address(&self, member: &Member, address: &str) -> Result<(), Failure> {
+        let name = label(member);
+        let client = self.invocation.client();
+
+        match client.status_of(address, MEMBER_TIMEOUT).await {
+            Ok(status) if status.id != member.id => {
+                let message = format!("{address} is the address of {}, not of {name}", status.name);
+                return Err(Failure::new(Exit::PRECONDITION, "other_member", message));
+            }
+            Ok(_) => {}
+            Err(_) => output::warning(&format!("{name} does not respond at {address} yet")),
+        }
+        Ok(())
     }
 
     /// Shows the effect of a change on the quorum.
@@ -521,9 +550,12 @@ impl Changes<'_> {
             let hint = hint!["add another member first: ", command("members invite")];
             return Err(Failure::new(Exit::PRECONDITION, "only_voter", message).with_hint(hint));
         }
+
         self.invocation
             .output
             .note(Hint::of_member(&effect.to_string()));
+
+        // A forced change needs the name of the member. Otherwise ask only if a working voter is lost.
         let clause = format!("this {verb} {}", described(seen));
         if force {
             let clause = format!("{clause}, even if the cluster loses its quorum");
@@ -545,7 +577,8 @@ impl Changes<'_> {
         &self,
         request: impl AsyncFn(&Client) -> Result<Member, Error>,
     ) -> Result<u64, Failure> {
-        // A change names its member by the id, which stands for another one in a second cluster.
+        // Refuse if an endpoint leads to a second cluster. A change names its member by id, and that id may be another
+        // member there.
         let mut endpoints = self.invocation.endpoints.iter();
         if let Some(rival) = endpoints.find(|endpoint| self.cluster.rivals.contains(endpoint)) {
             let message =
@@ -556,13 +589,15 @@ impl Changes<'_> {
 
         let client = self.invocation.connect().await?;
         let mut reply = request(&client).await;
+
+        // After a lost reply, send the change once more. That is safe, and its reply tells what became of the first.
         if let Err(Error::OutcomeUnknown { .. }) = reply {
-            // A change can be repeated.
             match request(&client).await {
+                // The first attempt has added or removed the member.
                 Err(Error::MemberExists { id, .. } | Error::MemberNotFound { id }) => {
                     return Ok(id);
                 }
-                // The first attempt may still succeed.
+                // The first attempt may still succeed, so its outcome stays unknown.
                 Err(Error::ChangeInProgress { .. }) => {}
                 Err(error) if error.is_retryable() => {}
                 again => reply = again,
@@ -571,7 +606,7 @@ impl Changes<'_> {
         Ok(reply?.id)
     }
 
-    /// Waits until the membership shows a change, and prints the member.
+    /// Waits until the membership shows a change, and prints the member. Without `wait`, any survey ends the wait.
     async fn finish(
         &self,
         action: &Action<'_>,
@@ -579,10 +614,33 @@ impl Changes<'_> {
         wait: Option<Duration>,
         is_done: impl Fn(&Survey) -> bool,
     ) -> Result<(), Failure> {
-        let bar = self
-            .invocation
-            .output
-            .progress(None, "{spinner} {msg}  {elapsed}");
+        let after = self.await_change(action, id, wait, &is_done).await?;
+        if !is_done(&after) {
+            let note = hint![
+                "the change is not complete yet; ",
+                command("members ls"),
+                " shows the progress"
+            ];
+            self.invocation.output.note(note);
+        }
+
+        // A removed member is only in the survey from before the change.
+        match after.member(id).or_else(|| self.cluster.member(id)) {
+            Some(seen) => self.report(action, &seen.member, after.counts()),
+            None => Ok(()),
+        }
+    }
+
+    /// Surveys the cluster until a change is done, and returns the last survey. It shows the progress while it waits.
+    async fn await_change(
+        &self,
+        action: &Action<'_>,
+        id: u64,
+        wait: Option<Duration>,
+        is_done: impl Fn(&Survey) -> bool,
+    ) -> Result<Survey, Failure> {
+        let output = &self.invocation.output;
+        let bar = output.progress(None, "{spinner} {msg}  {elapsed}");
         let deadline = Instant::now() + wait.unwrap_or(self.invocation.timeout);
         let mut known = self.cluster.addresses();
         let mut last_seen = self.cluster.member(id).map(|seen| seen.member.clone());
@@ -591,12 +649,13 @@ impl Changes<'_> {
             let progress = match self.invocation.look(&known).await {
                 Ok(cluster) if wait.is_none() || is_done(&cluster) => break Ok(cluster),
                 Ok(cluster) => {
-                    // The new member may soon be the only one.
+                    // Remember new addresses, because the new member may soon be the only one.
                     let mut new = cluster.addresses();
                     new.retain(|address| !known.contains(address));
                     known.extend(new);
 
-                    // A follower may not know the new member yet, so only the list of the leader counts.
+                    // Stop if another change has removed the member. Only the list of the leader can show that, because
+                    // a follower may not know a new member yet.
                     let is_current = cluster.leader_status().is_some() && cluster.has_quorum();
                     match (cluster.member(id), &last_seen) {
                         (Some(seen), _) => last_seen = Some(seen.member.clone()),
@@ -618,21 +677,9 @@ impl Changes<'_> {
             bar.tick();
             tokio::time::sleep(PROGRESS).await;
         };
-        bar.finish_and_clear();
 
-        let after = outcome?;
-        if !is_done(&after) {
-            let note = hint![
-                "the change is not complete yet; ",
-                command("members ls"),
-                " shows the progress"
-            ];
-            self.invocation.output.note(note);
-        }
-        let seen = after.member(id).or_else(|| self.cluster.member(id));
-        seen.map_or(Ok(()), |seen| {
-            self.report(action, &seen.member, after.counts())
-        })
+        bar.finish_and_clear();
+        outcome
     }
 
     /// Prints a changed member and the new quorum.
@@ -652,6 +699,7 @@ impl Changes<'_> {
             .json("changed", json!(action.changed))
             .nullable("replaced", action.replaced.map(|old| Value::Id(old.id)))
             .json("took_ms", Value::Millis(action.began.elapsed()));
+
         let verb = match action.replaced {
             Some(old) => format!("replaced {} with", escape(label(old))),
             None => action.verb.to_owned(),
@@ -706,6 +754,7 @@ fn out_of_sight(old: &Member) -> Failure {
     )
 }
 
+/// Returns a request that changes nothing about a member.
 fn unchanged(seen: &MemberReport) -> SetMemberRequest {
     SetMemberRequest {
         id: seen.member.id,
@@ -726,6 +775,7 @@ fn described(seen: &MemberReport) -> String {
     format!("the {kind} {}", label(&seen.member))
 }
 
+/// Returns the row of a member in `members ls`.
 fn member(seen: &MemberReport, cluster: &Survey) -> Record {
     let member = &seen.member;
     let status = seen.status();
@@ -737,6 +787,7 @@ fn member(seen: &MemberReport, cluster: &Survey) -> Record {
     if let Some(old) = member.replaces.and_then(|id| cluster.member(id)) {
         kind.push_str(&format!(", replaces {}", escape(label(&old.member))));
     }
+
     Record::new()
         .field("name", &member.name)
         .tone(Tone::Accent)

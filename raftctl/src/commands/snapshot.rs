@@ -1,4 +1,7 @@
 //! `raftctl snapshot`: saves and verifies backups, and takes snapshots of members.
+//!
+//! `save` reads a backup from one member, part by part. Each part goes both to the file and to a verifier, so the
+//! backup is never held in memory. A regular file gets its name only after the verifier has accepted the whole backup.
 
 use std::{
     io::BufReader,
@@ -19,7 +22,7 @@ use super::Invocation;
 use crate::{
     args::ReadArgs,
     output::{
-        Exit, Failure, PROGRESS, Record, Value,
+        Exit, Failure, Output, PROGRESS, Record, Value,
         text::{counted, escape, size},
     },
     system::{
@@ -31,6 +34,9 @@ use crate::{
 
 /// How long a member may take for a snapshot of a large state on a slow disk.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How many bytes may wait for the verifier.
+const VERIFIER_BUFFER: usize = 1 << 20;
 
 const SAVE: &str = "\
 A backup holds all namespaces, leases and sessions at one revision, including every write \
@@ -101,42 +107,63 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
 async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
+
     if file::existing(&args.file).is_some() && !args.force {
         let message = format!("{} exists; nothing was written", args.file.display());
         return Err(
             Failure::new(Exit::PRECONDITION, "file_exists", message).with_hint("use another name")
         );
     }
+
     let from: Vec<String> = args.from.iter().cloned().collect();
     let mut members = invocation.routes(&from).await?.into_iter().peekable();
     let mut file = Destination::open(Some(&args.file))?;
     file.spare_old();
+
+    // Try one member after the other, until one has sent a whole backup.
     let (about, summary) = loop {
         let Some((name, route)) = members.next() else {
             let reason = "no member can save a backup".to_owned();
             return Err(Error::Unreachable { reason }.into());
         };
         output.verbose(&format!("reading a backup from {name}"));
-        let mut begun = false;
-        match copy(args, route, invocation, &mut file, &mut begun).await {
-            Err(Failure::Api(error))
-                if members.peek().is_some()
-                    && !matches!(
-                        error,
-                        Error::NoLeader { .. } | Error::DeadlineExceeded { .. }
-                    )
-                    && (!begun || file.is_file()) =>
-            {
+
+        let mut has_written = false;
+        let copied = copy(args, route, invocation, &mut file, &mut has_written).await;
+
+        // Bytes that went into a pipe cannot be taken back, so only a file can start again.
+        let can_start_again = members.peek().is_some() && (!has_written || file.is_file());
+        match copied {
+            Err(Failure::Api(error)) if can_start_again && may_work_elsewhere(&error) => {
                 output.note(format!("{name} failed: {error}; trying another member"));
-                if begun {
+                if has_written {
                     file.restart().await?;
                 }
             }
             copied => break copied?,
         }
     };
+
     let is_file = file.is_file();
     file.finish().await?;
+    report_saved(&about, &summary, is_file, output)
+}
+
+/// Returns whether to try another member after an error. Without a leader, each would only make the user wait again.
+fn may_work_elsewhere(error: &Error) -> bool {
+    !matches!(
+        error,
+        Error::NoLeader { .. } | Error::DeadlineExceeded { .. }
+    )
+}
+
+/// Prints what was saved.
+fn report_saved(
+    about: &OpenBackupReply,
+    summary: &Summary,
+    is_file: bool,
+    output: &Output,
+) -> Result<(), Failure> {
     let record = Record::new()
         .field("cluster_id", &about.cluster_id)
         .field("revision", Value::Id(about.revision))
@@ -152,6 +179,8 @@ async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
         escape(&about.name),
         size(summary.bytes)
     );
+
+    // A stream may be stdout, where a report would damage the backup.
     if is_file {
         output.done_as(&record, text)
     } else {
@@ -160,48 +189,62 @@ async fn save(args: &SaveArgs, invocation: &Invocation) -> Result<(), Failure> {
     }
 }
 
-/// Copies a backup into the sink, and verifies it on the way.
+/// Copies the backup of one member into the file, and verifies it on the way.
+///
+/// It sets `has_written` before the first write, so the caller knows after an error whether the file is still empty.
 async fn copy(
     args: &SaveArgs,
     route: Route,
     invocation: &Invocation,
     file: &mut Destination,
-    begun: &mut bool,
+    has_written: &mut bool,
 ) -> Result<(OpenBackupReply, Summary), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
     let client = invocation.client();
+
+    // Open the backup. A large change refuses that while it runs, so wait for its end.
     let open = async || {
         let opened = Backup::open(&client, route.clone(), consistency, invocation.timeout).await;
         if let Err(Error::Locked { .. }) = opened {
-            // Without a leader, the large change would never end.
+            // Fail if there is no leader, because the large change would then never end.
             client.revision().await?;
         }
         opened
     };
     let mut backup = large::outlast(output, open).await?;
     let about = backup.about().clone();
+
     let template = "saving {wide_bar} {binary_bytes}/{binary_total_bytes} {binary_bytes_per_sec}";
     let bar = output.progress(Some(about.estimated_bytes), template);
-    let (mut copy, read) = tokio::io::duplex(1 << 20);
-    let verifier = task::spawn_blocking(move || snapshot::verify(SyncIoBridge::new(read)));
+
+    // The verifier blocks, so it runs on another thread and reads from a pipe.
+    let (mut to_verifier, pipe) = tokio::io::duplex(VERIFIER_BUFFER);
+    let verifier = task::spawn_blocking(move || snapshot::verify(SyncIoBridge::new(pipe)));
+
     while let Some(bytes) = backup.next().await? {
-        *begun = true;
-        if copy.write_all(&bytes).await.is_err() {
-            // The verifier found damage.
+        *has_written = true;
+        if to_verifier.write_all(&bytes).await.is_err() {
+            // The verifier has found damage, and has closed the pipe. Its error is reported below.
             break;
         }
+
         file.write(bytes).await.map_err(|failure| match failure {
-            // For other output, a reader that leaves early is no error.
+            // Other commands may ignore a reader that leaves early, but here the backup is then incomplete.
             Failure::Output(error) => Failure::io("the backup on stdout is incomplete", &error),
             other => other,
         })?;
+
+        // The size is only an estimate, so let the bar grow.
         bar.set_length(bar.length().unwrap_or(0).max(backup.offset()));
         bar.set_position(backup.offset());
     }
-    drop(copy);
+
+    // Close the pipe, so that the verifier sees the end of the backup.
+    drop(to_verifier);
     bar.finish_and_clear();
     backup.close().await;
+
     let (_, summary) = verifier.await?.map_err(|error| {
         let message = format!("the backup is damaged: {error}");
         Failure::new(Exit::ERROR, error.code(), message)
@@ -216,13 +259,18 @@ async fn verify(path: &Path, invocation: &Invocation) -> Result<(), Failure> {
     } = input::open(Some(path))?;
     let template = "verifying {wide_bar} {binary_bytes}/{binary_total_bytes}";
     let bar = invocation.output.progress(size, template);
-    let file = BufReader::with_capacity(1 << 20, bar.wrap_read(reader));
+
+    let file = BufReader::with_capacity(VERIFIER_BUFFER, bar.wrap_read(reader));
     let read = move || snapshot::verify(file);
     let verified = task::spawn_blocking(read).await;
     bar.finish_and_clear();
+
     let (header, summary) = verified?
         .map_err(|error| Failure::new(Exit::ERROR, error.code(), format!("{name}: {error}")))?;
-    let (index, term) = header.applied.map_or((0, 0), |it| (it.index, it.term));
+
+    let (index, term) = header
+        .applied
+        .map_or((0, 0), |last| (last.index, last.term));
     let record = Record::new()
         .field("cluster_id", format!("{:032x}", header.cluster_id))
         .title("cluster")
@@ -245,15 +293,19 @@ async fn trigger(names: &[String], invocation: &Invocation) -> Result<(), Failur
         async |client: &Client, route| client.trigger_snapshot_of(route, SNAPSHOT_TIMEOUT).await;
     let replies = invocation.ask(names, trigger).await;
     bar.finish_and_clear();
+
     invocation.print_replies(replies?, |reply| {
         let reason = reply.as_ref().err().map(ToString::to_string);
         let reply = reply.ok();
         let bytes =
-            |bytes: fn(&TriggerSnapshotReply) -> u64| reply.map(|it| Value::Size(bytes(&it)));
+            |bytes: fn(&TriggerSnapshotReply) -> u64| reply.map(|reply| Value::Size(bytes(&reply)));
         Record::new()
             .field("snapshot", reply.map(|reply| Value::Id(reply.index)))
             .field("state_bytes", bytes(|reply| reply.state_bytes))
-            .field("purged", reply.and_then(|it| it.purged).map(Value::Id))
+            .field(
+                "purged",
+                reply.and_then(|reply| reply.purged).map(Value::Id),
+            )
             .field("log_bytes", bytes(|reply| reply.log_bytes))
             .nullable("reason", reason)
     })

@@ -1,4 +1,6 @@
 //! `raftctl watch`: prints changes, or runs a command for each.
+//!
+//! The client's [`Watch`] keeps the position, and moves between members. This file only takes its items one by one.
 
 use std::{
     ffi::{OsStr, OsString},
@@ -114,23 +116,30 @@ impl Args {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
+
+    // A watch on a wrong name only stays silent, so point out the likely mistakes first.
     note_missing(&args.namespace, &client, output).await;
     if let Some(key) = args.key.as_ref().filter(|key| folder::is_named_like(key)) {
         folder::note(&args.namespace, key, Takes::Prefix, &client, output).await;
     }
+
     let mut signals = Signals::listen()?;
     let mut follow = Follow::new(client.watch(args.options()), output);
     let mut table = Table::streaming(&[6, 9, 7, 16]);
-    let gone = async {
+
+    // End with the reader of the output, as in `raftctl watch NS | head -1`. With `--exec`, there is no such reader.
+    let reader_gone = async {
         match args.exec {
             None => Output::reader_gone().await,
             Some(_) => std::future::pending().await,
         }
     };
-    tokio::pin!(gone);
-    let mut left = args.count.unwrap_or(u64::MAX);
+    tokio::pin!(reader_gone);
+
+    let mut changes_left = args.count.unwrap_or(u64::MAX);
     let mut failed = 0;
-    while left > 0 {
+    while changes_left > 0 {
+        // Take the next item. Flush only before a wait, so that a burst of changes needs few writes.
         let item = match follow.watch.next_ready() {
             Some(item) => item,
             None => {
@@ -141,10 +150,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                         note_position(&follow.watch, None, output);
                         return Err(caught.into());
                     }
-                    () = &mut gone => return Ok(()),
+                    () = &mut reader_gone => return Ok(()),
                 }
             }
         };
+
+        // Print the item, or run the command for it. A command gets `ready` and `resync` only with `--resync`.
         let is_mark = matches!(item, WatchItem::Ready | WatchItem::Resync);
         match &args.exec {
             None => output.list(&mut table, &[change(&args.namespace, &item)])?,
@@ -152,25 +163,31 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             Some(command) => {
                 let run = execute(command, &args.namespace, &item, &mut signals);
                 let (succeeded, caught) = run.await?;
-                failed += u64::from(!succeeded);
+                if !succeeded {
+                    failed += 1;
+                }
+
                 if let Some(caught) = caught {
-                    note_position(&follow.watch, Some(&item).filter(|_| !succeeded), output);
+                    let unfinished = (!succeeded).then_some(&item);
+                    note_position(&follow.watch, unfinished, output);
                     return Err(caught.into());
                 }
             }
         }
-        left -= u64::from(matches!(item, WatchItem::Event(_)));
-    }
-    match failed {
-        0 => Ok(()),
-        failed => {
-            let message = format!("the command failed for {}", counted(failed, "change"));
-            Err(Failure::new(Exit::ERROR, "exec_failed", message))
+
+        if matches!(item, WatchItem::Event(_)) {
+            changes_left -= 1;
         }
     }
+
+    if failed > 0 {
+        let message = format!("the command failed for {}", counted(failed, "change"));
+        return Err(Failure::new(Exit::ERROR, "exec_failed", message));
+    }
+    Ok(())
 }
 
-/// Notes that the namespace does not exist yet: a watch on a misspelled one stays silent.
+/// Notes if the namespace does not exist yet, and suggests a similar name.
 async fn note_missing(name: &str, client: &Client, output: &Output) {
     let describe = DescribeNamespace {
         name: name.to_owned(),
@@ -182,14 +199,15 @@ async fn note_missing(name: &str, client: &Client, output: &Output) {
     }
 }
 
-/// Notes how to resume the watch. `again` is an item whose command did not succeed.
-fn note_position(watch: &Watch, again: Option<&WatchItem>, output: &Output) {
-    let position = match again {
+/// Notes how to resume the watch. `unfinished` is an item whose command did not succeed.
+fn note_position(watch: &Watch, unfinished: Option<&WatchItem>, output: &Output) {
+    let position = match unfinished {
         Some(WatchItem::Event(event)) => Some(event.revision),
-        // Only all current keys have it again.
+        // A current key has no position. Only a new list of all keys delivers it again.
         Some(_) => None,
         None => watch.cursor().map(|cursor| cursor.revision),
     };
+
     match position {
         Some(revision) => output.note(format!("resume with --from-rev {revision}")),
         None if watch.has_begun() => {
@@ -238,6 +256,7 @@ fn parts(item: &WatchItem) -> Parts<'_> {
     }
 }
 
+/// Returns the record that is printed for an item.
 fn change(namespace: &str, item: &WatchItem) -> Record {
     let parts = parts(item);
     let name = change_type(item);
@@ -247,6 +266,7 @@ fn change(namespace: &str, item: &WatchItem) -> Record {
         "expire" | "resync" => Tone::Warning,
         _ => Tone::Normal,
     };
+
     Record::new()
         .field("type", name)
         .tone(tone)
@@ -276,11 +296,13 @@ async fn execute(
         .arg("-c")
         .arg(command)
         .envs(environment(namespace, item));
+
     let failed = |error| Failure::io("cannot run the command of --exec", &error);
     let value = parts.value.map_or(&[][..], |value| &value[..]);
     let mut child = Child::start_with(shell, value).map_err(failed)?;
     let status = child.finish(signals).await;
     let caught = child.interruption();
+
     if !status.success() && caught.is_none() {
         let key = parts
             .key
@@ -294,6 +316,7 @@ async fn execute(
     Ok((status.success(), caught))
 }
 
+/// Returns the variables that describe an item to a command. It omits those that a variable cannot hold.
 fn environment(namespace: &str, item: &WatchItem) -> Vec<(&'static str, OsString)> {
     let parts = parts(item);
     let number = |number: Option<u64>| Some(number?.to_string().into_bytes());
@@ -305,16 +328,20 @@ fn environment(namespace: &str, item: &WatchItem) -> Vec<(&'static str, OsString
         ("RAFTNODE_KEY_B64", parts.key.map(|key| base64(key).into())),
         ("RAFTNODE_REVISION", number(parts.revision)),
         ("RAFTNODE_VERSION", number(parts.version)),
-        ("RAFTNODE_PREV_VALUE", previous.map(|it| it.value.to_vec())),
+        (
+            "RAFTNODE_PREV_VALUE",
+            previous.map(|old| old.value.to_vec()),
+        ),
         (
             "RAFTNODE_PREV_REVISION",
-            number(previous.map(|it| it.revision)),
+            number(previous.map(|old| old.revision)),
         ),
         (
             "RAFTNODE_PREV_VERSION",
-            number(previous.map(|it| it.version)),
+            number(previous.map(|old| old.version)),
         ),
     ];
+
     let variables = variables.into_iter().filter_map(|(name, value)| {
         let value = value?;
         let fits = value.len() <= MAX_VARIABLE && !value.contains(&0);

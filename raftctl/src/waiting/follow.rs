@@ -61,14 +61,18 @@ impl<'a> Follow<'a> {
     /// If the watch cannot start, or cannot resume.
     pub(crate) async fn next(&mut self) -> Result<WatchItem, Failure> {
         loop {
+            // During an outage, wait for any reply instead of the next change. The user then learns at once that it is
+            // over.
             let next = match self.outage.noted {
                 true => self.watch.reach().await.map(|()| None),
                 false => self.watch.next().await.map(Some),
             };
+
             match next {
                 Ok(Some(item)) => return Ok(item),
                 Ok(None) => self.outage.over(),
                 Err(error @ Error::Locked { .. }) => self.outage.note(&error),
+                // A watch that has never had a reply fails instead, because its address may be wrong.
                 Err(error) if self.watch.has_begun() && error.is_retryable() => {
                     self.outage.note(&error);
                 }
