@@ -231,7 +231,7 @@ fn channel() {
         (2, bytes_of(&removed)),
         (
             3,
-            bytes_of(&append_reply(Level::Exhausted, AppendResult::DiskFull)),
+            bytes_of(&append_reply(Level::Exhausted, AppendResult::RetryLater)),
         ),
         (3, bytes_of(&append_reply(Level::Ok, matching))),
         (4, bytes_of(&ask)),

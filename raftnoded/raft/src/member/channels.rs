@@ -137,7 +137,7 @@ impl Channels {
         if has_refused.load(Ordering::Relaxed) {
             let reply = AppendReply {
                 disk: self.consensus.free_space().level(),
-                result: AppendResult::DiskFull,
+                result: AppendResult::RetryLater,
             };
             replies.send(reply).await?;
         }

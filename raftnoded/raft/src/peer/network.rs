@@ -241,7 +241,7 @@ impl Link {
                 Err(AppendError::HigherVote(vote))
             }
             // openraft waits before it tries an unreachable member again.
-            AppendResult::DiskFull => {
+            AppendResult::RetryLater => {
                 return Err(unreachable(&io::Error::new(
                     io::ErrorKind::StorageFull,
                     "its disk or memory is full",

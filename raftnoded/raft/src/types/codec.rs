@@ -296,7 +296,13 @@ pub(crate) enum AppendResult {
     /// The log lacks this entry, which precedes those sent.
     Conflict(WireLogId),
     HigherVote(WireVote),
-    DiskFull,
+    /// The follower has not taken the request, and the leader should pause before it tries again.
+    ///
+    /// Usually the follower's disk or memory is full. But the request may also contradict its log, or have a gap. All
+    /// causes share one reply, because every release knows this one, and a pause suits them all.
+    // Only the position of a variant is sent. The fixtures of released bytes know this one by its first name.
+    #[serde(rename = "DiskFull")]
+    RetryLater,
     /// Like `Matching`, and clients of the follower wait for changes. It needs
     /// [`Feature::AwaitedCommits`](common::protocol::Feature::AwaitedCommits).
     Awaited(Option<WireLogId>),
