@@ -25,24 +25,24 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The id and the address of a member.
 type Target = (u64, String);
 
-/// A place for each of the [`CHANNELS`]. An idle connection carries no messages, so their type does not matter.
-type Places = [Option<ControlConnection>; CHANNELS.len()];
+/// A slot for each of the [`CHANNELS`]. An idle connection carries no messages, so their type does not matter.
+type Slots = [Option<ControlConnection>; CHANNELS.len()];
 
 /// The standby connections of this member.
 #[derive(Default)]
-pub(crate) struct Standby(Mutex<BTreeMap<Target, Places>>);
+pub(crate) struct Standby(Mutex<BTreeMap<Target, Slots>>);
 
 impl Link {
     /// Gives access to the standby connections to this member that are still open.
-    fn with_standby<T>(&self, access: impl FnOnce(&mut Places) -> T) -> T {
+    fn with_standby<T>(&self, access: impl FnOnce(&mut Slots) -> T) -> T {
         let target = (self.id, self.address());
         let mut all = self.context.standby.0.lock();
-        let places = all.entry(target).or_default();
-        for place in &mut *places {
+        let slots = all.entry(target).or_default();
+        for slot in &mut *slots {
             // An idle connection is readable only after it has closed.
-            place.take_if(|connection| connection.next().now_or_never().is_some());
+            slot.take_if(|connection| connection.next().now_or_never().is_some());
         }
-        access(places)
+        access(slots)
     }
 
     pub(super) fn take_standby<In: Wire, Out: Wire>(
@@ -50,24 +50,24 @@ impl Link {
         channel: Channel,
     ) -> Option<Connection<In, Out>> {
         let connection =
-            self.with_standby(|places| places_of(channel, places).find_map(Option::take))?;
+            self.with_standby(|slots| slots_of(channel, slots).find_map(Option::take))?;
         tracing::debug!(address = self.address(), "standby connection used");
         Some(protocol::open(connection))
     }
 
     /// Keeps a connection that waits for no reply, if its channel lacks one.
     pub(super) fn keep_standby(&self, channel: Channel, connection: ControlConnection) {
-        self.with_standby(|places| {
-            if let Some(place) = places_of(channel, places).find(|place| place.is_none()) {
+        self.with_standby(|slots| {
+            if let Some(slot) = slots_of(channel, slots).find(|slot| slot.is_none()) {
                 tracing::debug!(address = self.address(), "standby connection kept");
-                *place = Some(connection);
+                *slot = Some(connection);
             }
         });
     }
 
     async fn refill_standby(&self) {
         for (index, channel) in CHANNELS.into_iter().enumerate() {
-            if self.with_standby(|places| places[index].is_none()) {
+            if self.with_standby(|slots| slots[index].is_none()) {
                 match self.open_once(channel).await {
                     Ok(connection) => self.keep_standby(channel, connection),
                     Err(_) => return,
@@ -77,12 +77,12 @@ impl Link {
     }
 }
 
-fn places_of(
+fn slots_of(
     channel: Channel,
-    places: &mut Places,
+    slots: &mut Slots,
 ) -> impl Iterator<Item = &mut Option<ControlConnection>> {
-    let all = CHANNELS.into_iter().zip(places);
-    all.filter_map(move |(purpose, place)| (purpose == channel).then_some(place))
+    let all = CHANNELS.into_iter().zip(slots);
+    all.filter_map(move |(purpose, slot)| (purpose == channel).then_some(slot))
 }
 
 /// Keeps standby connections to the other voters. Ends with consensus.
