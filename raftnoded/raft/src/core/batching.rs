@@ -1,13 +1,28 @@
 //! Batches the writes of clients in front of openraft.
 //!
-//! While a batch is replicated and synced, the next one fills: the higher the load, the larger the batches, and all
-//! writes in a batch share the cost of one sync. If the members are apart, several batches
-//! [overlap](raftnoded_base::process::overlap). So do large batches, which gain nothing from further waiting: the members then copy
-//! one while their disks sync another. A rehearsal needs the state after all earlier writes, so it waits for them.
+//! While a batch is replicated and synced, the next one fills. So the batches grow with the load, and all writes in a
+//! batch share the cost of one sync:
 //!
-//! A write can be withdrawn until it is part of a batch. Then it certainly has no effect. This
-//! matters for a leader without a majority: its batches never end, and what waits behind them
-//! must not be written long after the client has given up. So no batch starts while another one is overdue.
+//! ```text
+//! writes arrive    a    b  c   d      e
+//! batches          [a ----------][b c d ------][e ----------]
+//! ```
+//!
+//! [`Batcher::propose_with`] puts a write into the [`Queue`], and waits for its answer. One task, the [`Proposer`], takes
+//! batches from the queue, stamps them with the time, and passes them to openraft. The state machine answers each
+//! [caller](crate::types::caller) directly.
+//!
+//! # Overlapping batches
+//!
+//! If the members are far apart, several batches [overlap](raftnoded_base::process::overlap). So do large batches, which
+//! gain nothing from further waiting: the members then copy one while their disks sync another. The
+//! [rehearsal](super::scripted) of a script needs the state after all earlier writes, so its batch waits for them.
+//!
+//! # Timeouts
+//!
+//! A write can be withdrawn until it is part of a batch. Then it certainly has no effect. This matters for a leader
+//! without a majority. Its batches never end, and the writes behind them must not reach the log long after their clients
+//! have given up. So no batch starts while another one is overdue.
 
 use std::{
     collections::VecDeque,
@@ -61,6 +76,7 @@ const LARGE_BYTES: usize = 256 << 10;
 /// A batch is overdue if it takes this much longer than a round trip.
 const OVERDUE: Duration = Duration::from_millis(20);
 
+/// A write on its way to openraft.
 struct Waiting {
     command: Vec<u8>,
     /// Present if the command needs a rehearsal.
@@ -80,6 +96,10 @@ impl Waiting {
             },
         }
     }
+
+    fn needs_rehearsal(&self) -> bool {
+        self.interpreter.is_some()
+    }
 }
 
 /// The writes that are not part of a batch yet.
@@ -87,11 +107,22 @@ impl Waiting {
 struct Writes {
     /// The writes with their numbers, in ascending order. A withdrawn write leaves a gap, because a removal would move
     /// the others.
-    places: VecDeque<(u64, Option<Waiting>)>,
+    slots: VecDeque<(u64, Option<Waiting>)>,
+    /// The number of empty slots.
     gaps: usize,
-    /// The size of their commands.
+    /// The size of the commands in the slots.
     bytes: usize,
     last_number: u64,
+}
+
+impl Writes {
+    fn is_large(&self) -> bool {
+        self.bytes >= LARGE_BYTES
+    }
+
+    fn starts_with_rehearsal(&self) -> bool {
+        matches!(self.slots.front(), Some((_, Some(write))) if write.needs_rehearsal())
+    }
 }
 
 /// The waiting writes, and the memory of all writes without an answer.
@@ -102,75 +133,85 @@ struct Queue {
 }
 
 impl Queue {
-    /// Returns the number of the write, and whether a batch may start because of it: it is the first one, or the one
-    /// that makes the batch large.
+    /// Adds a write. Returns its number, and whether a batch may start because of it: the write is the first one, or it
+    /// makes the batch large.
     fn push(&self, write: Waiting) -> (u64, bool) {
         let writes = &mut *self.writes.lock();
-        let was_large = writes.bytes >= LARGE_BYTES;
+        let was_large = writes.is_large();
+
         writes.bytes += write.command.len();
         writes.last_number += 1;
-        writes.places.push_back((writes.last_number, Some(write)));
+        writes.slots.push_back((writes.last_number, Some(write)));
 
-        let has_become_large = !was_large && writes.bytes >= LARGE_BYTES;
-        (
-            writes.last_number,
-            writes.places.len() == 1 || has_become_large,
-        )
+        let is_first = writes.slots.len() == 1;
+        let has_become_large = !was_large && writes.is_large();
+        (writes.last_number, is_first || has_become_large)
     }
 
     fn is_large(&self) -> bool {
-        self.writes.lock().bytes >= LARGE_BYTES
+        self.writes.lock().is_large()
     }
 
-    /// Removes a write, unless it is part of a batch.
+    /// Removes a write, unless it is part of a batch. Returns whether it was removed.
     fn withdraw(&self, number: u64) -> bool {
-        let Writes {
-            places,
-            gaps,
-            bytes,
-            ..
-        } = &mut *self.writes.lock();
-        let index = places.binary_search_by_key(&number, |(number, _)| *number);
-        let Some(write) = index.ok().and_then(|index| places[index].1.take()) else {
+        let writes = &mut *self.writes.lock();
+        let Ok(index) = writes
+            .slots
+            .binary_search_by_key(&number, |(number, _)| *number)
+        else {
+            return false;
+        };
+        let Some(write) = writes.slots[index].1.take() else {
             return false;
         };
 
-        *bytes -= write.command.len();
-        *gaps += 1;
-        if *gaps > places.len() / 2 {
-            places.retain(|(_, write)| write.is_some());
-            *gaps = 0;
+        writes.bytes -= write.command.len();
+        writes.gaps += 1;
+
+        // A leader without a majority takes no batches, so the gaps would pile up. Remove them in bulk.
+        if writes.gaps > writes.slots.len() / 2 {
+            writes.slots.retain(|(_, write)| write.is_some());
+            writes.gaps = 0;
         }
         true
     }
 
     fn len(&self) -> usize {
         let writes = self.writes.lock();
-        writes.places.len() - writes.gaps
+        writes.slots.len() - writes.gaps
     }
 
-    /// Takes the next batch. One that `overlaps` others ends before the first rehearsal.
+    /// Takes the next batch. If it `overlaps` earlier batches, it ends before the first write that needs a rehearsal.
     fn take(&self, overlaps: bool) -> Vec<Waiting> {
         let writes = &mut *self.writes.lock();
-        let Writes { places, gaps, .. } = writes;
-        let (mut batch, mut bytes) = (Vec::with_capacity(places.len().min(MAX_BATCH)), 0);
-        let is_rehearsed =
-            |(_, it): &(_, Option<Waiting>)| it.as_ref().is_some_and(|it| it.interpreter.is_some());
-        while batch.len() < MAX_BATCH
-            && bytes < BATCH_BYTES
-            && !(overlaps && places.front().is_some_and(is_rehearsed))
-            && let Some((_, write)) = places.pop_front()
-        {
-            match write {
-                Some(write) => {
+        let mut batch = Vec::with_capacity(writes.slots.len().min(MAX_BATCH));
+        let mut bytes = 0;
+
+        while batch.len() < MAX_BATCH && bytes < BATCH_BYTES {
+            if overlaps && writes.starts_with_rehearsal() {
+                break;
+            }
+
+            match writes.slots.pop_front() {
+                Some((_, Some(write))) => {
                     bytes += write.command.len();
                     batch.push(write);
                 }
-                None => *gaps -= 1,
+                Some((_, None)) => writes.gaps -= 1,
+                None => break,
             }
         }
-        places.shrink_to(MAX_BATCH.max(2 * places.len()));
+
+        // Free the memory that a burst of writes has left behind.
+        writes
+            .slots
+            .shrink_to(MAX_BATCH.max(2 * writes.slots.len()));
         writes.bytes -= bytes;
+
+        debug_assert!(
+            !writes.slots.is_empty() || (writes.gaps == 0 && writes.bytes == 0),
+            "an empty queue must count no gaps and no bytes"
+        );
         batch
     }
 }
@@ -180,7 +221,7 @@ pub type LateAnswer = oneshot::Receiver<Answer>;
 
 /// A write whose caller waits. Dropping it withdraws the write, or else passes its answer on.
 struct Queued<'a, F: FnOnce(LateAnswer)> {
-    /// The answer and who gets it, until it has arrived.
+    /// The receiver of the answer, and the function that takes it over if the caller gives up. `None` after the wait.
     awaited: Option<(LateAnswer, F)>,
     queue: &'a Queue,
     number: u64,
@@ -192,6 +233,7 @@ impl<F: FnOnce(LateAnswer)> Queued<'_, F> {
         let Some((answer, late)) = self.awaited.take() else {
             return false;
         };
+
         let is_withdrawn = self.queue.withdraw(self.number);
         if !is_withdrawn {
             late(answer);
@@ -226,8 +268,10 @@ impl Batcher {
         engine: Arc<dyn Engine>,
         leadership: Arc<Leadership>,
     ) -> Self {
-        let (queue, (bell, rung)) = (Arc::<Queue>::default(), mpsc::channel(1));
+        let queue = Arc::<Queue>::default();
+        let (bell, rung) = mpsc::channel(1);
         let max_bytes = space.memory().pools().writes;
+
         let proposer = Proposer {
             raft,
             clock,
@@ -238,6 +282,7 @@ impl Batcher {
             queue: Arc::clone(&queue),
         };
         tasks::essential("writes", proposer.run(rung));
+
         Self {
             queue,
             bell,
@@ -259,7 +304,8 @@ impl Batcher {
         self.propose_with(command, interpreter, until, drop).await
     }
 
-    /// The same. If the wait ends while the command is in a batch, `late` gets its answer.
+    /// Like [`propose`](Self::propose). If the wait ends while the command is in a batch, `late` gets the receiver of
+    /// its answer.
     pub(crate) async fn propose_with(
         &self,
         command: Vec<u8>,
@@ -270,12 +316,16 @@ impl Batcher {
         if self.bell.is_closed() {
             return Err(ProposeError::Stopped);
         }
-        // A large value must not be rejected forever, although a busy queue is never empty.
+
+        // Reserve memory until the write is answered. A write counts for at most three quarters of the limit. Otherwise
+        // a large value would need an empty queue, which a busy leader never has.
         let bytes = (command.len() * COPIES + OVERHEAD).min(self.max_bytes / 4 * 3);
         let room = Room::take(&self.queue.bytes, bytes, self.max_bytes);
         if room.is_none() {
             return Err(ProposeError::Overloaded);
         }
+
+        // Queue the write, and wake the proposer. If the bell is full, it has been rung already.
         let (answer, reply) = oneshot::channel();
         let (number, may_start) = self.queue.push(Waiting {
             command,
@@ -285,6 +335,8 @@ impl Batcher {
         if may_start {
             let _ = self.bell.try_send(());
         }
+
+        // Wait for the answer. `queued` also gives up if this future is dropped.
         let mut queued = Queued {
             awaited: None,
             queue: &self.queue,
@@ -297,12 +349,16 @@ impl Batcher {
                 queued.awaited = None;
                 answer.unwrap_or_else(|_| Err(ProposeError::abandoned()))
             }
-            () = deadline::passed(until) => Err(match queued.give_up() {
-                true => ProposeError::NoQuorum,
-                false => ProposeError::Unknown {
-                    reason: "no majority has confirmed it in time".to_owned(),
-                },
-            }),
+            () = deadline::passed(until) => {
+                // A withdrawn write has no effect. One that is in a batch may still be committed.
+                let is_withdrawn = queued.give_up();
+                if is_withdrawn {
+                    Err(ProposeError::NoQuorum)
+                } else {
+                    let reason = "no majority has confirmed it in time".to_owned();
+                    Err(ProposeError::Unknown { reason })
+                }
+            }
         }
     }
 }
@@ -318,63 +374,90 @@ struct Proposer {
     queue: Arc<Queue>,
 }
 
-/// The start and the size of each batch in progress, oldest first.
-type Started = VecDeque<(tokio::time::Instant, usize)>;
+/// A batch that openraft has, and that has not ended.
+struct Started {
+    at: tokio::time::Instant,
+    bytes: usize,
+}
 
 impl Proposer {
+    /// Proposes batches until the last [`Batcher`] is dropped.
     async fn run(self, mut rung: mpsc::Receiver<()>) {
-        let (mut answers, mut started) = (FuturesOrdered::new(), Started::new());
-        let (mut last, mut may_have_more) = (0, false);
+        // Both have one item for each batch in progress, oldest first.
+        let mut ends = FuturesOrdered::new();
+        let mut started = VecDeque::new();
+
+        let mut last_batch_len = 0;
+        // A batch may leave writes in the queue, and no bell rings for those.
+        let mut may_have_more = false;
+
         loop {
-            // The bell also rings for a batch that has become large.
+            debug_assert_eq!(ends.len(), started.len(), "each batch must end once");
+
+            // Wait until a batch ends, or until there may be writes and room for them. The bell also rings for a batch
+            // that has become large, so listen to it whenever a large batch could start.
             let has_room = self.has_room(&started, true);
             tokio::select! {
                 biased;
-                Some(()) = answers.next() => drop(started.pop_front()),
+                Some(()) = ends.next() => {
+                    started.pop_front();
+                }
                 () = async {}, if has_room && may_have_more => {}
                 rang = rung.recv(), if has_room => if rang.is_none() {
-                    return answers.collect().await;
+                    return ends.collect().await;
                 },
             }
-            let overlaps = !started.is_empty();
             may_have_more = false;
+
+            // While other batches are in progress, start one only if its real size justifies that.
+            let overlaps = !started.is_empty();
             if overlaps
                 && (self.queue.len() == 0 || !self.has_room(&started, self.queue.is_large()))
             {
                 continue;
             }
+
+            // The stamps need the date. Then let the batch grow while writes keep arriving.
             self.date.known().await;
-            gather(last, || self.queue.len(), MAX_BATCH).await;
-            // The entry for a jump depends on the state.
+            gather(last_batch_len, || self.queue.len(), MAX_BATCH).await;
+
+            // The entry that records a jump of the date depends on the state, so it waits for all earlier batches.
             if overlaps && self.date.has_jumped() {
                 continue;
             }
+
             let batch = self.queue.take(overlaps);
             if batch.is_empty() {
                 continue;
             }
-            (last, may_have_more) = (batch.len(), true);
+            last_batch_len = batch.len();
+            may_have_more = true;
+
             let batch = self.prepare(batch, overlaps).await;
             if !batch.is_empty() {
-                let bytes = batch.iter().map(|it| it.command.len()).sum();
-                started.push_back((tokio::time::Instant::now(), bytes));
-                answers.push_back(propose_batch(&self.raft, batch).await);
+                let bytes = batch.iter().map(|write| write.command.len()).sum();
+                let at = tokio::time::Instant::now();
+                started.push_back(Started { at, bytes });
+                ends.push_back(propose_batch(&self.raft, batch).await);
             }
         }
     }
 
-    /// Whether another batch may start.
-    fn has_room(&self, started: &Started, is_large: bool) -> bool {
-        let Some((oldest, _)) = started.front() else {
+    /// Returns whether another batch may start beside those that have `started`.
+    fn has_room(&self, started: &VecDeque<Started>, is_large: bool) -> bool {
+        let Some(oldest) = started.front() else {
             return true;
         };
 
-        let bytes: usize = started.iter().map(|(_, bytes)| bytes).sum();
+        // A large batch gains nothing from waiting. A small one overlaps only to hide the distance between the members.
+        let bytes: usize = started.iter().map(|batch| batch.bytes).sum();
         let is_worth_it = match is_large {
             true => bytes < BATCH_BYTES,
             false => started.len() < self.leadership.overlap() && bytes < OVERLAP_BYTES,
         };
-        let is_overdue = oldest.elapsed() >= self.leadership.round_trip() + OVERDUE;
+
+        // An overdue batch may mean that the majority is lost. Later writes then stay where they can be withdrawn.
+        let is_overdue = oldest.at.elapsed() >= self.leadership.round_trip() + OVERDUE;
         is_worth_it && !is_overdue && self.date.is_known()
     }
 
@@ -389,12 +472,15 @@ impl Proposer {
                 return Vec::new();
             }
         };
+
+        // If the date has jumped, the log must record that before the first write with the new date.
         let today = self.date.millis();
         if self.date.has_jumped()
             && let Some(jump) = self.clock.due_jump(now, today)
         {
             batch.insert(0, Waiting::unanswered(jump.encode()));
         }
+
         stamp(&mut batch, now, today);
         rehearse(&self.rehearsals, &mut batch).await;
         batch
@@ -402,14 +488,16 @@ impl Proposer {
 
     /// Returns the time for a batch, or the reason why it must not start.
     async fn now(&self, overlaps: bool) -> Result<u64, ProposeError> {
-        // openraft would drop the writes, and their callers could not know that they had no effect.
+        // A stopped openraft would drop the writes, and their callers could not know that they had no effect.
         if self.raft.metrics().borrow_watched().running_state.is_err() {
             return Err(ProposeError::Stopped);
         }
-        // The disk may have filled up while the writes waited.
+
+        // Check the space again, because the disk may have filled up while the writes waited.
         self.space
             .accepts(Class::Control)
             .map_err(ProposeError::Rejected)?;
+
         let now = self.clock.stamp(&self.raft, overlaps).await;
         now.ok_or(ProposeError::NotLeader)
     }
@@ -423,25 +511,32 @@ fn stamp(batch: &mut [Waiting], now: u64, date: u64) {
 
 /// Replaces scripts by their effects. A write that is refused or left out gets its answer, and leaves the batch.
 async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
-    let Some(last) = batch.iter().rposition(|it| it.interpreter.is_some()) else {
+    let Some(last_script) = batch.iter().rposition(Waiting::needs_rehearsal) else {
         return;
     };
-    let scripted: Vec<bool> = batch.iter().map(|it| it.interpreter.is_some()).collect();
-    let drafts = batch[..=last]
+
+    // A script must see the effects of the writes before it, so those are rehearsed, too.
+    let scripted: Vec<bool> = batch.iter().map(Waiting::needs_rehearsal).collect();
+    let drafts = batch[..=last_script]
         .iter_mut()
-        .map(|it| (it.command.clone(), it.interpreter.take()));
+        .map(|write| (write.command.clone(), write.interpreter.take()));
     let mut entries = rehearsals.run(drafts.collect()).await.map(Vec::into_iter);
+
+    // The results belong to the writes with scripts, in order. The rehearsal may have ended before the last of them.
     for (mut write, has_scripts) in mem::take(batch).into_iter().zip(scripted) {
         if has_scripts {
-            let next = entries.as_mut().map_err(|error| error.clone());
-            match next.map(|entries| entries.next().unwrap_or(Err(Refusal::Misplaced))) {
-                Ok(Ok(entry)) => write.command = entry,
-                Ok(Err(refusal)) => {
-                    write.caller.answer(Ok(Err(refusal)));
+            let rehearsed = match &mut entries {
+                Ok(entries) => entries.next().unwrap_or(Err(Refusal::Misplaced)),
+                Err(error) => {
+                    write.caller.answer(Err(error.clone()));
                     continue;
                 }
-                Err(error) => {
-                    write.caller.answer(Err(error));
+            };
+
+            match rehearsed {
+                Ok(entry) => write.command = entry,
+                Err(refusal) => {
+                    write.caller.answer(Ok(Err(refusal)));
                     continue;
                 }
             }
@@ -452,20 +547,32 @@ async fn rehearse(rehearsals: &Rehearsals, batch: &mut Vec<Waiting>) {
 
 /// Passes a batch to openraft, which keeps the order. Returns a future that waits until the batch has ended.
 async fn propose_batch(raft: &RaftHandle, batch: Vec<Waiting>) -> impl Future<Output = ()> {
+    debug_assert!(
+        !batch.iter().any(Waiting::needs_rehearsal),
+        "a script must be rehearsed before it reaches the log"
+    );
+
+    // Copy the small commands into one allocation. Each of them takes its part below, in the same order.
     let commands = batch.iter().map(|write| &write.command[..]);
-    let small: Vec<_> = commands.filter(|it| it.len() < SHARED_BYTES).collect();
-    let mut small = Bytes::from(small.concat());
+    let small: Vec<_> = commands
+        .filter(|command| command.len() < SHARED_BYTES)
+        .collect();
+    let mut shared = Bytes::from(small.concat());
+
+    // Each responder holds the sender, so `end` completes when the last write is answered or dropped.
     let (unfinished, end) = oneshot::channel();
     let unfinished = Arc::new(unfinished);
+
     let writes = batch.into_iter().map(|write| {
         let command = match write.command.len() {
-            length @ ..SHARED_BYTES => small.split_to(length),
+            length @ ..SHARED_BYTES => shared.split_to(length),
             _ => write.command.into(),
         };
         let responder = Responder::new(write.caller, &unfinished);
         (Proposal(command), Some(responder))
     });
-    // After an error, the responders are dropped, which tells their callers.
+
+    // An error needs no handling: the responders are dropped, which wakes their callers.
     let _ = raft.write_many(writes).await;
     end.map(drop)
 }

@@ -1,6 +1,8 @@
 //! The entrance to the log for all commands.
 //!
-//! A command passes at once if every member can apply it. Otherwise the [`Upgrade`] delays or rejects it.
+//! Every member must be able to apply every entry, even if some members run an older release. So each command has a
+//! feature level. If the cluster has that level, the command goes straight to the [batcher](crate::core::batching).
+//! Otherwise the [`Upgrade`] delays or rejects it.
 
 use std::{
     sync::Arc,
@@ -40,8 +42,9 @@ impl Proposals {
         self.propose_with(command, None, until, drop).await
     }
 
-    /// The same, with an interpreter if the command has scripts. If the wait ends while the command is on its way to the
-    /// log, `late` gets its answer.
+    /// Like [`propose`](Self::propose), with an `interpreter` if the command has scripts.
+    ///
+    /// If the wait ends while the command is on its way to the log, `late` gets the receiver of its answer.
     pub async fn propose_with(
         &self,
         command: Vec<u8>,
@@ -49,14 +52,16 @@ impl Proposals {
         until: Instant,
         late: impl FnOnce(LateAnswer),
     ) -> Result<Reply, ProposeError> {
-        if !self.upgrade.is_at_level(state_machine::level_of(&command)) {
-            // Boxed to keep the request's future small.
+        let required_level = state_machine::level_of(&command);
+        if !self.upgrade.is_at_level(required_level) {
+            // This case is rare. Its future is boxed to keep the future of every request small.
             return Box::pin(
                 self.upgrade
                     .propose_during_upgrade(command, interpreter, until),
             )
             .await;
         }
+
         self.consensus
             .batcher()
             .propose_with(command, interpreter, until, late)

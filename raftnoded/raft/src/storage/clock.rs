@@ -152,14 +152,19 @@ impl Clock {
         Some(self.stamp_in(term.ok()??, overlaps))
     }
 
+    /// Returns the next stamp of the leader of a `term`.
     fn stamp_in(&self, term: u64, overlaps: bool) -> u64 {
         let (applied, stamped) = {
             let state = self.0.state.lock();
             (state.applied, state.stamped)
         };
+
+        // Continue from this leader's last stamp if that is applied or still on its way. Otherwise it may never have
+        // reached the log, so continue from the state.
         let last = match stamped {
-            Some((of, own))
-                if of == term && (overlaps || millis(own.clock) == millis(applied.clock)) =>
+            Some((stamped_term, own))
+                if stamped_term == term
+                    && (overlaps || millis(own.clock) == millis(applied.clock)) =>
             {
                 own
             }
@@ -167,7 +172,8 @@ impl Clock {
         };
         let source = (self.0.source)();
         let mut clock = last.at(source);
-        // Under load, this saves the search for a deadline.
+
+        // Leave out an outage. A short gap cannot be one, so a busy leader saves the search for a deadline.
         if clock - last.clock > MIN_INTERVAL + GRACE
             // If the state cannot be read, the member stops when it applies the next entry.
             && let Ok(Some(deadline)) = state_machine::next_end(&*self.0.engine)
@@ -176,6 +182,8 @@ impl Clock {
             clock = clock.min(last.clock.saturating_add(longest));
             bug!(OutageCounts, clock = last.at(source));
         }
+        debug_assert!(clock >= last.clock, "the clock must not run backwards");
+
         self.0.state.lock().stamped = Some((term, Reading { clock, source }));
         millis(clock)
     }
@@ -191,11 +199,13 @@ async fn taken_over(raft: &RaftHandle) -> Option<u64> {
             if metrics.current_leader != Some(metrics.id) {
                 return None;
             }
-            let applied = metrics.last_applied.map(|id| id.committed_leader_id().term);
-            if applied == Some(metrics.current_term) {
-                return applied;
+
+            let applied_term = metrics.last_applied.map(|id| id.committed_leader_id().term);
+            if applied_term == Some(metrics.current_term) {
+                return applied_term;
             }
         }
+
         metrics.changed().await.ok()?;
     }
 }
