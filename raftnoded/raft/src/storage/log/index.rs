@@ -95,28 +95,37 @@ impl Index {
         self.first + before as u64
     }
 
+    /// Adds an entry at the end. The first entry of an empty log may have any index.
     pub(super) fn push(&mut self, id: LogId, position: RecordPosition, command: Option<&[u8]>) {
         self.lineage.push(self.last(), id, command);
+
         let index = id.index();
         let term = id.committed_leader_id().term;
         if self.positions.is_empty() {
             self.first = index;
             self.terms.clear();
         }
-        if self.terms.back().is_none_or(|(_, last)| *last != term) {
+
+        let begins_term = self.terms.back().is_none_or(|(_, last)| *last != term);
+        if begins_term {
             self.terms.push_back((index, term));
         }
         self.positions.push_back(position.to_u64());
-        let last = self.last_in_segment.entry(position.segment()).or_default();
-        *last = (*last).max(index);
+
+        // After a truncation, the segment may already have a void entry with a higher index.
+        let highest = self.last_in_segment.entry(position.segment()).or_default();
+        *highest = (*highest).max(index);
     }
 
     /// Drops the entries after `last`, or all of them.
     pub(super) fn truncate_after(&mut self, last: Option<u64>) {
         self.lineage.truncate_after(last);
+
         let keep = last.map_or(0, |last| (last + 1).saturating_sub(self.first));
         self.positions
             .truncate(usize::try_from(keep).unwrap_or(usize::MAX));
+
+        // Forget the terms that have no entry left.
         let next = self.next();
         while self.terms.back().is_some_and(|(first, _)| *first >= next) {
             self.terms.pop_back();
@@ -129,6 +138,7 @@ impl Index {
             // A snapshot replaces the log, whose last entries may never have been committed.
             self.lineage = Lineage::default();
         }
+
         let first = id.index() + 1;
         if first >= self.next() {
             self.positions.clear();
@@ -138,10 +148,13 @@ impl Index {
             let gone = usize::try_from(first - self.first).unwrap_or(usize::MAX);
             self.positions.drain(..gone);
             self.first = first;
+
+            // Forget the terms before that of the new first entry.
             while self.terms.get(1).is_some_and(|(start, _)| *start <= first) {
                 self.terms.pop_front();
             }
         }
+
         if self.purged < Some(id) {
             self.purged = Some(id);
         }

@@ -32,25 +32,31 @@ pub(super) struct Lineage(Vec<Span>);
 impl Lineage {
     /// Notes a new entry. `previous` was the end of the log.
     pub(super) fn push(&mut self, previous: Option<LogId>, id: LogId, command: Option<&[u8]>) {
-        let (previous, at) = (previous.map(position), position(id));
-        let follows = |index: u64| index.checked_add(1) == Some(at.index);
-        let described = || command.map(|it| (at.index, hash_bytes(it)));
+        let previous = previous.map(position);
+        let entry = position(id);
+        let follows = |index: u64| index.checked_add(1) == Some(entry.index);
+        let hashed_command = || command.map(|bytes| (entry.index, hash_bytes(bytes)));
+
+        // Nearly every entry extends the latest span. Only the first command of a span is hashed.
         if let Some(span) = self.0.last_mut()
-            && span.term == at.term
+            && span.term == entry.term
             && follows(span.last)
         {
-            span.last = at.index;
-            span.command = span.command.or_else(described);
+            span.last = entry.index;
+            span.command = span.command.or_else(hashed_command);
             return;
         }
-        self.truncate_after(at.index.checked_sub(1));
+
+        // Otherwise begin a span. Forget what it replaces, and the oldest span if there are too many.
+        self.truncate_after(entry.index.checked_sub(1));
         self.0.drain(..self.0.len().saturating_sub(MAX_TERMS - 1));
         self.0.push(Span {
-            term: at.term,
-            first: at.index,
-            last: at.index,
-            is_whole: previous.is_some_and(|it| follows(it.index) && it.term < at.term),
-            command: described(),
+            term: entry.term,
+            first: entry.index,
+            last: entry.index,
+            is_whole: previous
+                .is_some_and(|previous| follows(previous.index) && previous.term < entry.term),
+            command: hashed_command(),
         });
     }
 
@@ -82,7 +88,7 @@ impl Lineage {
     /// Returns the term of an entry, and a hash of how that term began, if they are known.
     pub(super) fn find(&self, index: u64) -> Option<(u64, Option<u64>)> {
         let mut spans = self.0.iter();
-        let span = spans.rfind(|it| (it.first..=it.last).contains(&index))?;
+        let span = spans.rfind(|span| (span.first..=span.last).contains(&index))?;
         let command = span.command.filter(|(first, _)| *first <= index);
         let origin = hash_bytes(&codec::encode(&(span.first, command)));
         Some((span.term, span.is_whole.then_some(origin)))

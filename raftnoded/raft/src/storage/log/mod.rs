@@ -1,20 +1,24 @@
 //! The Raft log: votes, entries and marks as records of one ordered write-ahead log.
 //!
-//! Everything openraft stores goes into the same [`Wal`], so the order on disk is the order of the
-//! calls: a vote is durable after the entries before it, and the commit index is never ahead of the
-//! entries.
+//! Everything that openraft stores goes into the same [`Wal`], so the order on disk is the order of the calls. A vote is
+//! durable after the entries before it, and the commit index is never ahead of the entries. For example, a follower
+//! that has voted in term 3 and then received two entries has written these records:
 //!
-//! - `append` queues entries and returns. openraft's callback runs on the log's writer thread after
-//!   the sync.
+//! ```text
+//! vote 3   (sync)   seal   entry 8   entry 9   (sync)   seal   committed 9
+//! ```
+//!
+//! - `append` queues entries and returns. openraft's callback runs on the log's writer thread after the sync.
+//! - `save_vote` returns after the sync, if the term or the candidate is new.
 //! - `save_committed` does not sync. A restarted member may start with an older commit index.
-//! - `purge` writes owner, vote, commit index and its own mark again before it releases segments,
-//!   because they may hold the only copies.
-//! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last
-//!   entry. So a [`damaged`] log still tells what its member has promised. A
-//!   [copy](seal) outside the log does that if its last block is lost.
+//! - `purge` writes owner, vote, commit index and its own mark again before it releases segments, because those may hold
+//!   the only copies.
+//! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last entry. So a
+//!   [`damaged`] log still tells what its member has promised. A [copy](seal) outside the log does that if its last block
+//!   is lost.
 //!
-//! The newest entries stay in memory for the state machine and the followers. Older ones are read
-//! from the files on a thread that may block.
+//! The [`index`] has the position of each entry. The newest entries also stay in memory for the state machine and the
+//! followers. Older ones are [`read`] from the files on a thread that may block.
 
 pub mod damaged;
 #[cfg(test)]
@@ -73,6 +77,7 @@ use seal::{Seal, SealFile, Sealer};
 /// Bytes of new entries kept in memory.
 const CACHE_BYTES: usize = 8 << 20;
 
+/// The part of the log that is in memory.
 #[derive(Default)]
 struct State {
     index: Index,
@@ -81,6 +86,16 @@ struct State {
     cached_bytes: usize,
     /// See [`LogStore::limit_read_ahead`].
     read_ahead: Option<(watch::Receiver<u64>, u64)>,
+}
+
+impl State {
+    /// Checks that the cache is a suffix of the log. A read finds a cached entry by counting back from the end.
+    fn check_cache(&self) {
+        debug_assert!(
+            self.cache.len() as u64 <= self.index.next() - self.index.first(),
+            "the cache must have only entries of the log"
+        );
+    }
 }
 
 /// The log of a member. Clones share it.
@@ -225,8 +240,9 @@ impl LogStore {
         let _ = self.shared.timing.set(timing);
     }
 
-    /// Returns a callback for the next sync that also seals it, and reports its time. `promised` is what that sync makes
-    /// durable, if it has a vote or entries.
+    /// Wraps `done`, the callback of the next sync. The wrapper first reports the time of the sync, and seals it.
+    ///
+    /// `promised` is what that sync makes durable, if it has a vote or entries.
     fn after_sync(
         &self,
         promised: Option<Seal>,
@@ -234,11 +250,14 @@ impl LogStore {
     ) -> Done {
         let timing = self.shared.timing.get().cloned();
         let queued = Instant::now();
+        // The journal keeps the callback, so a strong reference would be a cycle.
         let shared = Arc::downgrade(&self.shared);
+
         Box::new(move |result| {
             if let Some(timing) = timing {
                 timing.synced(queued);
             }
+
             if result.is_ok()
                 && let Some(shared) = shared.upgrade()
             {
@@ -247,6 +266,7 @@ impl LogStore {
                 }
                 Self { shared }.seal();
             }
+
             done(result);
         })
     }
@@ -256,12 +276,13 @@ impl LogStore {
         if self.shared.journal.wal().is_none() {
             return;
         }
+
         let state = self.state();
         if let Some(vote) = state.index.vote
             && let Some(last) = state.index.last().filter(|id| id.index() > 0)
         {
             let payload = &codec::encode_vote(vote);
-            // Only a record that is too large fails.
+            // Only a record that is too large fails, and a seal is small.
             let _ = self.append_unsynced(&[RecordRef {
                 payload,
                 ..mark(record::VOTE, last)
@@ -535,23 +556,28 @@ impl LogStore {
         let vote = state.index.vote;
         let vote = vote.map(|vote| (vote.leader_id.term, codec::encode_vote(vote)));
         let lineage = state.index.lineage.encode();
+
+        // The released segments may hold the only copies of the owner, the vote and the commit index. Repeat them.
         let mut records = vec![RecordRef {
             payload: &lineage,
             ..mark(record::PURGE, id)
         }];
-        records.extend(owner.as_ref().map(|owner| data(record::OWNER, 0, owner)));
-        records.extend(
-            vote.as_ref()
-                .map(|(term, vote)| data(record::VOTE, *term, vote)),
-        );
-        let committed = state.index.committed;
-        records.extend(committed.map(|committed| mark(record::COMMITTED, committed)));
-        let appended = self
-            .shared
-            .journal
-            .append(&records, Some(self.after_sync(None, drop)));
-        // They may be in two segments. Both must stay.
-        if let Some(first) = appended.map_err(io::Error::other)?.first() {
+        if let Some(owner) = &owner {
+            records.push(data(record::OWNER, 0, owner));
+        }
+        if let Some((term, vote)) = &vote {
+            records.push(data(record::VOTE, *term, vote));
+        }
+        if let Some(committed) = state.index.committed {
+            records.push(mark(record::COMMITTED, committed));
+        }
+
+        let done = self.after_sync(None, drop);
+        let appended = self.shared.journal.append(&records, Some(done));
+        let positions = appended.map_err(io::Error::other)?;
+
+        // The new records may span two segments, so keep everything from the first record on.
+        if let Some(first) = positions.first() {
             let needed = state.index.oldest_needed(first.segment());
             self.shared.journal.release(needed);
         }
@@ -572,7 +598,7 @@ impl LogStore {
         self.append_promising(records, None)
     }
 
-    /// The same for records after which the member has `promised` more.
+    /// Like [`append_synced`](Self::append_synced), for records after which the member has `promised` more.
     fn append_promising(
         &self,
         records: &[RecordRef<'_>],
@@ -582,8 +608,10 @@ impl LogStore {
         let done = self.after_sync(promised, move |result| {
             let _ = synced.send(result);
         });
+
         let appended = self.shared.journal.append(records, Some(done));
         appended.map_err(io::Error::other)?;
+
         Ok(async move {
             wait.await
                 .unwrap_or_else(|_| Err(io::Error::other("the log was closed")))
@@ -606,6 +634,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Reader::new(self.clone())
     }
 
+    /// Stores a vote, and returns when its term and its candidate survive a crash. A member that forgot them could vote
+    /// twice in a term.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         failpoint!(LogVoteBefore);
         if let Some(timing) = self.shared.timing.get() {
@@ -615,19 +645,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 vote.committed,
             );
         }
+
         let synced = {
             let mut state = self.state();
-            if let Some(old) = state.index.vote {
+            let old_vote = state.index.vote;
+            if let Some(old) = old_vote {
                 invariants::check_vote(old, *vote);
             }
+
             let payload = codec::encode_vote(*vote);
             let records = [data(record::VOTE, vote.leader_id.term, &payload)];
-            // The term and the choice must survive a crash. The news that this candidate has won need not, and the
-            // sync of its first entry includes it. That saves two of the five syncs of a failover.
-            let is_durable = state
-                .index
-                .vote
-                .is_some_and(|old| old.leader_id == vote.leader_id);
+
+            // openraft saves a vote again when its candidate has won. That news need not survive a crash, and the sync
+            // of the winner's first entry includes it. Not waiting saves two of the five syncs of a failover.
+            let is_durable = old_vote.is_some_and(|old| old.leader_id == vote.leader_id);
             let synced = if is_durable {
                 self.append_unsynced(&records)?;
                 None
@@ -635,9 +666,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 let last = state.index.last().map(position);
                 Some(self.append_promising(&records, Some(Seal { vote: *vote, last }))?)
             };
+
             state.index.vote = Some(*vote);
             synced
         };
+
         bug!(UnsyncedVote, return Ok(()));
         if let Some(synced) = synced {
             synced.await?;
@@ -646,16 +679,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
+    /// Stores the commit index, without a sync. If a crash loses it, the leader sends it again.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let Some(id) = committed else { return Ok(()) };
         let before = self.state().index.committed.replace(id);
-        if before.is_none_or(|before| before.committed_leader_id() != id.committed_leader_id())
-            && let Some(timing) = self.shared.timing.get()
-        {
+
+        // The first commit of a leader ends the elections, so their timeout can shrink again.
+        let has_new_leader =
+            before.is_none_or(|before| before.committed_leader_id() != id.committed_leader_id());
+        if has_new_leader && let Some(timing) = self.shared.timing.get() {
             timing.leader_works();
         }
-        self.append_unsynced(&[mark(record::COMMITTED, id)])
-            .map(drop)
+
+        self.append_unsynced(&[mark(record::COMMITTED, id)])?;
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -663,12 +700,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(committed.map(|entry| log_id(entry.term, entry.index)))
     }
 
+    /// Queues entries, which can be read at once. `callback` runs after their sync, and only then do they count for a
+    /// majority.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         failpoint!(LogAppendBefore);
+
+        // Turn each entry into a record.
         let entries: Vec<Entry> = entries.into_iter().collect();
         let payloads: Vec<_> = entries.iter().map(codec::payload_of).collect();
         let records: Vec<RecordRef<'_>> = entries
@@ -679,6 +720,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 ..mark(*kind, entry.log_id)
             })
             .collect();
+
+        // After the sync, this member acknowledges the entries. The seal records that promise.
         let promised = self.vote().zip(entries.last()).map(|(vote, entry)| Seal {
             vote,
             last: Some(position(entry.log_id)),
@@ -691,15 +734,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         } else {
             done
         };
+
+        // Queue the records. The lock is held until the index has them, so that no seal sees one without the other.
         let mut state = self.state();
-        if state.index.next() > state.index.first() {
-            invariants::check_append(
-                state.index.next(),
-                records.iter().map(|record| record.index),
-            );
+        let has_entries = state.index.next() > state.index.first();
+        if has_entries {
+            let indexes = records.iter().map(|record| record.index);
+            invariants::check_append(state.index.next(), indexes);
         }
         let appended = self.shared.journal.append(&records, Some(done));
         let positions = appended.map_err(io::Error::other)?;
+        debug_assert_eq!(
+            positions.len(),
+            entries.len(),
+            "each entry must have a position"
+        );
+
+        // Make the entries readable.
         for (entry, position) in entries.into_iter().zip(positions) {
             let command = match &entry.payload {
                 EntryPayload::Normal(command) => Some(&command.0[..]),
@@ -709,28 +760,37 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.cached_bytes += size_of(&entry);
             state.cache.push_back(entry);
         }
+
+        // Keep only the newest entries in memory.
         while state.cached_bytes > CACHE_BYTES
-            && let Some(old) = state.cache.pop_front()
+            && let Some(oldest) = state.cache.pop_front()
         {
-            state.cached_bytes -= size_of(&old);
+            state.cached_bytes -= size_of(&oldest);
         }
+        state.check_cache();
+
         failpoint!(LogAppendAfter);
         Ok(())
     }
 
-    /// Waits for the sync: later records may be durable and contradict the entries that are
-    /// dropped.
+    /// Drops the entries after `last`, or all entries. The files keep them, and a record declares them void.
+    ///
+    /// It waits for the sync, because later records may be durable and contradict the dropped entries.
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let synced = {
             let mut state = self.state();
-            let before = state.index.next();
+            let old_end = state.index.next();
             state.index.truncate_after(last.map(|id| id.index()));
-            for _ in state.index.next()..before {
+
+            for _ in state.index.next()..old_end {
                 match state.cache.pop_back() {
                     Some(gone) => state.cached_bytes -= size_of(&gone),
                     None => break,
                 }
             }
+            state.check_cache();
+
+            // The index 0 would keep the first entry, so a payload stands for "all entries".
             let mut truncate = mark(record::TRUNCATE, last.unwrap_or(log_id(0, 0)));
             if last.is_none() {
                 truncate.payload = b"all";
@@ -740,24 +800,29 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         synced.await
     }
 
+    /// Drops the entries up to `id`, which a snapshot covers.
     async fn purge(&mut self, id: LogId) -> io::Result<()> {
         failpoint!(LogPurgeBefore);
         let mut state = self.state();
-        let before = state.index.first();
+        let old_first = state.index.first();
         state.index.purge(id);
+
+        // The cache must not reach back further than the log.
         let held = usize::try_from(state.index.next() - state.index.first()).unwrap_or(usize::MAX);
         while state.cache.len() > held
             && let Some(gone) = state.cache.pop_front()
         {
             state.cached_bytes -= size_of(&gone);
         }
-        tracing::debug!(from = before, to = state.index.first(), "log purged");
+        tracing::debug!(from = old_first, to = state.index.first(), "log purged");
+
         self.release(&mut state, id)?;
         failpoint!(LogPurgeAfter);
         Ok(())
     }
 }
 
+/// Returns a record that has a payload, and names no entry.
 fn data(kind: u8, term: u64, payload: &[u8]) -> RecordRef<'_> {
     RecordRef {
         kind,
@@ -767,6 +832,7 @@ fn data(kind: u8, term: u64, payload: &[u8]) -> RecordRef<'_> {
     }
 }
 
+/// Returns a record that names an entry, and has no payload.
 fn mark(kind: u8, id: LogId) -> RecordRef<'static> {
     RecordRef {
         kind,

@@ -1,4 +1,13 @@
-//! Reading entries: the newest from memory, older ones from the files.
+//! Reads entries: the newest from memory, and older ones from the files.
+//!
+//! ```text
+//! first                              end of the log
+//!   |---------- in the files ----------|
+//!                       |-- in memory -|
+//! ```
+//!
+//! openraft reads entries for two purposes, each through a [`Reader`]: to send them to a follower, and to apply them. All
+//! ranges exclude their end, and are cut to the entries that the log has.
 
 use std::{
     fmt::Debug,
@@ -59,8 +68,9 @@ impl Reader {
 }
 
 impl LogStore {
-    /// Returns entries from memory, if `start` is there: at least one if there is one, and not more
-    /// than `max_bytes`.
+    /// Returns entries from memory, or `None` if the first one is only in the files.
+    ///
+    /// The entries have at most `max_bytes`, but the first one may have any size.
     fn cached(&self, start: u64, end: u64, max_bytes: usize) -> Option<Vec<Entry>> {
         let state = self.state();
         let start = start.max(state.index.first());
@@ -68,18 +78,20 @@ impl LogStore {
         if start >= end {
             return Some(Vec::new());
         }
-        let cached_from = state.index.next() - state.cache.len() as u64;
-        let skip = usize::try_from(start.checked_sub(cached_from)?).unwrap_or(usize::MAX);
+
+        let first_cached = state.index.next() - state.cache.len() as u64;
+        let skip = usize::try_from(start.checked_sub(first_cached)?).unwrap_or(usize::MAX);
         let take = usize::try_from(end - start).unwrap_or(usize::MAX);
+        let wanted = state.cache.iter().skip(skip).take(take);
+
+        // Count the entries that fit before cloning them, so that the vector is allocated once.
         let mut bytes = 0;
-        let cached = state.cache.iter().skip(skip).take(take);
-        let fitting = cached.clone().take_while(|entry| {
+        let fitting = wanted.clone().take_while(|entry| {
             let is_first = bytes == 0;
             bytes += size_of(entry);
             is_first || bytes <= max_bytes
         });
-        // With a known length, the vector does not grow.
-        Some(cached.take(fitting.count()).cloned().collect())
+        Some(wanted.take(fitting.count()).cloned().collect())
     }
 
     /// Makes the stream for the state machine leave out commands that are more than about `bytes` after the `applied`
@@ -88,16 +100,20 @@ impl LogStore {
         self.state().read_ahead = Some((applied, bytes));
     }
 
+    /// Returns whether an entry is beyond the [limit of the read-ahead](Self::limit_read_ahead).
     fn is_far_ahead(&self, index: u64) -> bool {
         let state = self.state();
         let Some((applied, bytes)) = &state.read_ahead else {
             return false;
         };
-        let next = state.index.first().max(*applied.borrow() + 1);
-        let offset = |index| Some(self.linear(state.index.position(index)?));
-        offset(index) > offset(next).map(|next| next + bytes)
+
+        let next_to_apply = state.index.first().max(*applied.borrow() + 1);
+        let offset_of = |index| Some(self.linear(state.index.position(index)?));
+        offset_of(index) > offset_of(next_to_apply).map(|offset| offset + bytes)
     }
 
+    /// Returns the entries from `start` to before `end`. They have at most `max_bytes`, but the first one may have any
+    /// size.
     pub(crate) async fn read(
         &self,
         start: u64,
@@ -107,6 +123,7 @@ impl LogStore {
         if let Some(entries) = self.cached(start, end, max_bytes) {
             return Ok(entries);
         }
+
         let log = self.clone();
         run_blocking(move || log.read_files(start, end, max_bytes)).await?
     }
@@ -121,7 +138,9 @@ impl LogStore {
         let mut entries = Vec::new();
         let mut taken = 0;
         let mut wanted = start;
+
         while taken < max_bytes || entries.is_empty() {
+            // Look up where the remaining entries are. The log is not locked during the read, so it may change.
             let (from, upto) = {
                 let state = self.state();
                 wanted = wanted.max(state.index.first());
@@ -132,7 +151,8 @@ impl LogStore {
                 (state.index.position(wanted), state.index.position(end))
             };
             let Some(from) = from else { break };
-            // A few entries need only a short read.
+
+            // Read up to the end of the range, but at most one batch.
             let bytes = upto.map_or(u64::MAX, |upto| {
                 self.linear(upto).saturating_sub(self.linear(from))
             });
@@ -154,9 +174,10 @@ impl LogStore {
             for (position, found) in records? {
                 let expected = self.state().index.position(wanted);
                 if wanted >= end || expected != Some(position) {
-                    // A mark, or an entry that was truncated later.
+                    // Skip marks, entries that were truncated later, and everything after the range.
                     continue;
                 }
+
                 let entry = codec::entry_from(found.kind, found.term, found.index, found.payload)?;
                 let size = size_of(&entry);
                 if !entries.is_empty() && taken + size > max_bytes {
@@ -166,6 +187,8 @@ impl LogStore {
                 entries.push(entry);
                 wanted += 1;
             }
+
+            // A read that found nothing would be repeated without end.
             if wanted == before && !has_moved() {
                 return Err(io::Error::other(format!(
                     "entry {wanted} is not at its position"
@@ -205,6 +228,16 @@ fn line(entry: Entry) -> EntryInfo {
     }
 }
 
+/// Empties the commands of entries, to save memory. The [backlog](crate::storage::machine::backlog) reads them again.
+fn leave_out_commands(entries: &mut [Entry]) {
+    for entry in entries {
+        if let EntryPayload::Normal(proposal) = &mut entry.payload {
+            proposal.0 = Bytes::new();
+        }
+    }
+}
+
+/// Returns the first index of a range, and the index after its last one.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -228,19 +261,19 @@ impl RaftLogReader<TypeConfig> for Reader {
         self.log.read(start, end, usize::MAX).await
     }
 
+    /// Reads the entries of one request to a follower.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let bytes = if start == self.next {
-            BATCH_BYTES
-        } else {
-            PROBE_BYTES
-        };
-        let entries = self.log.read(start, end, bytes).await?;
+        let is_probe = start != self.next;
+        let max_bytes = if is_probe { PROBE_BYTES } else { BATCH_BYTES };
+
+        let entries = self.log.read(start, end, max_bytes).await?;
         self.next = entries.last().map_or(0, |last| last.log_id.index() + 1);
         Ok(entries)
     }
 
-    /// Reads in pieces: after a restart, the range is everything that the state does not contain
-    /// yet.
+    /// Reads committed entries for the state machine.
+    ///
+    /// It reads in pieces, because after a restart the range is everything that the state does not contain yet.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -254,22 +287,18 @@ impl RaftLogReader<TypeConfig> for Reader {
                 if next >= end {
                     return Ok(None);
                 }
+
                 let mut piece = log.read(next, end, 4 * BATCH_BYTES).await?;
                 if log.is_far_ahead(next) {
-                    for entry in &mut piece {
-                        if let EntryPayload::Normal(proposal) = &mut entry.payload {
-                            proposal.0 = Bytes::new();
-                        }
-                    }
+                    leave_out_commands(&mut piece);
                 }
+
                 let Some(last) = piece.last() else {
                     return Ok(None);
                 };
                 let next = last.log_id.index() + 1;
-                Ok::<_, io::Error>(Some((
-                    futures::stream::iter(piece.into_iter().map(Ok::<_, io::Error>)),
-                    (log, next),
-                )))
+                let entries = futures::stream::iter(piece.into_iter().map(Ok::<_, io::Error>));
+                Ok::<_, io::Error>(Some((entries, (log, next))))
             });
         Box::pin(futures::TryStreamExt::try_flatten(pieces))
     }
