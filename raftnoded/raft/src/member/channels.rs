@@ -1,6 +1,14 @@
-//! The receiving side of Raft: entries, votes and handovers.
+//! The receiving side of Raft: entries, votes and handovers. [`network`](crate::peer::network) is the sending side.
 //!
-//! openraft trusts each request. So entries reach it only if they fit on this member, and do not contradict its log.
+//! openraft trusts each request. So entries reach it only if they fit on this member, and do not contradict its log:
+//!
+//! ```text
+//! leader --> accepts? --yes--> openraft --> log --> sync --> Matching
+//!               |                 '--> Conflict or HigherVote
+//!               '--no--> RetryLater
+//! ```
+//!
+//! A refusal or a rejection ends the connection, because the requests behind it build on the one that failed.
 
 use std::{
     io,
@@ -24,7 +32,7 @@ use crate::{
     },
     timing::stretch,
     types::{
-        Entry, TypeConfig, Vote,
+        Entry, LogId, TypeConfig, Vote,
         codec::{Append, AppendReply, AppendResult},
     },
 };
@@ -52,22 +60,26 @@ impl Channels {
         })
     }
 
-    /// Returns whether openraft may see a request.
+    /// Returns whether openraft may see a request. If not, the leader gets [`AppendResult::RetryLater`].
     fn accepts(&self, append: &Append) -> bool {
         let request = &append.request;
         if has_gap(request) {
             tracing::warn!("refused entries whose indexes are not consecutive");
             return false;
         }
-        // The leader pauses as for a full disk, while the comparison finds out who differs.
+
+        // One of the two logs is wrong. Keep this one as it is, while the comparison finds out which member differs.
         if let Some(contradiction) = self.consensus.log().contradiction(append) {
             self.log_check.note_contradiction(contradiction);
             return false;
         }
+
+        // Even a request whose entries do not fit tells how far the leader has committed.
         let committed = request.leader_commit.map(|id| id.index());
         if let Some(index) = committed {
             self.contact.note_commit(request.vote.leader_id.term, index);
         }
+
         let entries = new_entries(request, self.consensus.log().last_index());
         self.consensus.free_space().can_store(entries, committed)
     }
@@ -77,16 +89,30 @@ impl Channels {
         self.consensus.hub().is_awaited() && self.consensus.has(Feature::AwaitedCommits)
     }
 
+    /// Returns the reply for a result. It has only the variants that the feature level allows.
+    fn append_reply(&self, result: AppendResult) -> AppendReply {
+        let disk = self.consensus.free_space().level();
+        let result = match result {
+            AppendResult::Matching(last) if self.awaits_commits() => AppendResult::Awaited(last),
+            AppendResult::HintedConflict(entry, _)
+                if !self.consensus.has(Feature::ConflictHints) =>
+            {
+                AppendResult::Conflict(entry)
+            }
+            result => result,
+        };
+        AppendReply { disk, result }
+    }
+
+    /// Stores the entries that the member `from` sends, until the connection ends or a request fails.
     pub(super) async fn serve_append(
         self: &Arc<Self>,
         from: u64,
         connection: Connection<Append, AppendReply>,
     ) -> io::Result<()> {
         let (mut replies, requests) = connection.split();
-        let has_refused = Arc::new(AtomicBool::new(false));
-        let refused = Arc::clone(&has_refused);
-        let channels = Arc::clone(self);
-        let consensus = Arc::clone(&self.consensus);
+
+        // End the requests when the connection breaks.
         let requests = requests
             .take_while(|request| {
                 if let Err(error) = request {
@@ -94,38 +120,35 @@ impl Channels {
                 }
                 ready(request.is_ok())
             })
-            .filter_map(|request| ready(request.ok()))
+            .filter_map(|request| ready(request.ok()));
+
+        // End them before the first one that this member refuses, too. openraft owns the stream, so a flag tells why it
+        // has ended.
+        let has_refused = Arc::new(AtomicBool::new(false));
+        let refused = Arc::clone(&has_refused);
+        let channels = Arc::clone(self);
+        let consensus = Arc::clone(&self.consensus);
+        let requests = requests
             .take_while(move |append| {
                 let accepts = channels.accepts(append);
                 refused.store(!accepts, Ordering::Relaxed);
                 ready(accepts)
             })
             .map(move |append| with_proven_commit(append.request, consensus.log().last()));
-        // openraft's stream panics when it is polled after its end.
+
+        // The results are fused, because openraft's stream panics when it is polled after its end.
         let mut results = Box::pin(self.consensus.raft().stream_append(requests).fuse());
         while let Some(result) = results.next().await {
+            // Send all replies that are ready in one write to the socket.
             let mut next = Some(result);
-            // One write to the socket for all replies that are ready.
             while let Some(result) = next {
                 let result = result.map_err(io::Error::other)?;
                 let rejected = result.is_err();
                 if !rejected {
                     self.consensus.peers().heard_leader(from);
                 }
-                let reply = AppendReply {
-                    disk: self.consensus.free_space().level(),
-                    result: match result.into() {
-                        AppendResult::Matching(last) if self.awaits_commits() => {
-                            AppendResult::Awaited(last)
-                        }
-                        AppendResult::HintedConflict(entry, _)
-                            if !self.consensus.has(Feature::ConflictHints) =>
-                        {
-                            AppendResult::Conflict(entry)
-                        }
-                        result => result,
-                    },
-                };
+
+                let reply = self.append_reply(result.into());
                 replies.feed(reply).await?;
                 if rejected {
                     return replies.flush().await;
@@ -134,11 +157,10 @@ impl Channels {
             }
             replies.flush().await?;
         }
+
+        // Replies have the order of the requests, so the refusal comes last.
         if has_refused.load(Ordering::Relaxed) {
-            let reply = AppendReply {
-                disk: self.consensus.free_space().level(),
-                result: AppendResult::RetryLater,
-            };
+            let reply = self.append_reply(AppendResult::RetryLater);
             replies.send(reply).await?;
         }
         Ok(())
@@ -153,6 +175,7 @@ impl Channels {
     ) -> io::Result<()> {
         while let Some(request) = connection.next().await {
             let reply = match request? {
+                // A member that has missed its removal hears no leader, and runs for leader. This reply stops it.
                 ControlRequest::Vote { .. } if self.consensus.applied_members().removed(from) => {
                     ControlReply::Removed {
                         by: own_name.to_owned(),
@@ -165,61 +188,92 @@ impl Channels {
                     pre_vote,
                 } => {
                     let last = last.map(Into::into);
-                    let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote.into(), last);
-                    bug!(
-                        CarelessVote,
-                        request.last_log_id =
-                            Some(crate::types::log_id(request.vote.leader_id.term, 0))
-                    );
-                    if transfer {
-                        request.leadership_transfer_from =
-                            handing_over(&request.vote, self.consensus.log().vote());
-                    }
-                    self.failover.note_vote_request(from, last);
-                    // Two members with equal logs that ask each other would split the votes. The lower id goes first.
-                    let is_rival = pre_vote
-                        && self.consensus.node_id() < from
-                        && self.consensus.peers().pre_vote_crosses(
-                            from,
-                            request.vote.leader_id.term,
-                            last,
-                        );
-                    let response = if pre_vote {
-                        self.consensus.raft().pre_vote(request).await
-                    } else {
-                        self.consensus.raft().vote(request).await
-                    };
-                    response.map_or(ControlReply::Failed, |response| ControlReply::Vote {
-                        vote: response.vote.into(),
-                        last: response.last_log_id.map(Into::into),
-                        granted: response.vote_granted && !is_rival,
-                    })
+                    self.answer_vote(from, vote.into(), last, transfer, pre_vote)
+                        .await
                 }
                 ControlRequest::Term => match self.consensus.own_term() {
                     Some(own) => ControlReply::Term(own.term),
                     None => ControlReply::Failed,
                 },
                 ControlRequest::Transfer { from, to, last } => {
-                    let vote: Vote = from.into();
-                    // Every member gets this request, and the named one runs for leader.
-                    self.consensus
-                        .leadership()
-                        .handed_over(LeaderTerm::from(&vote));
-                    if self.consensus.log().vote() == Some(vote) {
-                        self.consensus.timing().expect_election();
-                    }
-                    let request = TransferLeaderRequest::new(vote, to, last.map(Into::into));
-                    // The successor waits for the sync of its log, for one election timeout.
-                    let handling = self.consensus.raft().handle_transfer_leader(request);
-                    match stretch::scope(Arc::clone(self.consensus.timing()), handling).await {
-                        Ok(Ok(())) => ControlReply::Done,
-                        _ => ControlReply::Failed,
-                    }
+                    self.answer_transfer(from.into(), to, last.map(Into::into))
+                        .await
                 }
             };
             connection.send(reply).await?;
         }
         Ok(())
+    }
+
+    /// Answers the candidate `from`, whose log ends at `last`. See [`ControlRequest::Vote`].
+    async fn answer_vote(
+        &self,
+        from: u64,
+        vote: Vote,
+        last: Option<LogId>,
+        transfer: bool,
+        pre_vote: bool,
+    ) -> ControlReply {
+        let term = vote.leader_id.term;
+        let mut request: VoteRequest<TypeConfig> = VoteRequest::new(vote, last);
+        bug!(
+            CarelessVote,
+            request.last_log_id = Some(crate::types::log_id(term, 0))
+        );
+        if transfer {
+            request.leadership_transfer_from = handing_over(&vote, self.consensus.log().vote());
+        }
+        self.failover.note_vote_request(from, last);
+
+        // Two members with equal logs that ask each other would split the votes. So the one with the lower id refuses
+        // the pre-vote, and goes first.
+        let is_rival = pre_vote
+            && self.consensus.node_id() < from
+            && self.consensus.peers().pre_vote_crosses(from, term, last);
+
+        // openraft decides by the term, the log and the leader's lease. It stores a real vote before it replies.
+        let response = if pre_vote {
+            self.consensus.raft().pre_vote(request).await
+        } else {
+            self.consensus.raft().vote(request).await
+        };
+        let Ok(response) = response else {
+            return ControlReply::Failed;
+        };
+
+        ControlReply::Vote {
+            vote: response.vote.into(),
+            last: response.last_log_id.map(Into::into),
+            granted: response.vote_granted && !is_rival,
+        }
+    }
+
+    /// Answers a `leader` that hands over, and whose log ends at `last`.
+    ///
+    /// Every member gets this request, but only the `successor` runs for leader.
+    async fn answer_transfer(
+        &self,
+        leader: Vote,
+        successor: u64,
+        last: Option<LogId>,
+    ) -> ControlReply {
+        self.consensus
+            .leadership()
+            .handed_over(LeaderTerm::from(&leader));
+
+        // A delayed request of an earlier leader causes no election.
+        if self.consensus.log().vote() == Some(leader) {
+            self.consensus.timing().expect_election();
+        }
+
+        // The successor waits up to one election timeout for the sync of its log. It does so on this task, which
+        // therefore needs the stretched timeouts.
+        let request = TransferLeaderRequest::new(leader, successor, last);
+        let handling = self.consensus.raft().handle_transfer_leader(request);
+        match stretch::scope(Arc::clone(self.consensus.timing()), handling).await {
+            Ok(Ok(())) => ControlReply::Done,
+            _ => ControlReply::Failed,
+        }
     }
 }
 
@@ -236,7 +290,8 @@ fn handing_over(candidate: &Vote, own: Option<Vote>) -> Option<Vote> {
 /// follower has, to find the place where the logs differ.
 fn new_entries(request: &AppendEntriesRequest<TypeConfig>, last: u64) -> &[Entry] {
     let entries = &request.entries;
-    &entries[entries.partition_point(|entry| entry.log_id.index() <= last)..]
+    let first_new = entries.partition_point(|entry| entry.log_id.index() <= last);
+    &entries[first_new..]
 }
 
 /// Returns whether a request skips or repeats an index. No leader does that, and the log could not store it.
@@ -244,6 +299,7 @@ fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
     let mut next = request
         .prev_log_id
         .map_or(Some(0), |id| id.index().checked_add(1));
+
     for entry in &request.entries {
         let index = entry.log_id.index();
         if next != Some(index) {
@@ -263,9 +319,11 @@ fn with_proven_commit(
     mut request: AppendEntriesRequest<TypeConfig>,
     last: Option<Position>,
 ) -> AppendEntriesRequest<TypeConfig> {
-    if last.is_none_or(|last| last.term < request.vote.leader_id.term) {
-        let end = request.entries.last().map(|entry| entry.log_id);
-        request.leader_commit = request.leader_commit.min(end.or(request.prev_log_id));
+    let lacks_entry_of_leader = last.is_none_or(|last| last.term < request.vote.leader_id.term);
+    if lacks_entry_of_leader {
+        let last_sent = request.entries.last().map(|entry| entry.log_id);
+        let last_proven = last_sent.or(request.prev_log_id);
+        request.leader_commit = request.leader_commit.min(last_proven);
     }
     request
 }

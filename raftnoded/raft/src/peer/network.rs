@@ -1,8 +1,17 @@
-//! Calls to other members, in the form that openraft needs.
+//! Calls to other members, in the form that openraft needs. `member::channels` is the receiving side.
 //!
-//! Entries and heartbeats each have a connection per member that stays open. Votes and leadership
-//! transfers share another one, and a snapshot opens its own. Append requests are pipelined: some
-//! may be sent before the first is answered.
+//! openraft asks the [`Factory`] for clients. Each is a [`Network`], which reaches its member through a [`Link`]. Each kind
+//! of traffic has a separate connection, so that large entries delay no heartbeat and no vote:
+//!
+//! | traffic | connection |
+//! | --- | --- |
+//! | entries | stays open, and is [pipelined](super::pipeline) |
+//! | heartbeats | stays open |
+//! | votes and handovers | is taken from the [standby](super::standby), or opened |
+//! | a [snapshot](super::snapshot) | is opened for the transfer |
+//!
+//! The kind of an error decides what openraft does next. After [`unreachable()`] it pauses. After [`broken`] it tries
+//! again at once, unless many such errors follow each other.
 
 use std::{
     future::Future,
@@ -85,7 +94,7 @@ impl Context {
     pub(super) fn origin_of(&self, entry: Option<LogId>) -> Option<u64> {
         if !self.sends_origins.load(Relaxed) {
             let level = state_machine::level(&*self.engine).ok();
-            level.filter(|it| Feature::TermOrigins.at_level(*it))?;
+            level.filter(|level| Feature::TermOrigins.at_level(*level))?;
             self.sends_origins.store(true, Relaxed);
         }
 
@@ -138,7 +147,7 @@ impl Link {
         })
     }
 
-    /// Looks the address up at every call: openraft keeps a client when the member has moved.
+    /// Returns the current address. It is looked up for each call, because openraft keeps a client when its member moves.
     pub(super) fn address(&self) -> String {
         let known = self.context.peers.address(self.id);
         known.unwrap_or_else(|| self.info.peer_address.clone())
@@ -148,7 +157,7 @@ impl Link {
         self.context.timing.timeouts()
     }
 
-    /// Opens a channel on a new connection.
+    /// Opens a channel on a new connection. If that is slow, further attempts run beside the first.
     pub(super) async fn open<In: Wire, Out: Wire>(
         &self,
         channel: Channel,
@@ -156,6 +165,7 @@ impl Link {
         hedged(self.timeouts().reply(), || self.open_once(channel)).await
     }
 
+    /// Connects to the member, and checks that it answers with the data directory that has joined.
     pub(super) async fn open_once<In: Wire, Out: Wire>(
         &self,
         channel: Channel,
@@ -165,21 +175,26 @@ impl Link {
             to: self.id,
             channel,
         };
-        let (address, name) = (self.address(), &self.info.name);
-        let (keys, expected) = (self.context.keys.as_deref(), Expected::member(&self.info));
+        let address = self.address();
+        let name = &self.info.name;
+        let keys = self.context.keys.as_deref();
+        let expected = Expected::member(&self.info);
+
         let called = protocol::call(keys, &address, expected, request, Timeouts::CALL).await;
         let peers = &self.context.peers;
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
 
-        // An older member may have missed or forgotten the addition of this one. One that refuses may have been recovered.
-        if self.id < self.context.id.node || matches!(reply, Reply::Refused { .. }) {
+        // Introduce this member to one that may not know it. An older member may have missed or forgotten its addition,
+        // and one that refuses may have been recovered.
+        let is_older = self.id < self.context.id.node;
+        if is_older || matches!(reply, Reply::Refused { .. }) {
             peers.request_introduction(self.id);
         }
 
         let rejection = match reply {
             Reply::Welcome { incarnation, boot } if incarnation == self.info.incarnation => {
-                peers.catch_up(self.id, |it| it.answers(boot));
+                peers.catch_up(self.id, |catch_up| catch_up.answers(boot));
                 return Ok(protocol::open(connection));
             }
             Reply::Welcome { .. } => format!(
@@ -199,6 +214,7 @@ impl Link {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, rejection))
     }
 
+    /// Stops this member, because the member named `by` says that it was removed. Returns the error for the call.
     fn removed(&self, by: String) -> io::Error {
         let reason = StopReason::Removed { by: Some(by) };
         self.context.stop.send_replace(Some(reason));
@@ -208,7 +224,7 @@ impl Link {
         )
     }
 
-    /// Takes a follower's reply to the leader of a term.
+    /// Notes a follower's reply to the leader of a `term`, and translates it for openraft.
     #[expect(
         clippy::result_large_err,
         reason = "openraft's error has room for a member"
@@ -221,33 +237,38 @@ impl Link {
     ) -> Result<Appended, RpcError> {
         let peers = &self.context.peers;
         peers.replied(self.id, reply.disk);
-        Ok(match reply.result {
+
+        match reply.result {
             AppendResult::Matching(matching) | AppendResult::Awaited(matching) => {
                 let matching: Option<LogId> = matching.map(Into::into);
                 let is_cut = matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
+
+                // The leader wants to purge entries that this follower still needs. openraft purges nothing that a
+                // stream needs, so end the stream.
                 if is_cut && had_entries {
-                    // openraft purges no entry that a stream still needs.
                     return Err(unreachable(&io::Error::other("it is too far behind")));
                 }
-                Ok(matching)
+                Ok(Ok(matching))
             }
-            AppendResult::Conflict(entry) => Err(self.conflict(term, entry.into(), None)?),
+            AppendResult::Conflict(entry) => {
+                let conflict = self.conflict(term, entry.into(), None)?;
+                Ok(Err(conflict))
+            }
             AppendResult::HintedConflict(entry, ends) => {
                 let hint = ConflictHint::new(ends.into_iter().map(Into::into).collect());
-                Err(self.conflict(term, entry.into(), Some(hint))?)
+                let conflict = self.conflict(term, entry.into(), Some(hint))?;
+                Ok(Err(conflict))
             }
             AppendResult::HigherVote(vote) => {
                 let vote = deposing(vote.into(), term, self.context.id.node);
-                Err(AppendError::HigherVote(vote))
+                Ok(Err(AppendError::HigherVote(vote)))
             }
-            // openraft waits before it tries an unreachable member again.
-            AppendResult::RetryLater => {
-                return Err(unreachable(&io::Error::new(
-                    io::ErrorKind::StorageFull,
-                    "its disk or memory is full",
-                )));
-            }
-        })
+            // Report the follower as unreachable, so that openraft pauses. The reply has no cause, so name the usual one.
+            AppendResult::RetryLater => Err(unreachable(&io::Error::new(
+                io::ErrorKind::StorageFull,
+                "its disk or memory is full",
+            ))),
+        }
     }
 
     /// Takes a follower's reply that it lacks an entry. Fails if it has acknowledged that entry.
@@ -279,7 +300,7 @@ impl Link {
         }
         self.report_lost_log(term, lost.acknowledged);
 
-        // openraft must not know: it would send the entries again.
+        // Hide the conflict from openraft, which would send the entries again as if nothing had happened.
         Err(unreachable(&io::Error::other(
             "it has lost acknowledged log entries",
         )))
@@ -298,13 +319,16 @@ impl Link {
             term,
             acknowledged: acknowledged.into(),
         };
-        let (address, keys) = (self.address(), self.context.keys.clone());
+
+        let address = self.address();
+        let keys = self.context.keys.clone();
         let expected = Expected::member(&self.info);
         tokio::spawn(async move {
             protocol::ask(keys.as_deref(), &address, expected, request, Timeouts::CALL).await
         });
     }
 
+    /// Sends a control request on the standby connection, or else on a new one.
     async fn control_once(&self, request: ControlRequest) -> io::Result<ControlReply> {
         if let Some(mut connection) = self.take_standby(Channel::Control)
             && let Ok(reply) = exchange(&mut connection, request).await
@@ -312,7 +336,8 @@ impl Link {
             self.keep_standby(Channel::Control, connection);
             return Ok(reply);
         }
-        // The member may have restarted.
+
+        // There was no standby connection, or it has broken, for example because the member has restarted.
         let mut connection = self.open_once(Channel::Control).await?;
         let reply = exchange(&mut connection, request).await?;
         self.keep_standby(Channel::Control, connection);
@@ -332,18 +357,23 @@ impl Link {
         }
     }
 
+    /// Asks the member for its vote. A `pre_vote` only asks whether it would vote, and changes no term.
     async fn vote(
         &self,
         request: VoteRequest<TypeConfig>,
         pre_vote: bool,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let peers = &self.context.peers;
-        // A pre-vote for the next term could end an election whose votes are on their way.
+
+        // A pre-vote for the next term could end an election whose votes are on their way. So wait for the answer to
+        // the previous request.
         if pre_vote && peers.owes_vote(self.id) {
             return Err(broken(&io::Error::other(
                 "the previous request has no answer yet",
             )));
         }
+
+        // The member owes a vote until this guard is dropped.
         let _unanswered = peers.start_vote_request(self.id, request.last_log_id);
         let request = ControlRequest::Vote {
             vote: request.vote.into(),
@@ -351,6 +381,7 @@ impl Link {
             transfer: request.leadership_transfer_from.is_some(),
             pre_vote,
         };
+
         match self.control(request).await? {
             ControlReply::Vote {
                 vote,
@@ -377,10 +408,12 @@ pub(super) fn deposing(vote: Vote, term: u64, own_id: u64) -> Vote {
     }
 }
 
+/// Returns an error after which openraft pauses before its next attempt.
 fn unreachable(error: &io::Error) -> RpcError {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
+/// Returns an error after which openraft tries again at once. Only a series of them causes a pause.
 pub(super) fn broken(error: &io::Error) -> RpcError {
     RPCError::Network(NetworkError::new(error))
 }
@@ -403,11 +436,16 @@ impl Network {
         if let Some(connection) = standby {
             return Ok(connection);
         }
+
         let deadline =
             Instant::now() + self.patience.with(self.link.timeouts(), std::iter::empty());
         let connection = self.link.open(Channel::Append).await;
+
+        // If the member cannot be reached at all, earlier timeouts were not caused by a slow link.
         self.patience.is_link_slow &= connection.is_ok();
-        if Instant::now() > deadline && self.link.context.leadership.has_lost_quorum() {
+
+        let is_late = Instant::now() > deadline;
+        if is_late && self.link.context.leadership.has_lost_quorum() {
             self.connection = Some(connection?);
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -431,6 +469,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         reply
     }
 
+    /// Sends a stream of append requests, and returns the stream of their replies.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -450,6 +489,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
                     .await
                     .map_err(|error| unreachable(&error))?,
             };
+
+            // The pipeline puts a sound connection back when it ends.
             let pipeline = Pipeline::new(
                 input,
                 connection,
@@ -504,6 +545,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let leader = LeaderTerm::from(request.from_leader());
         self.link.context.leadership.handed_over(leader);
+
         let request = ControlRequest::Transfer {
             from: (*request.from_leader()).into(),
             to: *request.to_node_id(),

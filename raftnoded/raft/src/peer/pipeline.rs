@@ -1,4 +1,17 @@
 //! Sends the append requests of one stream to a follower, and reads its replies.
+//!
+//! A [`Pipeline`] sends a request without waiting for the replies to earlier ones. The follower replies in order, so each
+//! reply belongs to the oldest unanswered request.
+//!
+//! openraft announces each commit in a request without entries. [`Requests`] holds such a request back for a
+//! [moment](super::pace), because the next entries carry the commit index anyway:
+//!
+//! ```text
+//! from openraft   entry 8   commit 8   entry 9, commit 8   commit 9
+//! on the wire     entry 8              entry 9, commit 8            (pause)   commit 9
+//! ```
+//!
+//! The stream ends with the first error or rejection. openraft then starts another one.
 
 use std::{collections::VecDeque, io, pin::Pin, time::Duration};
 
@@ -29,6 +42,7 @@ struct Requests<S> {
     input: Fuse<S>,
     /// A request without entries. A later request replaces it, because the reply to that counts for both.
     commit: Option<AppendEntriesRequest<TypeConfig>>,
+    /// Ends the wait of `commit`.
     delay: Pin<Box<Sleep>>,
     pace: Pace,
 }
@@ -45,11 +59,14 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
             tokio::select! {
                 biased;
                 request = self.input.next() => match request {
+                    // Hold a commit back. Its wait begins with the first of the commits that replace each other.
                     Some(request) if request.entries.is_empty() => {
-                        if self.commit.replace(request).is_none() {
+                        let is_first = self.commit.replace(request).is_none();
+                        if is_first {
                             self.delay.as_mut().reset(Instant::now() + self.pace.delay());
                         }
                     }
+                    // Entries go at once, and carry the commit index.
                     Some(request) => {
                         self.commit = None;
                         self.pace.sent(bytes_of(&request), Instant::now());
@@ -57,7 +74,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
                     }
                     None => return self.commit.take(),
                 },
-                // A timer would take until the next millisecond.
+                // Clients of the follower wait for the commit. Use no timer, which would take until the next millisecond.
                 () = async {}, if is_due => return self.commit.take(),
                 () = &mut self.delay, if self.commit.is_some() => {
                     self.pace.expired();
@@ -112,21 +129,31 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         }
     }
 
-    /// Returns the next reply, in the order of the requests.
+    /// Sends requests until the next reply arrives, and returns that reply. Returns `None` at the end of the stream.
     pub(super) async fn next(&mut self) -> Option<Result<Appended, RpcError>> {
         // The follower closes the connection after a rejection, so it is kept only after a success.
         let mut connection = self.connection.take()?;
+
         loop {
+            debug_assert!(
+                self.replacement.is_none() || !self.unanswered.is_empty(),
+                "only a connection with an overdue reply may be replaced"
+            );
+
             let is_done = self.requests.are_done();
             if self.unanswered.is_empty() && is_done {
                 *self.home = Some(connection);
                 return None;
             }
-            let may_send = self.has_room() && !is_done && self.replacement.is_none();
-            let may_time_out = !self.unanswered.is_empty() && self.replacement.is_none();
+
+            let awaits_reply = !self.unanswered.is_empty();
+            let is_overdue = self.replacement.is_some();
+            let may_send = self.has_room() && !is_done && !is_overdue;
             tokio::select! {
                 biased;
-                reply = connection.next(), if !self.unanswered.is_empty() => {
+
+                // A reply answers the oldest request.
+                reply = connection.next(), if awaits_reply => {
                     let reply = reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into()));
                     let (bytes, sent) = self.unanswered.pop_front()?;
                     let result = match reply {
@@ -135,16 +162,21 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
                             if let AppendResult::Awaited(_) = reply.result {
                                 self.requests.pace.note_awaited(Instant::now());
                             }
-                            self.link.replied(self.term, bytes > 0, reply)
+                            let had_entries = bytes > 0;
+                            self.link.replied(self.term, had_entries, reply)
                         }
                         Err(error) => Err(broken(&error)),
                     };
+
                     self.restart_timeout();
-                    if matches!(result, Ok(Ok(_))) {
+                    let is_accepted = matches!(result, Ok(Ok(_)));
+                    if is_accepted {
                         self.connection = Some(connection);
                     }
                     return Some(result);
                 }
+
+                // Sending has a timeout, too, because it blocks if the follower does not read.
                 request = self.requests.next(), if may_send => {
                     let sizes = self.sizes().chain(request.iter().map(bytes_of));
                     let patience = self.patience.with(self.link.timeouts(), sizes);
@@ -155,9 +187,14 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
                         Err(_) => return Some(Err(self.timed_out())),
                     }
                 }
-                () = &mut self.timeout, if may_time_out => {
+
+                // The reply is overdue. Keep waiting for it, but open another connection.
+                () = &mut self.timeout, if awaits_reply && !is_overdue => {
                     self.replacement = Some(Box::pin(self.link.open(Channel::Append)));
                 }
+
+                // The attempt to connect has ended before the reply. Give up, and leave the new connection to the next
+                // stream.
                 Some(opened) = OptionFuture::from(self.replacement.as_mut()) => {
                     let error = self.timed_out();
                     self.patience.is_link_slow &= opened.is_ok();
@@ -168,26 +205,36 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         }
     }
 
+    /// Notes the round trip of a request, and that the connection works.
     fn answered(&mut self, sent: std::time::Instant) {
         let Link { context, id, .. } = self.link;
         context.peers.answered(*id, sent);
+
+        // Only a heartbeat measures the network alone. The reply to entries also waits for a sync.
         if self.patience.is_for_heartbeats {
             context.timing.replied(*id, sent, 1);
         }
+
         self.patience.was_idle = false;
         self.replacement = None;
     }
 
+    /// Returns the sizes of the unanswered requests.
     fn sizes(&self) -> impl Iterator<Item = usize> {
         self.unanswered.iter().map(|(bytes, _)| *bytes)
     }
 
-    /// Whether another request may be sent. Each batch in progress needs one, and its commit may need another.
+    /// Returns whether another request may be sent.
     fn has_room(&self) -> bool {
-        let (count, context) = (self.unanswered.len(), &self.link.context);
-        count < context.in_flight
-            || count + 1 < 2 * context.leadership.overlap()
-                && self.sizes().sum::<usize>() < OVERLAP_BYTES
+        let context = &self.link.context;
+        let unanswered = self.unanswered.len();
+        if unanswered < context.in_flight {
+            return true;
+        }
+
+        // Small batches that overlap may exceed that limit. Each needs one request, and its commit may need another.
+        unanswered + 1 < 2 * context.leadership.overlap()
+            && self.sizes().sum::<usize>() < OVERLAP_BYTES
     }
 
     fn restart_timeout(&mut self) {
@@ -195,6 +242,9 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         self.timeout.as_mut().reset(Instant::now() + patience);
     }
 
+    /// Returns the error for a timeout, and gives later requests the time of a slow link.
+    ///
+    /// A connection that was idle says nothing about the link, because a firewall may have dropped it.
     fn timed_out(&mut self) -> RpcError {
         self.patience.is_link_slow |= !self.patience.was_idle;
         self.patience.was_idle = false;
@@ -208,26 +258,35 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
         mut next: Option<AppendEntriesRequest<TypeConfig>>,
     ) -> io::Result<()> {
         while let Some(mut request) = next {
+            // The timeout belongs to the oldest unanswered request.
             self.unanswered
                 .push_back((bytes_of(&request), std::time::Instant::now()));
             if self.unanswered.len() == 1 {
                 self.restart_timeout();
             }
             self.term = request.vote.leader_id.term;
-            // Another leader may have committed more, so the follower must not count as fresh.
-            if request.entries.is_empty() && self.link.context.leadership.has_lost_quorum() {
+
+            // A commit index tells the follower that its state is fresh. A leader without a majority cannot know that,
+            // because another leader may have committed more. So its heartbeats have none.
+            let context = &self.link.context;
+            if request.entries.is_empty() && context.leadership.has_lost_quorum() {
                 request.leader_commit = None;
             }
-            self.link.context.progress.announce(request.leader_commit);
-            let origin = self.link.context.origin_of(request.prev_log_id);
+
+            // The follower may show this commit to a client at once, so later reads on the leader must wait for it.
+            context.progress.announce(request.leader_commit);
+
+            let origin = context.origin_of(request.prev_log_id);
             connection.feed(Append { request, origin }).await?;
-            // On a slow link, the caller has allowed time for only one request.
+
+            // Add the next request if it is ready. On a slow link, the caller has allowed time for only one.
             next = if self.has_room() && !self.patience.is_link_slow {
                 self.requests.next().now_or_never().flatten()
             } else {
                 None
             };
         }
+
         connection.flush().await
     }
 }

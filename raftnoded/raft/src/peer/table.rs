@@ -227,15 +227,20 @@ impl Peers {
     /// Notes that a follower has every entry up to `last` on disk. Returns whether it is [cut](CatchUp::cut).
     pub fn acknowledged(&self, id: u64, term: u64, last: LogId) -> bool {
         self.update(id, |peer| {
+            // Acknowledgements of an earlier term no longer count, because another leader may have replaced those entries.
             if term > peer.term {
-                (peer.term, peer.matched, peer.lost_log) = (term, None, false);
-            }
-            // Replies on two connections may overtake each other.
-            if term == peer.term && peer.matched <= Some(last) {
-                peer.matched = Some(last);
-                // Somebody restored the log.
+                peer.term = term;
+                peer.matched = None;
                 peer.lost_log = false;
             }
+
+            // Replies on two connections may overtake each other, so only move forward.
+            if term == peer.term && peer.matched <= Some(last) {
+                peer.matched = Some(last);
+                // If the log was lost, it has been restored.
+                peer.lost_log = false;
+            }
+
             peer.catch_up.is_cut(Some(last.index()))
         })
     }

@@ -215,6 +215,13 @@ struct AppendHead {
 }
 
 /// An [`AppendEntriesRequest`] between members.
+///
+/// ```text
+/// request   head   entry ...   [origin: 8]
+/// entry     kind: 1   term: 8   index: 8   length: 4   payload
+/// ```
+///
+/// The head is an [`AppendHead`] in postcard. The other sizes are in bytes, and those numbers are little-endian.
 pub(crate) struct Append {
     pub(crate) request: AppendEntriesRequest<TypeConfig>,
     /// The [origin](crate::storage::log::marks::Mark::origin) of the previous entry. It follows the entries, and needs
@@ -232,6 +239,7 @@ impl Wire for Append {
             entries: u32::try_from(request.entries.len()).map_err(io::Error::other)?,
         };
         write_postcard(&head, buffer)?;
+
         buffer.reserve(request.entries.iter().map(size_of).sum());
         for entry in &request.entries {
             let (kind, payload) = payload_of(entry);
@@ -242,6 +250,7 @@ impl Wire for Append {
             buffer.put_u32_le(length);
             buffer.put_slice(&payload);
         }
+
         if let Some(origin) = self.origin {
             buffer.put_u64_le(origin);
         }
@@ -251,9 +260,13 @@ impl Wire for Append {
     fn read(bytes: &[u8]) -> io::Result<Self> {
         let (head, rest): (AppendHead, _) =
             postcard::take_from_bytes(bytes).map_err(|error| invalid(error.to_string()))?;
-        // One copy for all payloads; the entries share it.
+
+        // Copy all payloads at once. The entries share that copy.
         let mut rest = Bytes::copy_from_slice(rest);
-        let mut entries = Vec::with_capacity((head.entries as usize).min(rest.len() / ENTRY_HEAD));
+
+        // The count comes from the wire, so allocate for no more entries than the bytes can hold.
+        let capacity = (head.entries as usize).min(rest.len() / ENTRY_HEAD);
+        let mut entries = Vec::with_capacity(capacity);
         for _ in 0..head.entries {
             if rest.len() < ENTRY_HEAD {
                 return Err(invalid("a truncated append request"));
@@ -262,15 +275,18 @@ impl Wire for Append {
             let term = rest.get_u64_le();
             let index = rest.get_u64_le();
             let length = rest.get_u32_le() as usize;
+
             if rest.len() < length {
                 return Err(invalid("a truncated append request"));
             }
             entries.push(entry_from(kind, term, index, rest.split_to(length))?);
         }
+
         let origin = rest.try_get_u64_le().ok();
         if !rest.is_empty() {
             return Err(invalid("an append request with trailing bytes"));
         }
+
         let request = AppendEntriesRequest {
             vote: head.vote.into(),
             prev_log_id: head.prev.map(Into::into),
