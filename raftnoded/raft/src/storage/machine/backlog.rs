@@ -1,7 +1,9 @@
 //! Keeps committed entries out of memory until it is their turn.
 //!
-//! openraft reads all entries of a commit before it applies the first, and up to 1,024 more meanwhile, whatever their
-//! size. A member that applies more slowly than it receives could need gigabytes for them. So the log
+//! openraft reads all entries of a commit before it applies the first, and up to 1,024 more while it applies them,
+//! whatever their size.
+//!
+//! A member that applies more slowly than it receives could need gigabytes for them. So the log
 //! [leaves out](LogStore::limit_read_ahead) the commands that are far ahead of the state, and they are read again here.
 
 use std::{io, vec};
@@ -30,18 +32,26 @@ impl<'a> Backlog<'a> {
 
     /// Puts the command back into an entry, if it was left out.
     pub(super) async fn complete(&mut self, entry: &mut Entry) -> io::Result<()> {
-        let is_left_out = matches!(&entry.payload, Payload::Normal(it) if it.0.is_empty());
+        let is_left_out =
+            matches!(&entry.payload, Payload::Normal(command) if command.0.is_empty());
         let Some(log) = self.log.filter(|_| is_left_out) else {
             return Ok(());
         };
-        let (id, index) = (entry.log_id, entry.log_id.index());
-        let mut found = self.next.find(|it| it.log_id == id);
+
+        // An earlier call may have read this entry already.
+        let id = entry.log_id;
+        let index = id.index();
+        let mut found = self.next.find(|read| read.log_id == id);
+
+        // Otherwise read a batch. It ends at the commit index, because later entries may be truncated during the read.
         if found.is_none() {
-            // Later entries may be truncated during the read.
-            let last = log.committed().map_or(index, |it| it.index.max(index));
+            let last = log
+                .committed()
+                .map_or(index, |committed| committed.index.max(index));
             self.next = log.read(index, last + 1, BATCH_BYTES).await?.into_iter();
-            found = self.next.find(|it| it.log_id == id);
+            found = self.next.find(|read| read.log_id == id);
         }
+
         let missing = || io::Error::other(format!("committed entry {index} is not in the log"));
         *entry = found.ok_or_else(missing)?;
         Ok(())

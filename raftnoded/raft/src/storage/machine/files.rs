@@ -210,7 +210,9 @@ impl SnapshotFiles {
         let mut file = self.incoming()?;
         let mut writer = SnapshotWriter::new(view, cluster_id).map_err(io::Error::other)?;
         let mut written = 0;
+
         while let Some(chunk) = writer.next_chunk().map_err(io::Error::other)? {
+            // While clients write, sync small pieces and pause, so that the syncs of the log stay fast.
             for piece in chunk.chunks(PIECE) {
                 file.write_all(piece)?;
                 if throttle.should_yield(piece.len()) && file.unsynced >= PIECE {
@@ -218,9 +220,13 @@ impl SnapshotFiles {
                     throttle.pause();
                 }
             }
+
+            // The file is rarely read before a restart, so drop its synced part from the page cache.
             written += chunk.len() as u64;
-            page_cache::evict(file.file.as_file(), written - file.unsynced as u64);
+            let synced = written - file.unsynced as u64;
+            page_cache::evict(file.file.as_file(), synced);
         }
+
         file.finish()
     }
 
@@ -229,7 +235,7 @@ impl SnapshotFiles {
         self.save_beside(view, cluster_id, next, || None)
     }
 
-    /// The same, with a [`Throttle`].
+    /// Like [`save`](Self::save), with pauses for the clients that write. `log_bytes` feeds the [`Throttle`].
     pub(super) fn save_beside(
         &self,
         view: View,
@@ -239,6 +245,9 @@ impl SnapshotFiles {
     ) -> io::Result<u64> {
         let mut throttle = Throttle::new(&log_bytes);
         let file = self.write(view, cluster_id, &mut throttle)?;
+
+        // Freeing a large file at once would delay the log. So keep the previous file open across the rename, and
+        // release it in steps.
         let previous = Obsolete::open(&self.path());
         self.adopt(file, next)?;
         previous.release(|| {
@@ -247,19 +256,23 @@ impl SnapshotFiles {
             }
             log_bytes().is_some()
         });
+
         Ok(self.bytes())
     }
 
-    /// Makes a synced file the current one, unless that is newer.
+    /// Makes a synced file the current one, unless that is newer. `next` is the first index after the file.
     pub fn adopt(&self, file: TempPath, next: u64) -> io::Result<()> {
         let mut current = self.current.lock();
         if next < *current {
             return Ok(());
         }
         *current = next;
+
         failpoint!(SnapshotRenameBefore);
         file.persist(self.path()).map_err(|error| error.error)?;
         failpoint!(SnapshotRenameAfter);
+
+        // The new name must be durable before the log that the old file needs is purged.
         bug!(UnsyncedSnapshotName, return Ok(()));
         File::open(&self.directory)?.sync_all()
     }

@@ -1,15 +1,27 @@
-//! The bridge between consensus and the state machine: applies committed entries and makes
-//! snapshots.
+//! The bridge between consensus and the state machine: applies committed entries and makes snapshots.
 //!
-//! A run of committed entries becomes one write to the engine, or several if it is much work. The index of the
-//! last entry is part of each write, so no crash separates the two. The proposers get their replies afterwards.
+//! # Applying
 //!
-//! Another thread costs more than most entries, so the memory engine applies them on the runtime. The size of an
-//! entry does not tell its work. So a batch that turns out to be long is dropped, and repeated on another thread.
+//! openraft passes a stream of committed entries. Those that are ready together form a *run*. A run becomes one *batch*,
+//! or several if it is much work:
 //!
-//! A snapshot is a pinned view of the engine, streamed when another member needs it. Creating one
-//! costs nothing. But openraft purges the log only after the state survives a restart without it:
-//! RocksDB is flushed for that, and the memory engine's view is written to a file.
+//! ```text
+//! stream    8  9  10  11          12
+//! runs      [8  9  10  11]        [12]      Machine::apply_run
+//! batches   [8  9] [10  11]       [12]      apply_batch
+//! ```
+//!
+//! A batch is one atomic write to the engine. It includes the index of its last entry, so after a crash the data and the
+//! index agree. The proposers get their replies after that write, and the watchers get their events last.
+//!
+//! A change of threads costs more than most entries, so the memory engine applies them on the runtime. But the size of an
+//! entry does not tell its work. A batch that turns out to be long is dropped, and repeated on another thread.
+//!
+//! # Snapshots
+//!
+//! A snapshot is a pinned view of the engine, streamed when another member needs it. Creating one costs nothing. But the
+//! log may be purged only after the state survives a restart without it. The [`Builder`] sees to that: it flushes RocksDB,
+//! or writes the memory engine's view to a [file](files).
 
 pub(crate) mod backlog;
 pub mod files;
@@ -91,6 +103,7 @@ const MIN_EVENT_BYTES: usize = 16 << 20;
 /// More events than this are published on a thread that may block.
 const MANY_EVENTS: usize = 20_000;
 
+/// The content of a snapshot.
 pub enum SnapshotData {
     /// A view of this member's state, to be sent.
     View(View),
@@ -122,6 +135,7 @@ pub struct Progress {
     ran_out_of_space: AtomicBool,
     /// Whether a snapshot may take its time, although it keeps old values, the log and the previous file until it ends.
     pub(crate) has_spare_room: AtomicBool,
+    /// See [`Self::announced()`].
     announced: AtomicU64,
     pub members: Mutex<AppliedMembers>,
     pub apply_durations: Durations,
@@ -240,6 +254,7 @@ impl Machine {
         self.log = Some(log);
     }
 
+    /// Publishes the progress. The members go first, so that a task that waits for the index finds them.
     fn set_applied(&self, last: Option<LogId>, members: Option<AppliedMembers>) {
         if let Some(members) = members {
             *self.progress.members.lock() = members;
@@ -249,107 +264,158 @@ impl Machine {
         }
     }
 
+    /// Applies a run of entries, answers their proposers, and publishes their events.
     async fn apply_run(
         &self,
         entries: Vec<Entry>,
         responders: Vec<Option<ApplyResponder<TypeConfig>>>,
     ) -> io::Result<()> {
+        debug_assert_eq!(
+            entries.len(),
+            responders.len(),
+            "replies find their responders by position"
+        );
         let mut responders = responders.into_iter();
+
         let is_large = entries.iter().any(|entry| size_of(entry) > LARGE_ENTRY);
         let decode = || {
             // `collect` would copy each entry three more times.
-            let mut steps = VecDeque::with_capacity(entries.len());
+            let mut decoded = VecDeque::with_capacity(entries.len());
             for entry in entries {
-                steps.push_back(DecodedEntry::new(entry)?);
+                decoded.push_back(DecodedEntry::new(entry)?);
             }
-            io::Result::Ok(steps)
+            io::Result::Ok(decoded)
         };
-        let mut steps = match is_large {
+        let mut pending = match is_large {
             true => run_blocking(decode).await??,
             false => decode()?,
         };
-        while !steps.is_empty() {
+
+        while !pending.is_empty() {
+            // Write the next batch to the engine.
             failpoint!(async ApplyBefore);
             let began = Instant::now();
-            let done = self.apply_first(&mut steps, is_large).await?;
+            let done = self.apply_first(&mut pending, is_large).await?;
             self.progress.apply_durations.record(began.elapsed());
-            done.purges.iter().for_each(|purge| self.hub.purge(purge));
+
+            // Update what this member keeps beside the engine. The applied index goes last, because it releases the
+            // reads that wait for these entries.
+            for purge in &done.purges {
+                self.hub.purge(purge);
+            }
             self.hub.erasures().add(done.erased);
             self.hub.ledger().add(done.popped);
-            done.bookmarks
-                .iter()
-                .for_each(|it| self.hub.bookmarks().add(it));
+            for bookmark in &done.bookmarks {
+                self.hub.bookmarks().add(bookmark);
+            }
             self.clock.observe(done.clock);
             self.set_applied(done.last, done.members);
             failpoint!(async ApplyAfter);
+
+            // Answer the proposers. Only the entries that this member has proposed have a responder.
             for (reply, responder) in done.replies.into_iter().zip(&mut responders) {
                 if let Some(responder) = responder {
                     responder.send(reply);
                 }
             }
+
+            // Pass the messages to the subscribers.
             if done.lost_notifications {
                 self.hub.channels().lose_notifications();
             }
             self.deliver(done.messages).await?;
+
+            // Pass the events to the watchers.
             self.hub.touch(&done.touched);
             if let Some(skipped) = done.skipped {
                 self.hub.skip_to(skipped);
             }
             if let Some(last) = done.last {
-                if done.events.len() > MANY_EVENTS {
-                    let (hub, events, large_changes) =
-                        (self.hub.clone(), done.events, done.large_changes);
+                let (events, large_changes) = (done.events, done.large_changes);
+                if events.len() > MANY_EVENTS {
+                    let hub = self.hub.clone();
                     run_blocking(move || hub.publish(last.index(), events, large_changes)).await?;
                 } else {
-                    self.hub
-                        .publish(last.index(), done.events, done.large_changes);
+                    self.hub.publish(last.index(), events, large_changes);
                 }
             }
+
             if done.work > YIELD_WORK {
                 tokio::task::yield_now().await;
             }
         }
+
+        debug_assert_eq!(responders.len(), 0, "each entry must get a reply");
         Ok(())
     }
 
+    /// Delivers published messages to their subscribers, on another thread if that is much work.
     async fn deliver(&self, messages: Vec<Message>) -> io::Result<()> {
         let channels = self.hub.channels();
         if messages.len() > 1 && messages.len() * channels.subscribers() > MANY_EVENTS {
             let channels = channels.clone();
             return run_blocking(move || channels.deliver(messages)).await;
         }
+
         channels.deliver(messages);
         Ok(())
     }
 
-    /// Applies the first entries as one batch, without delaying heartbeats.
+    /// Applies the first `pending` entries as one batch, and removes them. It chooses a thread on which that delays no
+    /// heartbeat.
     async fn apply_first(
         &self,
-        steps: &mut VecDeque<DecodedEntry>,
+        pending: &mut VecDeque<DecodedEntry>,
         is_large: bool,
     ) -> io::Result<Done> {
         let audience = Audience {
             max_event_bytes: self.hub.capacity().max(MIN_EVENT_BYTES),
             wants_notifications: self.hub.channels().wants_notifications(),
         };
+
+        // Try it on the runtime. A batch that is interrupted has changed nothing, so it can be repeated below.
         if !is_large && !self.engine.may_block() {
             let access = &self.progress.access;
-            match apply_batch(&*self.engine, steps, access, audience, INLINE_WORK) {
+            match apply_batch(&*self.engine, pending, access, audience, INLINE_WORK) {
                 Err(error) if is_interrupted(&error) => {}
                 result => return result,
             }
         }
-        let (engine, progress) = (Arc::clone(&self.engine), Arc::clone(&self.progress));
-        let mut rest = std::mem::take(steps);
+
+        // Lend the entries to a thread that may block. There, a batch has no limit, and waits if the disk is full.
+        let engine = Arc::clone(&self.engine);
+        let progress = Arc::clone(&self.progress);
+        let mut lent = std::mem::take(pending);
         let applying = run_blocking(move || {
             let done = progress.with_space(|| {
-                apply_batch(&*engine, &mut rest, &progress.access, audience, u64::MAX)
+                apply_batch(&*engine, &mut lent, &progress.access, audience, u64::MAX)
             });
-            (done, rest)
+            (done, lent)
         });
-        let done;
-        (done, *steps) = applying.await?;
+
+        let (done, rest) = applying.await?;
+        *pending = rest;
         done
+    }
+
+    /// Makes the state in `view`, which ends before `next_index`, survive a restart. Returns its size on disk. Blocks.
+    fn save_state(&self, view: View, next_index: u64) -> io::Result<u64> {
+        if self.volatile {
+            // The throttle watches the log grow. Without that figure, it does not pause.
+            let log_bytes = || {
+                let has_time = self.progress.has_spare_room.load(Ordering::Relaxed);
+                let log = self.log.as_ref().filter(|_| has_time)?;
+                Some(log.bytes_from(next_index))
+            };
+            self.files
+                .save_beside(view, self.cluster_id, next_index, log_bytes)
+        } else {
+            // Drop the view first. A flush may start a compaction, which would keep the values of the view, and so have
+            // to run again later.
+            drop(view);
+            self.engine.persist().map_err(io::Error::other)?;
+            Ok(self.engine.disk_bytes())
+        }
     }
 }
 
@@ -371,6 +437,7 @@ pub(crate) struct DecodedEntry {
 
 #[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 enum Change {
+    /// The blank entry with which a leader begins its term.
     Nothing,
     Command(Proposal),
     Membership(StoredMembership),
@@ -386,7 +453,8 @@ impl DecodedEntry {
 
     /// Returns whether it is a piece of a large delete or undo.
     fn is_piece(&self) -> bool {
-        matches!(&self.change, Change::Command(it) if matches!(it.action, Action::Upkeep(Upkeep::Advance { .. })))
+        let action = self.proposal().map(|proposal| &proposal.action);
+        matches!(action, Some(Action::Upkeep(Upkeep::Advance { .. })))
     }
 
     pub(crate) fn new(entry: Entry) -> io::Result<Self> {
@@ -411,6 +479,7 @@ impl DecodedEntry {
 
 /// The result of applying a batch of entries.
 struct Done {
+    /// One reply for each entry, in order.
     replies: Vec<Reply>,
     last: Option<LogId>,
     /// The cluster's clock after the entries.
@@ -434,14 +503,14 @@ struct Done {
 /// Applies entries, and drops their replies and events.
 pub(crate) fn apply(
     engine: &dyn Engine,
-    steps: Vec<DecodedEntry>,
+    entries: Vec<DecodedEntry>,
     access_revision: &AtomicU64,
 ) -> io::Result<()> {
-    let mut steps = VecDeque::from(steps);
-    while !steps.is_empty() {
+    let mut pending = VecDeque::from(entries);
+    while !pending.is_empty() {
         apply_batch(
             engine,
-            &mut steps,
+            &mut pending,
             access_revision,
             Audience::default(),
             u64::MAX,
@@ -457,35 +526,43 @@ struct Audience {
     wants_notifications: bool,
 }
 
-/// Applies the first entries as one write, and removes them. Updates the access revision before the write. After
-/// `max_work`, it returns [`EngineError::Interrupted`] and has changed nothing.
+/// Applies the first `pending` entries as one write to the engine, and removes them.
+///
+/// After `max_work`, it returns [`EngineError::Interrupted`] and has changed nothing.
 fn apply_batch(
     engine: &dyn Engine,
-    steps: &mut VecDeque<DecodedEntry>,
+    pending: &mut VecDeque<DecodedEntry>,
     access_revision: &AtomicU64,
     audience: Audience,
     max_work: u64,
 ) -> io::Result<Done> {
-    // A view of the memory engine would make the write copy nodes.
-    let bulk = (engine.may_block() && steps.iter().any(DecodedEntry::is_piece))
-        .then(|| engine.bulk_snapshot());
-    let mut applier = Applier::new(bulk.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
+    // A piece of a large change reads many keys, so it gets a view for bulk reads. The memory engine needs none, and a
+    // view would make its write copy nodes.
+    let reads_in_bulk = engine.may_block() && pending.iter().any(DecodedEntry::is_piece);
+    let bulk_view = reads_in_bulk.then(|| engine.bulk_snapshot());
+
+    let mut applier =
+        Applier::new(bulk_view.as_deref().unwrap_or(engine)).map_err(io::Error::other)?;
     applier.limit_events(audience.max_event_bytes);
     if audience.wants_notifications {
         applier.make_notifications();
     }
     applier.interrupt_at(max_work);
-    let mut replies = Vec::with_capacity(steps.len());
+
+    // Run the entries. The applier only collects their writes, so the engine does not change yet.
+    let mut replies = Vec::with_capacity(pending.len());
     let mut last = None;
     let mut members = None;
-    for DecodedEntry { id, change } in &*steps {
+    for DecodedEntry { id, change } in &*pending {
         if applier.work() >= BATCH_WORK {
             break;
         }
+
         if replies.len().is_multiple_of(PREFETCHED) {
-            let next = steps.range(replies.len()..).take(PREFETCHED);
+            let next = pending.range(replies.len()..).take(PREFETCHED);
             applier.prefetch(next.len(), next.filter_map(DecodedEntry::proposal));
         }
+
         last = Some(*id);
         replies.push(match change {
             Change::Nothing => None,
@@ -494,23 +571,17 @@ fn apply_batch(
                     .apply(id.index(), proposal)
                     .map_err(io::Error::other)?,
             ),
-            Change::Membership(stored) => {
-                let highest_id = match &members {
-                    Some(AppliedMembers { highest_id, .. }) => *highest_id,
-                    None => applied_state(engine)?.members.highest_id,
-                };
-                let highest_id = stored.nodes().map(|(id, _)| *id).fold(highest_id, u64::max);
-                let changed = AppliedMembers {
-                    membership: stored.clone(),
-                    highest_id,
-                };
+            Change::Membership(membership) => {
+                let changed = members_after(membership, members.as_ref(), engine)?;
                 applier.set_membership(&codec::encode_applied_members(&changed));
                 members = Some(changed);
                 None
             }
         });
     }
-    let (clock, work) = (applier.clock(), applier.work());
+
+    let clock = applier.clock();
+    let work = applier.work();
     let Applied {
         writes,
         events,
@@ -525,13 +596,17 @@ fn apply_batch(
         popped,
         access,
     } = applier.finish(last.map(position));
+
+    // Publish a change of the rights before the write, so that nobody reads new data with old rights.
     if let Some(access) = access {
         access_revision.store(access, Ordering::Release);
     }
-    // The write would keep old values for it.
-    drop(bulk);
+
+    // Drop the view first, or the write would keep the old values for it.
+    drop(bulk_view);
     engine.write(writes).map_err(io::Error::other)?;
-    steps.drain(..replies.len());
+    pending.drain(..replies.len());
+
     Ok(Done {
         replies,
         last,
@@ -548,6 +623,26 @@ fn apply_batch(
         popped,
         members,
         work,
+    })
+}
+
+/// Returns what the state keeps of a new membership. `earlier` is the result of an earlier entry in the same batch, which
+/// the engine does not show yet.
+fn members_after(
+    membership: &StoredMembership,
+    earlier: Option<&AppliedMembers>,
+    engine: &dyn Engine,
+) -> io::Result<AppliedMembers> {
+    // The highest id outlives its member, so that no id is used twice.
+    let highest_before = match earlier {
+        Some(earlier) => earlier.highest_id,
+        None => applied_state(engine)?.members.highest_id,
+    };
+    let ids = membership.nodes().map(|(id, _)| *id);
+
+    Ok(AppliedMembers {
+        highest_id: ids.fold(highest_before, u64::max),
+        membership: membership.clone(),
     })
 }
 
@@ -569,6 +664,7 @@ pub(crate) fn applied_state(reader: &dyn Reader) -> io::Result<AppliedState> {
     })
 }
 
+/// Returns a view as a snapshot, with the last entry and the membership that the view contains.
 fn snapshot_of(view: View) -> io::Result<RaftSnapshot> {
     let state = applied_state(&*view)?;
     Ok(Snapshot {
@@ -590,34 +686,44 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok((state.last, state.members.membership))
     }
 
+    /// Splits committed entries into runs, and applies each run.
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
         let mut backlog = Backlog::new(self.log.as_ref());
+
         while let Some(first) = entries.next().await {
             let (mut first, responder) = first?;
             backlog.complete(&mut first).await?;
+
             let mut bytes = size_of(&first);
-            let (mut last, limit) = (first.log_id.index(), self.progress.pins.limit());
-            let (mut run, mut responders) = (vec![first], vec![responder]);
+            let mut last = first.log_id.index();
+            let next_pin = self.progress.pins.limit();
+            let mut run = vec![first];
+            let mut responders = vec![responder];
+
+            // Add the entries that are ready, without waiting for more. A run ends at a pin, where a task wants a view.
             while run.len() < MAX_RUN
-                && last < limit
+                && last < next_pin
                 && bytes < MAX_RUN_BYTES
                 && let Some(Some(entry)) = entries.next().now_or_never()
             {
                 let (mut entry, responder) = entry?;
                 backlog.complete(&mut entry).await?;
+
                 bytes += size_of(&entry);
                 last = entry.log_id.index();
                 run.push(entry);
                 responders.push(responder);
             }
+
             if let Some(log) = &self.log {
                 invariants::check_apply(last, log.committed().map(|entry| entry.index));
             }
             let applied = self.apply_run(run, responders).await;
             applied.map_err(|error| self.progress.note_fatal(error))?;
+
             self.progress.pins.serve(&*self.engine, last);
         }
         Ok(())
@@ -631,6 +737,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         }
     }
 
+    /// Replaces the state by a snapshot of the leader. The new state is durable when this returns.
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
@@ -638,15 +745,23 @@ impl RaftStateMachine<TypeConfig> for Machine {
     ) -> io::Result<()> {
         let _turn = self.snapshotting.lock().await;
         let started = Instant::now();
+        let last_index = meta.last_log_id.map(|id| id.index());
+        let next_index = last_index.map_or(0, |index| index + 1);
+
         let engine = Arc::clone(&self.engine);
-        let (files, progress) = (self.files.clone(), self.progress());
-        let (cluster_id, volatile) = (self.cluster_id, self.volatile);
-        let covered = meta.last_log_id.map_or(0, |id| id.index() + 1);
+        let files = self.files.clone();
+        let progress = self.progress();
+        let cluster_id = self.cluster_id;
+        let volatile = self.volatile;
         failpoint!(async SnapshotInstallBefore);
+
+        // The snapshot may change the rights. Count all known rights as outdated until the new ones can be read.
         self.progress.access.store(u64::MAX, Ordering::Release);
-        // Events share their values with the old state.
+
+        // Drop the buffered events. They share their values with the old state, and would keep those in memory.
         self.hub.skip_to(*self.progress.applied.borrow());
-        let bytes = run_blocking(move || -> io::Result<u64> {
+
+        let replace_state = move || -> io::Result<u64> {
             let file = match snapshot {
                 SnapshotData::Draft(mut draft) => {
                     progress.with_space(|| draft.commit().map_err(io::Error::other))?;
@@ -657,41 +772,52 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     files.write(view, cluster_id, &mut throttle::Throttle::new(|| None))?
                 }
             };
-            // The file is verified, and an error stops the member.
+
+            // Free the old data before the new data is loaded. That is safe, because the file is verified, and an error
+            // stops the member.
             engine.release(state_machine::layout::keys::BULK);
             let stream = Uncached::open(&file)?;
             state_machine::restore(stream, &*engine, Some(cluster_id)).map_err(io::Error::other)?;
+
+            // The memory engine needs the file for its next start.
             if volatile {
                 bug!(UnsavedInstall, return Ok(files.bytes()));
-                files.adopt(file, covered)?;
+                files.adopt(file, next_index)?;
                 Ok(files.bytes())
             } else {
                 Ok(engine.disk_bytes())
             }
-        })
-        .await?
-        .map_err(|error| self.progress.note_fatal(error))?;
+        };
+        let replaced = run_blocking(replace_state).await?;
+        let bytes = replaced.map_err(|error| self.progress.note_fatal(error))?;
         failpoint!(async SnapshotInstallAfter);
+
+        // Read again what this member keeps beside the engine.
         self.progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
         let access = state_machine::access_revision(&*self.engine).map_err(io::Error::other)?;
         self.progress.access.store(access, Ordering::Release);
         let clock = state_machine::clock(&*self.engine).map_err(io::Error::other)?;
         self.clock.observe(clock);
         let members = applied_state(&*self.engine)?.members;
+
+        // Publish the new index. The skipped entries have produced no messages and no events, so tell the hub of the gap.
         self.hub.channels().lose_all();
-        self.hub.erasures().skip_to(covered.saturating_sub(1));
+        self.hub.erasures().skip_to(last_index.unwrap_or(0));
         self.set_applied(meta.last_log_id, Some(members));
-        self.hub
-            .skip_to(meta.last_log_id.map_or(0, |id| id.index()));
-        self.progress.durable.fetch_max(covered, Ordering::AcqRel);
+        self.hub.skip_to(last_index.unwrap_or(0));
+        self.progress
+            .durable
+            .fetch_max(next_index, Ordering::AcqRel);
+
         tracing::info!(
-            index = meta.last_log_id.map(|id| id.index()),
+            index = last_index,
             elapsed_ms = started.elapsed().as_millis() as u64,
             "snapshot installed"
         );
         Ok(())
     }
 
+    /// Returns a view of the current state for a member that lags, unless nothing is applied yet.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let view = self.engine.snapshot();
         let snapshot = snapshot_of(view)?;
@@ -717,41 +843,21 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             .take()
             .unwrap_or_else(|| machine.engine.snapshot());
         let meta = snapshot_of(Arc::clone(&view))?.meta;
-        let covered = durable_in(&*view).map_err(io::Error::other)?;
-        invariants::check_snapshot(covered, *machine.progress.applied.borrow());
+        let next_index = durable_in(&*view).map_err(io::Error::other)?;
+        invariants::check_snapshot(next_index, *machine.progress.applied.borrow());
+
         failpoint!(async SnapshotSaveBefore);
-        let bytes = run_blocking(move || -> io::Result<u64> {
-            if machine.volatile {
-                let log_bytes = || {
-                    let has_time = machine.progress.has_spare_room.load(Ordering::Relaxed);
-                    Some(
-                        machine
-                            .log
-                            .as_ref()
-                            .filter(|_| has_time)?
-                            .bytes_from(covered),
-                    )
-                };
-                machine
-                    .files
-                    .save_beside(view, machine.cluster_id, covered, log_bytes)
-            } else {
-                // A flush may start a compaction. It would keep the values of the view, and so run again later.
-                drop(view);
-                machine.engine.persist().map_err(io::Error::other)?;
-                Ok(machine.engine.disk_bytes())
-            }
-        })
-        .await?;
-        // openraft uses only `meta`. It gets the data for other members from `get_current_snapshot`.
+        let saved = run_blocking(move || machine.save_state(view, next_index)).await?;
+
+        // openraft uses only `meta`, so any view will do. It gets the data for other members from `get_current_snapshot`.
         let snapshot = Snapshot {
             meta,
             snapshot: SnapshotData::View(self.machine.engine.snapshot()),
         };
-        let bytes = match bytes {
+        let bytes = match saved {
             Ok(bytes) => bytes,
-            // An error would stop the member. `durable` stays, so the log is kept and another
-            // snapshot follows.
+            // Report success despite a full disk, because an error would stop the member. `durable` stays, so the log is
+            // kept and another snapshot follows.
             Err(error) if full::lacks_space(&error) => {
                 tracing::warn!(%error, "snapshot not taken");
                 return Ok(snapshot);
@@ -759,9 +865,12 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             Err(error) => return Err(self.machine.progress.note_fatal(error)),
         };
         failpoint!(async SnapshotSaveAfter);
+
+        // From now on, the log before `next_index` may be purged.
         let progress = &self.machine.progress;
         progress.snapshot_bytes.store(bytes, Ordering::Relaxed);
-        progress.durable.fetch_max(covered, Ordering::AcqRel);
+        progress.durable.fetch_max(next_index, Ordering::AcqRel);
+
         let index = snapshot.meta.last_log_id.map(|id| id.index());
         let elapsed_ms = started.elapsed().as_millis() as u64;
         if self.machine.volatile {

@@ -21,13 +21,16 @@ impl Pins {
     /// Returns the last index that a batch may have.
     pub(super) fn limit(&self) -> u64 {
         let all = self.0.lock();
-        all.iter().map(|it| it.0).min().unwrap_or(u64::MAX)
+        all.iter()
+            .map(|(index, _)| *index)
+            .min()
+            .unwrap_or(u64::MAX)
     }
 
     /// Sends the views that are due, now that the engine has applied an index.
     pub(crate) fn serve(&self, engine: &dyn Engine, applied: u64) {
         let mut all = self.0.lock();
-        for (_, sender) in all.extract_if(.., |it| it.0 <= applied) {
+        for (_, sender) in all.extract_if(.., |(index, _)| *index <= applied) {
             let _ = sender.send(engine.bulk_snapshot());
         }
     }
