@@ -114,6 +114,8 @@ impl Consensus {
         log.report_to(Arc::clone(&timing));
         let leadership = Arc::new(Leadership::new(id.node, settings.election_timeout));
         let stop = watch::Sender::new(None);
+
+        // Collect what the clients for other members share.
         let context = Arc::new(Context {
             id,
             keys: settings.keys.clone(),
@@ -132,15 +134,22 @@ impl Consensus {
         let factory = Factory::new(Arc::clone(&context));
         let config = Arc::new(settings.to_config()?);
         let (engine, hub) = (machine.engine(), machine.hub());
+
+        // Replay the committed entries that the state lacks.
         let replayed = machine::replay::replay(log.clone(), &mut machine).await;
         replayed
             .map_err(|error| start_failure(error).for_lack_of_space(progress.ran_out_of_space()))?;
         machine.limit_read_ahead(log.clone(), machine::backlog::READ_AHEAD_BYTES);
+
+        // Start openraft. Its tasks inherit the stretched timeouts.
         let raft = Raft::new(id.node, config, factory, log.clone(), machine);
         let raft = stretch::scope(Arc::clone(&timing), raft).await;
         let raft = raft.map_err(start_failure)?;
-        // With a disk that hangs, the member must still start, and say so.
+
+        // This wait has a limit, because a member with a disk that hangs must still start, and say so.
         let _ = tokio::time::timeout(timing.timeouts().silence(), published(&raft, &log)).await;
+
+        // Start the tasks that follow openraft's state.
         let server_metrics = ServerMetrics::start(raft.server_metrics());
         let following = Arc::clone(&leadership).follow(
             raft.clone(),
@@ -151,21 +160,10 @@ impl Consensus {
         essential("leadership", following);
         let standby = keep_standby_connections(Arc::clone(&context), server_metrics.clone());
         essential("standby connections", standby);
+
+        // Put the queues of writes and of reads in front of openraft.
         let date = Date::default();
-        let own_log = log.clone();
-        let new_proof = move || {
-            let state = Arc::clone(&context.engine);
-            let context = Arc::clone(&context);
-            TermProof::new(
-                id.node,
-                own_log.clone(),
-                Arc::clone(&context.progress),
-                move || {
-                    state_machine::level(&*state).is_ok_and(|it| Feature::Witnesses.at_level(it))
-                },
-                move |id, info| TermClient::new(&context, id, info),
-            )
-        };
+        let new_proof = move || new_term_proof(&context);
         Ok(Arc::new(Self {
             batcher: Batcher::start(
                 raft.clone(),
@@ -208,12 +206,15 @@ impl Consensus {
         let metrics = self.server_state();
         let committed = &metrics.committed_membership_config;
         let latest = &metrics.membership_config;
+
+        // Take the voters from the committed membership. A member that knows none yet uses the latest one.
         let configs = committed.membership().get_joint_config();
         let configs = match configs.first() {
             Some(voters) if !voters.is_empty() => configs,
             _ => latest.membership().get_joint_config(),
         };
         let voters = configs.first();
+
         let all: BTreeMap<_, _> = committed.nodes().chain(latest.nodes()).collect();
         let members = all.into_iter().map(|(id, info)| {
             let voter = voters.is_some_and(|voters| voters.contains(id));
@@ -453,7 +454,8 @@ impl Consensus {
             return Err(ReadError::NotLeader);
         }
 
-        // The lease proves nothing here. It only is the way to get the commit index without a round.
+        // No round is needed if the follower is in this leader's term, and the two are a majority: they are a term proof.
+        // The lease proves nothing here. It is only the way to get the commit index from openraft without a round.
         let witnesses = [self.node_id(), follower.id];
         if let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
             && committed.committed_leader_id().term == follower.term
@@ -461,6 +463,8 @@ impl Consensus {
         {
             return Ok(committed.index());
         }
+
+        // Otherwise confirm it like a read on the leader.
         self.read_barrier().await?;
         Ok(self.applied())
     }
@@ -645,6 +649,23 @@ impl Consensus {
     pub(crate) fn leadership(&self) -> &Arc<Leadership> {
         &self.leadership
     }
+}
+
+/// Returns a term proof with its own connections.
+fn new_term_proof(context: &Arc<Context>) -> TermProof<TermClient> {
+    let engine = Arc::clone(&context.engine);
+    let is_supported = move || {
+        state_machine::level(&*engine).is_ok_and(|level| Feature::Witnesses.at_level(level))
+    };
+
+    let shared = Arc::clone(context);
+    TermProof::new(
+        context.id.node,
+        context.log.clone(),
+        Arc::clone(&context.progress),
+        is_supported,
+        move |id, info| TermClient::new(&shared, id, info),
+    )
 }
 
 fn start_failure(error: impl std::fmt::Display) -> Failure {

@@ -1,4 +1,7 @@
-//! Asks another member for its term.
+//! Asks another member for its term, for the proof that this member still leads.
+//!
+//! An answer counts only for reads that began before its question was sent. A question may be cancelled, but its answer
+//! still arrives on the connection. So the client counts the unanswered questions, and takes only the last answer.
 
 use std::{io, sync::Arc};
 
@@ -33,13 +36,16 @@ impl TermClient {
 
 impl AskTerm for TermClient {
     async fn term(&mut self) -> io::Result<u64> {
+        // Connect if there is no connection, or if it has stopped answering.
         let connection = match &mut self.connection {
             Some(connection) if self.unanswered < MAX_UNANSWERED => connection,
             unusable => {
-                (*unusable, self.unanswered) = (None, 0);
+                *unusable = None;
+                self.unanswered = 0;
                 unusable.insert(self.dialer.connect().await?)
             }
         };
+
         let term = ask(connection, &mut self.unanswered).await;
         if term.is_err() {
             self.connection = None;
@@ -50,14 +56,18 @@ impl AskTerm for TermClient {
 
 /// Sends a question, and returns its answer. It skips the answers to cancelled questions, which may be outdated.
 async fn ask(connection: &mut ControlConnection, unanswered: &mut usize) -> io::Result<u64> {
+    // Count the question as soon as it is buffered. It is sent later even if the flush is cancelled.
     connection.feed(ControlRequest::Term).await?;
     *unanswered += 1;
     connection.flush().await?;
+
     loop {
         let reply = connection.next().await;
-        let ControlReply::Term(term) = reply.ok_or(io::ErrorKind::UnexpectedEof)?? else {
+        let reply = reply.ok_or(io::ErrorKind::UnexpectedEof)??;
+        let ControlReply::Term(term) = reply else {
             return Err(io::ErrorKind::InvalidData.into());
         };
+
         *unanswered -= 1;
         if *unanswered == 0 {
             return Ok(term);

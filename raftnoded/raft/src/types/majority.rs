@@ -9,6 +9,7 @@ pub(crate) fn quorum(voters: usize) -> usize {
 
 /// Returns whether every election needs the vote of one of these members.
 pub(crate) fn is_majority(membership: &StoredMembership, members: &[u64]) -> bool {
+    // During a change there are two sets of voters, and the members must be a majority of each.
     let configs = membership.membership().get_joint_config();
     configs.iter().all(|voters| {
         let present = voters.iter().filter(|id| members.contains(id));

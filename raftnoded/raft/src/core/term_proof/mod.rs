@@ -4,6 +4,9 @@
 //! after the read began. If they are a majority with the leader, and none of them has voted in a later term, that is the
 //! proof. It needs no clock.
 //!
+//! For example, member 1 leads three voters in term 7. After a read has begun, member 2 answers "term 7". Any leader of
+//! term 8 needs the vote of 1 or 2. Neither had given it, so no such leader had acknowledged a write before the read.
+//!
 //! A follower that asks for the read index sends its own term, which suffices with up to three voters. For reads that
 //! the leader serves, a [`TermProof`] asks as few voters as it needs. They answer without openraft, whose heartbeats
 //! are most of the work of a single read.
@@ -36,12 +39,14 @@ struct Voter<C> {
 }
 
 impl<C: AskTerm> Voter<C> {
-    /// Returns whether it answers, and has not voted after a term.
+    /// Returns whether the voter answers, and has not voted after a `term`.
     async fn confirms(&mut self, term: u64) -> bool {
+        // Assume a failure, because a cancelled call does not get past the wait.
         self.has_failed = true;
         let answer = self.client.term().await;
         self.has_failed = answer.is_err();
-        answer.is_ok_and(|own| own <= term)
+
+        answer.is_ok_and(|voter_term| voter_term <= term)
     }
 }
 
@@ -53,6 +58,7 @@ pub(crate) struct TermProof<C> {
     /// Returns whether all members understand the question.
     is_supported: Box<dyn FnMut() -> bool + Send>,
     new_client: NewClient<C>,
+    /// The membership from which `voters` were chosen.
     membership: Arc<StoredMembership>,
     /// The other voters. The first `needed` ones are a majority with this member.
     voters: Vec<Voter<C>>,
@@ -88,31 +94,49 @@ impl<C: AskTerm> TermProof<C> {
     /// voters cannot prove that. It is safe to cancel, and has no timeout.
     pub(crate) async fn confirm(&mut self, raft: &RaftHandle) -> bool {
         let Some((term, membership)) = leading(raft).filter(|_| (self.is_supported)()) else {
+            // Close the connections, which only a leader needs.
             self.choose(Arc::default());
             return false;
         };
         if membership.log_id() != self.membership.log_id() {
             self.choose(membership);
         }
-        // A follower may learn of a commit before the local log does.
-        let committed = self.log.committed().map_or(0, |it| it.index);
-        let index = committed.max(self.progress.announced());
+
+        // Take the read index. A follower may learn of a commit before the local log does, and show it to a client. So
+        // the commits that were sent count, too.
+        let committed = self.log.committed().map_or(0, |entry| entry.index);
+        let read_index = committed.max(self.progress.announced());
+
+        // Ask the voters. This member completes the majority, so it checks its own vote, too.
         let asked = self.voters[..self.needed].iter_mut();
         let answers = join_all(asked.map(|voter| voter.confirms(term))).await;
-        let is_same = |(now, membership): (u64, Arc<StoredMembership>)| {
-            now == term && membership.log_id() == self.membership.log_id()
-        };
         let is_proven = answers.into_iter().all(|confirms| confirms)
             && self
                 .log
                 .vote()
                 .is_some_and(|own| own.leader_id.term == term)
-            && leading(raft).is_some_and(is_same);
-        if !is_proven || *self.progress.applied.borrow() >= index {
-            return is_proven;
+            && self.still_leads(raft, term);
+        if !is_proven {
+            return false;
+        }
+
+        // Wait until the state has the read index. It usually does already.
+        if *self.progress.applied.borrow() >= read_index {
+            return true;
         }
         let mut applied = self.progress.applied.subscribe();
-        applied.wait_for(|it| *it >= index).await.is_ok()
+        applied
+            .wait_for(|applied| *applied >= read_index)
+            .await
+            .is_ok()
+    }
+
+    /// Returns whether this member still leads in a `term`, with the membership for which the voters were chosen. They
+    /// may be no majority of another one.
+    fn still_leads(&self, raft: &RaftHandle, term: u64) -> bool {
+        leading(raft).is_some_and(|(current_term, membership)| {
+            current_term == term && membership.log_id() == self.membership.log_id()
+        })
     }
 
     /// Prefers other voters to those that have not answered the last question.
@@ -124,28 +148,31 @@ impl<C: AskTerm> TermProof<C> {
         self.count_needed();
     }
 
+    /// Creates clients for the other voters of a membership, and drops the old ones.
     fn choose(&mut self, membership: Arc<StoredMembership>) {
         let others = membership.voter_ids().filter(|id| *id != self.own_id);
-        let asked = |id| {
+        let new_voter = |id| {
             Some(Voter {
                 id,
                 client: (self.new_client)(id, membership.get_node(&id)?),
                 has_failed: false,
             })
         };
-        self.voters = others.filter_map(asked).collect();
+
+        self.voters = others.filter_map(new_voter).collect();
         self.membership = membership;
         self.count_needed();
     }
 
+    /// Counts how many of the first voters make a majority with this member.
     fn count_needed(&mut self) {
-        let mut members = vec![self.own_id];
+        let mut witnesses = vec![self.own_id];
         for voter in &self.voters {
-            if !is_majority(&self.membership, &members) {
-                members.push(voter.id);
+            if !is_majority(&self.membership, &witnesses) {
+                witnesses.push(voter.id);
             }
         }
-        self.needed = members.len() - 1;
+        self.needed = witnesses.len() - 1;
     }
 }
 
@@ -153,6 +180,8 @@ impl<C: AskTerm> TermProof<C> {
 fn leading(raft: &RaftHandle) -> Option<(u64, Arc<StoredMembership>)> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
+
+    // A new leader does not know how much of its log is committed, until an entry of its own term is.
     let term = metrics.last_applied?.committed_leader_id().term;
     let leads = metrics.running_state.is_ok()
         && metrics.current_leader == Some(metrics.id)
