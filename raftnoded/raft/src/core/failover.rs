@@ -1,11 +1,15 @@
 //! Elects a new leader at once when the leader's process has died, instead of after the election
 //! timeout.
 //!
+//! # The proof
+//!
 //! Every member keeps an idle connection to its leader ([`Channel::Watch`]). The kernel closes it
 //! when the process ends. Then the member connects again, and only two results prove that the
 //! process is gone: the connection is refused, or another process answers. A timeout or a broken
 //! connection proves nothing, so a suspended process, a dead machine and a network partition still
 //! take the election timeout.
+//!
+//! # The election
 //!
 //! With that proof, a member drops the leader's lease (its promise of pre-vote not to vote for
 //! anybody else) and runs for leader, pre-vote first. Members without proof refuse, so a mistake
@@ -16,6 +20,9 @@
 //! votes. A member does not wait for one with a shorter log, which cannot win. Nor does it wait for one that is
 //! much farther away than its own majority, so a near member wins. If the pre-votes of two members with equal logs cross
 //! anyway, the one with the lower id refuses once.
+//!
+//! For example, member 2 of {1, 2, 3, 4, 5} dies. Member 1 runs at once, 3 after one [`TURN`], and 4 after two. If 1 asks
+//! for votes with a shorter log than theirs, each of them moves up by one turn.
 //!
 //! A slow survivor may still raise the term just after the election. That deposes the winner, which alone has the entry of
 //! its term, so nobody else can win. The winner therefore stays ready to run again until it has committed that entry.
@@ -52,6 +59,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The pause after a connection that broke at once: the kernel may still accept connections for a
 /// process that is ending.
 const ENDING_PAUSE: Duration = Duration::from_millis(1);
+
+/// How many calls in a row get that short pause.
 const ENDING_CALLS: u32 = 20;
 
 /// How long to wait for proof after another member has won the election. A leader that was
@@ -86,18 +95,21 @@ impl Failover {
     pub(crate) async fn watch_leader_process(self: Arc<Self>) {
         let mut metrics = self.consensus.server_metrics().clone();
         loop {
+            // Wait until this member follows another one.
             let (leader, vote) = {
                 let metrics = metrics.borrow_watched();
                 (metrics.current_leader, metrics.vote)
             };
-            let other =
+            let followed =
                 leader.filter(|leader| *leader != self.consensus.node_id() && vote.is_committed());
-            let Some(leader) = other else {
+            let Some(leader) = followed else {
                 if metrics.changed().await.is_err() {
                     return;
                 }
                 continue;
             };
+
+            // Watch that leader until its process dies, or until the vote changes.
             let mut changes = self.consensus.server_metrics().clone();
             let vote_changed = async {
                 while changes.changed().await.is_ok() {
@@ -111,10 +123,13 @@ impl Failover {
             let mut death = Box::pin(async move { failover.process_death(leader).await });
             let proof = tokio::select! {
                 changed = vote_changed => {
-                    if !changed {
+                    let has_consensus_stopped = !changed;
+                    if has_consensus_stopped {
                         return;
                     }
-                    // The history of elections should name the right cause.
+
+                    // Another member may have had its proof first. Watch a little longer, so that the history of
+                    // elections names the right cause.
                     let leadership = self.consensus.leadership().clone();
                     tokio::spawn(async move {
                         if tokio::time::timeout(LATE_PROOF, death).await.is_ok() {
@@ -125,6 +140,7 @@ impl Failover {
                 }
                 proof = &mut death => proof,
             };
+
             self.consensus
                 .leadership()
                 .process_ended(LeaderTerm::from(&vote));
@@ -136,30 +152,35 @@ impl Failover {
 
     /// Waits until the process of a member is certainly gone. Returns the proof.
     async fn process_death(&self, leader: u64) -> &'static str {
-        let mut known = None;
-        let mut ending = 0;
+        // Identifies the process that has answered. Before its first answer, a failure proves nothing: the address may
+        // be wrong.
+        let mut known_boot = None;
+        let mut broken_calls = 0;
+
         loop {
             let pause = match self.call_leader(leader).await {
                 Ok((Reply::Welcome { boot, .. }, mut connection)) => {
-                    match known.replace(boot) {
+                    match known_boot.replace(boot) {
                         None => tracing::info!(leader, "connected to the leader"),
                         Some(known) if known != boot => return "another process answers",
                         Some(_) => {}
                     }
-                    ending = 0;
+                    broken_calls = 0;
+
+                    // Wait until the connection closes, and then call again at once.
                     while let Some(Ok(_)) = connection.next().await {}
                     Duration::ZERO
                 }
-                // A process that has taken part never returns to this state.
-                Ok((Reply::NotReady, _)) if known.is_some() => return "a new process answers",
-                Err(error) if known.is_some() => match error.kind() {
+                // A process that has taken part never returns to this state, so this is another one.
+                Ok((Reply::NotReady, _)) if known_boot.is_some() => return "a new process answers",
+                Err(error) if known_boot.is_some() => match error.kind() {
                     io::ErrorKind::ConnectionRefused => return "connection refused",
                     io::ErrorKind::ConnectionReset
                     | io::ErrorKind::UnexpectedEof
                     | io::ErrorKind::BrokenPipe
-                        if ending < ENDING_CALLS =>
+                        if broken_calls < ENDING_CALLS =>
                     {
-                        ending += 1;
+                        broken_calls += 1;
                         ENDING_PAUSE
                     }
                     _ => RETRY_PAUSE,
@@ -175,7 +196,8 @@ impl Failover {
         let mut metrics = self.consensus.server_metrics().clone();
         loop {
             let membership = metrics.borrow_watched().membership_config.clone();
-            // Another task updates the table of peers, so it may lag.
+
+            // The table of peers may lag, because another task updates it. So fall back on the membership.
             let listed = || Some(membership.get_node(&id)?.peer_address.clone());
             if let Some(address) = self.consensus.peers().address(id).or_else(listed) {
                 return Ok(address);
@@ -184,6 +206,7 @@ impl Failover {
         }
     }
 
+    /// Opens the idle connection to the leader.
     async fn call_leader(&self, leader: u64) -> io::Result<(Reply, ControlConnection)> {
         let address = self.wait_for_address(leader).await?;
         let request = Request::Open {
@@ -195,6 +218,7 @@ impl Failover {
             .keyring
             .key_of(leader)
             .map_or(Expected::Certified, Expected::Key);
+
         let call = protocol::call(
             self.consensus.keys(),
             &address,
@@ -218,88 +242,115 @@ impl Failover {
         trips.into_keys().collect()
     }
 
-    /// Runs for leader until there is a settled one, or until the election timeout takes over.
-    async fn run_for_leader(&self, dead: u64, vote: &Vote) {
+    /// Counts the survivors that run before this member. They have lower ids, can win, and are not `distant`.
+    fn survivors_ahead(
+        &self,
+        membership: &StoredMembership,
+        dead: u64,
+        distant: &[u64],
+        can_win: impl Fn(u64) -> bool,
+    ) -> u32 {
+        let ahead = membership
+            .voter_ids()
+            .filter(|id| *id < self.consensus.node_id() && *id != dead && can_win(*id))
+            .filter(|id| !distant.contains(id));
+        u32::try_from(ahead.count()).unwrap_or(u32::MAX)
+    }
+
+    /// Runs for leader until there is a settled one, or until the election timeout takes over. `dead_vote` is the vote
+    /// with which the member `dead` has led.
+    async fn run_for_leader(&self, dead: u64, dead_vote: &Vote) {
+        let own_id = self.consensus.node_id();
+        let raft = self.consensus.raft();
+        debug_assert_ne!(dead, own_id, "a member must not watch its own process");
         self.consensus.timing().expect_election();
-        // On any member but the named one, this request only drops the lease.
-        let drop_lease = TransferLeaderRequest::new(*vote, dead, None);
-        if self
-            .consensus
-            .raft()
-            .handle_transfer_leader(drop_lease)
-            .await
-            .is_err()
-        {
+
+        // openraft has no call that drops a lease. But a handover does just that on all members except the successor. So
+        // pretend that the dead leader hands over to itself.
+        let drop_lease = TransferLeaderRequest::new(*dead_vote, dead, None);
+        if raft.handle_transfer_leader(drop_lease).await.is_err() {
             return;
         }
+
+        // Forget the requests of earlier elections, because the logs have grown since.
         self.vote_requests.send_modify(BTreeMap::clear);
+
         let began = Instant::now();
         let mut metrics = self.consensus.server_metrics().clone();
         let mut requests = self.vote_requests.subscribe();
-        let mut seen = *vote;
-        let mut not_before = began;
+        let mut seen_vote = *dead_vote;
+        let mut first_turn = began;
         let mut pause = FIRST_PAUSE;
+
         while began.elapsed() < self.consensus.timeouts().reply() {
+            // Stop if there is nothing left to do.
             let timeouts = self.consensus.timeouts();
-            let (now, membership) = {
+            let (vote, membership) = {
                 let metrics = metrics.borrow_watched();
                 (metrics.vote, metrics.membership_config.clone())
             };
-            let is_voter = membership
-                .voter_ids()
-                .any(|id| id == self.consensus.node_id());
-            let (own, committed) = {
-                let data = self.consensus.raft().data_metrics();
+            let is_voter = membership.voter_ids().any(|id| id == own_id);
+            let (own_last, committed) = {
+                let data = raft.data_metrics();
                 let data = data.borrow_watched();
                 (data.last_log, data.local_committed)
             };
-            if !is_voter || is_settled(self.consensus.node_id(), vote, &now, committed) {
+            if !is_voter || is_settled(own_id, dead_vote, &vote, committed) {
                 return;
             }
-            // The metrics show a vote only after its sync.
-            let is_voting = self.consensus.log().vote() != Some(now);
-            if is_voting || (now != *vote && now.is_committed()) {
+
+            // Do not disturb a vote that is being synced, which the metrics do not show yet. Do not run again after a
+            // victory either, but stay ready until the first entry is committed.
+            let is_voting = self.consensus.log().vote() != Some(vote);
+            let has_won = vote != *dead_vote && vote.is_committed();
+            if is_voting || has_won {
                 tokio::time::sleep(FIRST_PAUSE).await;
                 continue;
             }
+
+            // Find this member's turn.
             let distant = self.distant_survivors(&membership, dead);
-            let turn = {
+            let own_turn = {
+                // A member can win unless its request has shown a shorter log.
                 let requests = requests.borrow_and_update();
-                let can_win = |id: u64| requests.get(&id).is_none_or(|last| *last >= own);
-                if now != seen {
-                    seen = now;
-                    if can_win(now.leader_id().voted_for) {
-                        not_before = Instant::now() + ELECTION + timeouts.allowance();
+                let can_win = |id: u64| requests.get(&id).is_none_or(|last| *last >= own_last);
+
+                // A new vote means that an election runs. If its candidate can win, the turns begin after it.
+                if vote != seen_vote {
+                    seen_vote = vote;
+                    if can_win(vote.leader_id().voted_for) {
+                        first_turn = Instant::now() + ELECTION + timeouts.allowance();
                     }
                 }
-                let first = membership
-                    .voter_ids()
-                    .filter(|id| *id < self.consensus.node_id() && *id != dead && can_win(*id))
-                    .filter(|id| !distant.contains(id))
-                    .count();
-                not_before
-                    + TURN.max(timeouts.allowance()) * u32::try_from(first).unwrap_or(u32::MAX)
+
+                let ahead = self.survivors_ahead(&membership, dead, &distant, can_win);
+                first_turn + TURN.max(timeouts.allowance()) * ahead
             };
-            let wait = if Instant::now() < turn {
-                turn
+
+            // Run if the turn has come.
+            let wake_at = if Instant::now() < own_turn {
+                own_turn
             } else {
-                tracing::debug!(term = now.leader_id().term, "running for leader");
-                if self.consensus.raft().trigger().elect(true).await.is_err() {
+                tracing::debug!(term = vote.leader_id().term, "running for leader");
+                if raft.trigger().elect(true).await.is_err() {
                     return;
                 }
-                // Another attempt discards the pre-votes that this one has collected.
-                let next = Instant::now() + pause.max(timeouts.round_trip() * 5 / 4);
+
+                // Another attempt discards the pre-votes that this one has collected. So allow more than a round trip.
+                let next_attempt = Instant::now() + pause.max(timeouts.round_trip() * 5 / 4);
                 pause = (pause * 3 / 2).min(MAX_PAUSE);
-                next
+                next_attempt
             };
+
+            // Sleep, but wake up for news. The request of another member may move the turn up.
             tokio::select! {
-                () = tokio::time::sleep_until(wait) => {}
+                () = tokio::time::sleep_until(wake_at) => {}
                 changed = metrics.changed() => {
                     if changed.is_err() {
                         return;
                     }
                 }
-                _ = requests.changed(), if Instant::now() < turn => {}
+                _ = requests.changed(), if Instant::now() < own_turn => {}
             }
         }
     }
@@ -308,8 +359,10 @@ impl Failover {
 /// Returns whether a member has nothing left to do about the dead leader of `old`: it follows another leader, or a later
 /// one has committed an entry.
 fn is_settled(own_id: u64, old: &Vote, now: &Vote, committed: Option<LogId>) -> bool {
-    let follows = now != old && now.is_committed() && now.leader_id().voted_for != own_id;
-    follows || committed.is_some_and(|id| id.committed_leader_id().term > old.leader_id().term)
+    let follows_another = now != old && now.is_committed() && now.leader_id().voted_for != own_id;
+    let has_later_commit =
+        committed.is_some_and(|id| id.committed_leader_id().term > old.leader_id().term);
+    follows_another || has_later_commit
 }
 
 #[cfg(test)]

@@ -30,9 +30,11 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// Returns the configuration of openraft.
     pub(crate) fn to_config(&self) -> Result<Config, Failure> {
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let election = millis(self.election_timeout);
+
         let config = Config {
             cluster_name: format!("{:032x}", self.member.cluster),
             heartbeat_interval: millis(self.heartbeat),
@@ -50,6 +52,7 @@ impl Settings {
             install_snapshot_timeout: 600_000,
             ..Config::default()
         };
+
         config
             .validate()
             .map_err(|error| Failure::new(1, format!("the Raft settings are invalid: {error}")))

@@ -40,6 +40,8 @@ impl Handover {
         if !self.consensus.leads() {
             return Err(self.consensus.not_leader());
         }
+
+        // Check that a successor replies before giving anything up.
         let situation = situation::current(&self.consensus, &self.replication);
         let voters = situation.voters();
         let others = || &voters - &BTreeSet::from([situation.me]);
@@ -54,21 +56,20 @@ impl Handover {
                     info.name
                 )));
             }
-            if self
-                .replication
-                .count_replying(|| BTreeSet::from([id]), 1)
-                .await
-                == 0
-            {
+
+            let named = || BTreeSet::from([id]);
+            if self.replication.count_replying(named, 1).await == 0 {
                 return unavailable(&info.peer_address, format!("{} does not answer", info.name));
             }
         } else if self.replication.count_replying(others, 1).await == 0 {
             return Err(invalid("no other voter is reachable"));
         }
+
         let until = Instant::now() + timeout;
         self.hand_over_to(to, timeout).await;
+
+        // Wait for the new leader. This member stops leading a moment before it knows its successor.
         loop {
-            // This member knows that it does not lead a moment before it knows the new leader.
             let leader = self.consensus.leader();
             let before = leader.as_ref().map(|leader| leader.id);
             if let Some(leader) = leader
@@ -76,6 +77,7 @@ impl Handover {
             {
                 return Ok(leader);
             }
+
             let left = until.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return Err(unknown("no other member took leadership in time"));
@@ -90,25 +92,23 @@ impl Handover {
             .await;
     }
 
+    /// Names successors until this member no longer leads. It names `to` each time, or else the best voter not yet tried.
     async fn hand_over_to(&self, to: Option<u64>, timeout: Duration) {
         let until = Instant::now() + timeout;
         let mut tried = Vec::new();
+
         while self.consensus.leads() && Instant::now() < until {
             let Some(next) = to.or_else(|| self.next_leader(&tried)) else {
                 return;
             };
             tried.push(next);
+
             tracing::info!(to = next, "handing leadership over");
-            if self
-                .consensus
-                .raft()
-                .trigger()
-                .transfer_leader(next)
-                .await
-                .is_err()
-            {
+            let asked = self.consensus.raft().trigger().transfer_leader(next).await;
+            if asked.is_err() {
                 return;
             }
+
             let timeout = self.consensus.timeouts().succession();
             self.consensus
                 .leader_changed(Some(self.consensus.node_id()), timeout)

@@ -164,13 +164,16 @@ impl Leadership {
         peers: Peers,
         timing: Arc<Timing>,
     ) {
-        // The leader in the log is from the last run. It counts when it is heard.
-        let mut before = metrics.borrow_watched().vote;
-        let mut membership = None;
+        // The stored vote names a leader from before the restart, which counts only once it is heard. So `since`, the
+        // time of the last change of the vote, starts empty.
+        let mut known_vote = metrics.borrow_watched().vote;
         let mut since: Option<Instant> = None;
+        let mut membership = None;
         let mut pause = FIRST_PAUSE;
         let mut silence = timing.timeouts().silence();
+
         loop {
+            // Read openraft's state, and update the addresses and the round trip from it.
             let (elected, vote) = {
                 let metrics = metrics.borrow_watched();
                 let current = &metrics.membership_config;
@@ -178,6 +181,7 @@ impl Leadership {
                     membership = Some(*current.log_id());
                     peers.set_members(current);
                 }
+
                 let round_trip = metrics
                     .current_leader
                     .and_then(|id| match id == self.node_id {
@@ -187,17 +191,22 @@ impl Leadership {
                 self.set_round_trip(round_trip.unwrap_or_default());
                 (metrics.current_leader, metrics.vote)
             };
-            if vote != before {
-                (before, pause) = (vote, FIRST_PAUSE);
-                // This member knows of it from a message of the leader or from a majority.
+
+            // A new vote counts as a sign of life, because it comes from a message of its leader or from a majority.
+            if vote != known_vote {
+                known_vote = vote;
+                pause = FIRST_PAUSE;
                 since = Some(Instant::now());
             }
             let leader = LeaderTerm::from(&vote);
-            // A longer timeout must not bring back a leader that was missed.
+
+            // Keep the timeout while a leader is missed, because a longer one would bring that leader back.
             let known = *self.known.borrow();
             if known.heard.is_some() || known.since != since {
                 silence = timing.timeouts().silence();
             }
+
+            // The elected leader counts as heard if its last sign of life is recent, and its leadership has not ended.
             let mut silent = None;
             let heard = elected.filter(|id| {
                 let last = if *id == self.node_id {
@@ -209,18 +218,25 @@ impl Leadership {
                     .into_iter()
                     .flatten()
                     .min();
+
                 let ended = self.elections.lock().has_ended(leader, peers.led(*id));
                 !ended && silent.is_some_and(|silent| silent < silence)
             });
+
+            // Update the history of elections.
             if heard.is_some() {
                 let last = self.elections.lock().last;
                 let former = last.filter(|last| last.leader != self.node_id);
-                let heard = former.and_then(|former| peers.led(former.leader));
-                self.elections.lock().elected(leader, heard, Instant::now());
+                let former_heard = former.and_then(|former| peers.led(former.leader));
+                self.elections
+                    .lock()
+                    .elected(leader, former_heard, Instant::now());
             } else {
                 let gone = Instant::now().checked_sub(silent.unwrap_or_default());
                 self.elections.lock().no_leader(gone);
             }
+
+            // Wake the tasks that wait for a change of the leader.
             let now = Known {
                 elected,
                 since,
@@ -231,6 +247,7 @@ impl Leadership {
                 *known = now;
                 changed
             });
+
             pause = if elected == heard {
                 silence / 4
             } else {

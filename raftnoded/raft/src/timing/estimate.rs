@@ -34,10 +34,11 @@ struct Samples {
 
 impl Samples {
     fn add(&mut self, began: Instant, value: Duration, now: Instant) {
-        // Requests that overlap have waited for the same pause.
+        // Skip a sample that overlaps the last one. Both may have waited for the same pause, which must count only once.
         if self.ended > Some(began) {
             return;
         }
+
         self.values.rotate_right(1);
         self.values[0] = value;
         self.ended = Some(now);
@@ -81,8 +82,12 @@ impl Estimate {
             .entry(member)
             .or_default()
             .add(sent, sample, now);
+
+        // Forget the members that no longer reply.
         self.round_trips
             .retain(|_, samples| samples.ended.is_some_and(|ended| now - ended < MEMORY));
+
+        // Sort the other members by distance. The nearer half of them is a majority with this member.
         let estimate = |samples: &Samples| samples.median().max(samples.latest().min(FARTHEST));
         let mut all = Vec::from_iter(self.round_trips.values().map(estimate));
         all.sort_unstable();
@@ -90,6 +95,7 @@ impl Estimate {
             self.timeouts.near = all[last / 2];
             self.timeouts.far = all[last];
         }
+
         let steady = self.round_trips.values().map(Samples::least).max();
         self.timeouts.steady = steady.unwrap_or_default();
     }
@@ -99,7 +105,7 @@ impl Estimate {
         let samples = self.round_trips.get(&member)?;
         let is_recent = samples.ended.is_some_and(|ended| now - ended < MEMORY);
 
-        // A place without a sample has zero.
+        // Leave out the zeros, which stand for missing samples.
         let taken = samples.values.into_iter().filter(|value| !value.is_zero());
         is_recent.then(|| taken.min().unwrap_or_default())
     }

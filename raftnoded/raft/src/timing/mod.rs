@@ -84,7 +84,10 @@ impl Timing {
     /// Notes a new vote of this member for a candidate, which `has_won` if it is known to lead.
     pub(super) fn voted(&self, term: u64, candidate: u64, has_won: bool) {
         self.update(|estimate| {
-            estimate.set_follows(has_won && candidate != self.node_id);
+            let follows = has_won && candidate != self.node_id;
+            estimate.set_follows(follows);
+
+            // A vote in term 0 belongs to no election.
             if !has_won && term > 0 {
                 estimate.election_began();
             }
@@ -101,9 +104,11 @@ impl Timing {
         self.update(Estimate::elections_ended);
     }
 
+    /// Changes the estimate, and publishes the timeouts that are read without a lock.
     fn update(&self, change: impl FnOnce(&mut Estimate)) {
         let mut estimate = self.estimate.lock();
         change(&mut estimate);
+
         let timeouts = estimate.timeouts();
         self.election
             .store(timeouts.election().as_nanos() as u64, Relaxed);

@@ -4,6 +4,9 @@
 //! whose type the application chooses. Our [`Instant`] multiplies such a timeout by the ratio of the current election
 //! timeout to the configured one. So elections, leases and the pauses of a leader without a majority all grow together.
 //!
+//! For example, the setting is 500 ms, and slow disks have raised the election timeout to 750 ms. When openraft adds its
+//! lease of 1 s to an instant, the result is 1.5 s later.
+//!
 //! The clock itself is the real one. Durations below the election timeout, such as the heartbeat, stay as they are.
 
 use std::{
@@ -35,9 +38,12 @@ fn scale(duration: Duration, convert: impl FnOnce(f64, f64) -> f64) -> Duration 
         let timing = timing
             .as_ref()
             .filter(|timing| duration >= timing.setting)?;
+
         let ratio = timing.election.load(Relaxed) as f64 / nanos(timing.setting);
         Some(Duration::from_nanos(convert(nanos(duration), ratio) as u64))
     });
+
+    // Short durations stay as they are, and so do all outside a `scope`.
     scaled.ok().flatten().unwrap_or(duration)
 }
 

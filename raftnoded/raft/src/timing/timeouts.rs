@@ -72,6 +72,8 @@ impl Timeouts {
         if self.follows {
             return self.setting.max(self.near);
         }
+
+        // All elections but the current one have failed. Each failure doubles the timeout.
         let failures = self.elections.saturating_sub(1);
         self.reply() * (1 << failures.min(MAX_DOUBLINGS))
     }
