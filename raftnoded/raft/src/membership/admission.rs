@@ -22,7 +22,7 @@ pub(super) struct Admission {
     pub(super) superseded: BTreeSet<u64>,
 }
 
-/// Decides how to add a `node` that asks for its target role, perhaps in the place of a member.
+/// Decides how to add a `node`, whose `target` is the role that it asks for. The request may name a member as `replaced`.
 pub(super) fn admit(
     view: &ClusterView,
     node: &MemberInfo,
@@ -36,16 +36,17 @@ pub(super) fn admit(
         });
     };
 
-    // A replacement without a vote stands for the member that it was to replace.
+    // Find the member whose place the node takes. If the named one is a replacement without a vote, that is the member
+    // which it was to replace.
     let voters = view.voters();
     let original = view.replaced_by(named);
-    let of = original
+    let old_id = original
         .filter(|_| !voters.contains(&named))
         .unwrap_or(named);
-    let old = view.member(of)?;
+    let old = view.member(old_id)?;
 
     // A running voter goes only if the request names it, or its successor has its name.
-    if of != named && view.alive.contains(&of) && old.name != node.name {
+    if old_id != named && view.alive.contains(&old_id) && old.name != node.name {
         let name = &old.name;
         return Err(invalid(format!(
             "member {named} was to replace {name}, which is up. Remove member {named} to keep {name}, or replace \
@@ -55,20 +56,24 @@ pub(super) fn admit(
 
     // All attempts to fill that place will be gone, so the node may have their name and their addresses.
     let members = view.members.keys().copied();
-    let attempts = members.filter(|id| view.replaced_by(*id) == Some(of));
-    let leaving = BTreeSet::from_iter(attempts.chain([of]).chain(original));
+    let attempts = members.filter(|id| view.replaced_by(*id) == Some(old_id));
+    let leaving = BTreeSet::from_iter(attempts.chain([old_id]).chain(original));
     check_unique(view, node, &leaving)?;
 
-    let target = match (voters.contains(&of), node.target) {
+    // A voter stays until its replacement has caught up. The successor of a permanent learner is one, too.
+    let old_votes = voters.contains(&old_id);
+    let target = match (old_votes, node.target) {
         (true, TargetRole::Learner) => {
             return Err(invalid(format!(
-                "member {of} votes, and a node that stays a learner cannot replace it"
+                "member {old_id} votes, and a node that stays a learner cannot replace it"
             )));
         }
-        (true, _) => TargetRole::Replacement { of },
+        (true, _) => TargetRole::Replacement { of: old_id },
         (false, _) if old.target == TargetRole::Learner => TargetRole::Learner,
         (false, wanted) => wanted,
     };
+
+    // Members without a vote can go at once, because no majority needs them.
     let superseded = &leaving - &voters;
     Ok(Admission { target, superseded })
 }

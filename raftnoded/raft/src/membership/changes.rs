@@ -1,7 +1,10 @@
 //! Commits membership changes, one at a time.
 //!
-//! A change takes its turn, and depends on the membership that it was decided for. openraft rejects it if there is
-//! another one by then. Between requests, the leader takes the next step of the [`plan`](super::plan).
+//! Changes come from two sides. A [request](super::requests) waits for its [turn](Changes::turn()), looks at the
+//! [situation](Changes::situation), and makes a [change](Changes::change). Between requests,
+//! [the leader itself](Changes::reconcile_membership) takes the next step of the [`plan`](super::plan).
+//!
+//! A change depends on the membership that it was decided for. openraft rejects it if there is another one by then.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +28,7 @@ use super::{
 };
 use crate::{
     core::{consensus::Consensus, replication::Replication},
-    types::{MemberInfo, TargetRole, majority::quorum, step::Change},
+    types::{MemberInfo, TargetRole, TypeConfig, majority::quorum, step::Change},
 };
 
 /// How often the leader looks for the next step, while there may be one and while there is none.
@@ -42,8 +45,9 @@ pub(crate) struct Changes {
     replication: Arc<Replication>,
     handover: Arc<Handover>,
     notifier: Arc<Notifier>,
+    /// Held during a change.
     turn: Mutex<()>,
-    /// Describes the current change.
+    /// Describes the last request that has had its turn, for the error of those that wait in vain.
     current: parking_lot::Mutex<String>,
     /// Wakes the leader to look for the next step.
     wake: Notify,
@@ -82,8 +86,11 @@ impl Changes {
         self.wake.notify_one();
     }
 
-    /// Checks new voters. A majority of them must acknowledge entries, unless `force`: without it,
-    /// the change could not be committed, and neither could any write after it.
+    /// Checks the voters after a change.
+    ///
+    /// A majority of them must acknowledge entries, unless `force` is set. Otherwise the change could not be committed,
+    /// and neither could any write after it. If this leader is not among them, it hands over, and the error names the
+    /// leader that must make the change.
     async fn check_voters(
         &self,
         situation: &ClusterView,
@@ -98,10 +105,12 @@ impl Changes {
                 "the cluster has only one voter; promote another member first",
             ));
         }
+
+        // Wait for fresh replies, because a member may have died a moment ago.
         let quorum = quorum(voters.len());
         if !force {
-            let able = || voters & &self.situation().acknowledging;
-            let reachable = self.replication.count_replying(able, quorum).await;
+            let acknowledging = || voters & &self.situation().acknowledging;
+            let reachable = self.replication.count_replying(acknowledging, quorum).await;
             if reachable < quorum {
                 let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
                 return Err(Error::QuorumAtRisk {
@@ -111,6 +120,7 @@ impl Changes {
                 });
             }
         }
+
         if !voters.contains(&self.consensus.node_id()) {
             return Err(self.handover.step_down().await);
         }
@@ -122,23 +132,25 @@ impl Changes {
         if !self.consensus.leads() {
             return Err(self.consensus.not_leader());
         }
-        let Ok(turn) =
-            tokio::time::timeout(self.consensus.timeouts().commit(), self.turn.lock()).await
-        else {
+
+        let timeout = self.consensus.timeouts().commit();
+        let Ok(turn) = tokio::time::timeout(timeout, self.turn.lock()).await else {
             return Err(self.in_progress());
         };
         *self.current.lock() = what;
+
+        // An earlier change may have stopped at its joint configuration. Finish that one first.
         let situation = self.situation();
-        if situation.configs.len() > 1
-            && let Some(step) = situation.next()
-        {
+        let is_joint = situation.configs.len() > 1;
+        if is_joint && let Some(step) = situation.next() {
             self.apply_step(&situation, &step).await?;
         }
         Ok(turn)
     }
 
-    /// Makes a change and waits until it is committed. Voters that lose their vote stay as learners
-    /// if `retain`. A change that breaks the quorum needs `force`.
+    /// Makes a change and waits until it is committed. The caller must have the [turn](Self::turn()).
+    ///
+    /// Voters that lose their vote stay as learners if `retain`. A change that breaks the quorum needs `force`.
     pub(super) async fn change(
         &self,
         situation: &ClusterView,
@@ -146,27 +158,18 @@ impl Changes {
         retain: bool,
         force: bool,
     ) -> Result<(), Error> {
-        let mut voters = situation.voters();
-        for change in &changes {
-            match change {
-                ChangeMembers::AddVoterIds(ids) => voters.extend(ids),
-                ChangeMembers::RemoveVoters(ids) => voters.retain(|id| !ids.contains(id)),
-                _ => {}
-            }
-        }
+        debug_assert!(self.turn.try_lock().is_err(), "a change must have the turn");
+
+        let voters = voters_after(situation, &changes);
         self.check_voters(situation, &voters, force).await?;
+
+        // A new leader must commit an entry of its term before a change. If it has not, wait for that as a read does, and
+        // propose again.
         let changes = ChangeMembers::Batch(changes);
-        let propose = || {
-            joint::change(
-                self.consensus.raft(),
-                situation.version,
-                changes.clone(),
-                retain,
-            )
-        };
+        let raft = self.consensus.raft();
+        let propose = || joint::change(raft, situation.version, changes.clone(), retain);
         let change = async {
             match propose().await {
-                // A new leader must first commit an entry of its term. A read waits for that.
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::UncommittedLeaderLog(_),
                 ))) => {
@@ -176,6 +179,7 @@ impl Changes {
                 result => result,
             }
         };
+
         let timeout = self.consensus.timeouts().change();
         let Ok(result) = tokio::time::timeout(timeout, change).await else {
             return Err(unknown(format!(
@@ -183,15 +187,22 @@ impl Changes {
                  comes back"
             )));
         };
-        // A change has two phases, and the second may fail.
+
+        match result {
+            Ok(()) => Ok(()),
+            Err(RaftError::Fatal(_)) => Err(unknown("the member stopped")),
+            Err(RaftError::APIError(error)) => Err(self.explain(situation, error)),
+        }
+    }
+
+    /// Translates the error of a change that was decided for a `situation`.
+    fn explain(&self, situation: &ClusterView, error: ClientWriteError<TypeConfig>) -> Error {
+        // A change has two steps, and the error may be that of the second. If the membership has changed, the caller
+        // must not assume that nothing has happened.
         let has_begun =
             *self.consensus.server_state().membership_config.log_id() != situation.version;
-        let error = match result {
-            Ok(()) => return Ok(()),
-            Err(RaftError::Fatal(_)) => return Err(unknown("the member stopped")),
-            Err(RaftError::APIError(error)) => error,
-        };
-        Err(match error {
+
+        match error {
             ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_),
@@ -200,7 +211,7 @@ impl Changes {
             ClientWriteError::ForwardToLeader(_) if !has_begun => self.consensus.not_leader(),
             ClientWriteError::PreconditionFailed(_) if !has_begun => self.in_progress(),
             _ => unknown("the leader changed during the change"),
-        })
+        }
     }
 
     /// Works towards the target roles while this member leads, until consensus stops.
@@ -208,6 +219,7 @@ impl Changes {
         let mut metrics = self.consensus.server_metrics().clone();
         let mut pause = CHECK_EVERY;
         let mut asked = BTreeMap::new();
+
         loop {
             tokio::select! {
                 () = self.wake.notified() => {}
@@ -216,6 +228,9 @@ impl Changes {
                 },
                 () = tokio::time::sleep(pause) => {}
             }
+
+            // Look often only while this member leads and something is unsettled. Nothing wakes this task when a
+            // learner has caught up.
             pause = CHECK_SETTLED_EVERY;
             if !self.consensus.leads() {
                 continue;
@@ -224,11 +239,14 @@ impl Changes {
             if !situation.is_settled() {
                 pause = CHECK_EVERY;
             }
+
             self.notifier.admit_missing(&situation, &mut asked);
+
             let Some(step) = situation.next() else {
                 continue;
             };
-            // A request in progress leads to another situation.
+
+            // Do not wait for a request in progress. It leads to another situation, which may need another step.
             let Ok(_turn) = self.turn.try_lock() else {
                 continue;
             };
@@ -242,6 +260,7 @@ impl Changes {
         }
     }
 
+    /// Makes the change for a step of the plan, and tells the members that it removes.
     async fn apply_step(
         &self,
         situation: &ClusterView,
@@ -278,6 +297,20 @@ impl Changes {
     }
 }
 
+/// Returns who votes after some changes.
+fn voters_after(situation: &ClusterView, changes: &[Change]) -> BTreeSet<u64> {
+    let mut voters = situation.voters();
+    for change in changes {
+        match change {
+            ChangeMembers::AddVoterIds(ids) => voters.extend(ids),
+            ChangeMembers::RemoveVoters(ids) => voters.retain(|id| !ids.contains(id)),
+            _ => {}
+        }
+    }
+    voters
+}
+
+/// Returns the change that stores the `info` of a member. An unknown id becomes a learner.
 pub(super) fn set(id: u64, info: MemberInfo) -> Change {
     ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))
 }
@@ -293,6 +326,7 @@ pub(super) fn removal(situation: &ClusterView, id: u64) -> Vec<Change> {
             changes.push(set(*other, info));
         }
     }
+
     let removed = BTreeSet::from([id]);
     changes.push(if situation.voters().contains(&id) {
         ChangeMembers::RemoveVoters(removed)

@@ -1,4 +1,11 @@
 //! Changes the voters in two [`Step`]s: first to the old and the new voters together, then to the new ones.
+//!
+//! ```text
+//! {1, 2, 3}   -->   {1, 2, 3} and {1, 2, 4}   -->   {1, 2, 4}
+//! ```
+//!
+//! The configuration in the middle is *joint*: each commit and each election needs a majority of both sets. So the old
+//! and the new voters can never decide without each other. A change that keeps the voters has only one step.
 
 use std::collections::BTreeSet;
 
@@ -23,19 +30,20 @@ pub(crate) async fn change(
     change: Change,
     retain: bool,
 ) -> Result<(), RaftError<TypeConfig, ClientWriteError<TypeConfig>>> {
+    // Each step names the membership that it builds on, and fails if there is another one by then.
     let step = |last_membership_log_id, change| {
         let precondition = Precondition::LastMembershipLogId {
             last_membership_log_id,
         };
         raft.change_membership_if(Step(change), retain, [precondition])
     };
+
     let first = step(version, change).await?;
+
+    // Any change leaves a joint configuration for its new voters, so the second step is an empty one.
     if first.membership.as_ref().is_some_and(is_joint) {
-        step(
-            Some(first.log_id),
-            ChangeMembers::AddVoterIds(BTreeSet::new()),
-        )
-        .await?;
+        let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
+        step(Some(first.log_id), nothing).await?;
     }
     Ok(())
 }

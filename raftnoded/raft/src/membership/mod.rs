@@ -4,8 +4,12 @@
 //! and addresses. Then every leader works towards them, one step at a time ([`plan`]). So a leader that dies during a
 //! change leaves nothing half done.
 //!
-//! A node is added as a learner first, and told afterwards. It gets a new id, and votes once it has
-//! caught up.
+//! For example, a node is added in these steps:
+//!
+//! 1. [`requests`] checks the node, and [`admission`] decides its target role.
+//! 2. [`changes`] commits a membership that has the node as a learner, under a new id.
+//! 3. The [`notifier`] tells the node its id. The node then takes entries, and catches up.
+//! 4. The [`plan`] finds that the learner is ready, and its promotion passes through a [`joint`] configuration.
 //!
 //! The log does not bring all news. These parts deal with members that have missed some, or have parted ways:
 //!

@@ -53,12 +53,13 @@ impl Notifier {
         asked: &mut BTreeMap<u64, Instant>,
     ) {
         asked.retain(|id, _| situation.members.contains_key(id));
+
         for (id, info) in &situation.members {
-            let last = asked.get(id);
-            let is_due = last.is_none_or(|at| at.elapsed() >= ADMIT_EVERY);
+            let is_due = asked.get(id).is_none_or(|at| at.elapsed() >= ADMIT_EVERY);
             if situation.alive.contains(id) || !is_due {
                 continue;
             }
+
             asked.insert(*id, Instant::now());
             let notifier = Arc::clone(self);
             let id = *id;
@@ -80,6 +81,7 @@ impl Notifier {
             return;
         }
 
+        // Go on only if the node at that address waits, and has the data directory that was added.
         let address = &info.peer_address;
         let keys = self.consensus.keys();
         let expected = Expected::member(info);
@@ -90,10 +92,12 @@ impl Notifier {
         }) {
             return;
         }
-        // The node may have restarted since it was added, even with another release.
+
+        // Check its feature level again, because it may have restarted with another release since it was added.
         if let Err(error) = self.check_new_member(info).await {
             return tracing::warn!(id, name = info.name, %error, "node not admitted");
         }
+
         let request = Request::Admit(self.join_grant(id, info.incarnation));
         match protocol::ask(keys, address, expected, request, Timeouts::CALL).await {
             Ok(Reply::Done) => tracing::info!(id, name = info.name, "node admitted"),
@@ -102,9 +106,11 @@ impl Notifier {
         }
     }
 
+    /// Returns what a new member needs: its id, and the keys and addresses of the others.
     fn join_grant(&self, node: u64, incarnation: u64) -> JoinGrant {
         let mut others = self.consensus.effective_members();
         others.remove(&node);
+
         JoinGrant {
             member: MemberId {
                 cluster: self.consensus.id().cluster,
@@ -131,6 +137,8 @@ impl Notifier {
                 continue;
             };
             tracing::info!(id, name = info.name, "member removed");
+
+            // Call it in the background, because a removed member is often down.
             let address = info.peer_address.clone();
             let expected = Expected::member(info);
             let keys = self.consensus.settings().keys.clone();
@@ -150,12 +158,14 @@ impl Notifier {
         }
     }
 
-    /// Takes the first two steps for a node that joins.
+    /// Makes a node that joins promise the feature level of the cluster, as the members did for the
+    /// [upgrade](super::upgrade). Fails if its release lacks that level.
     pub(super) async fn check_new_member(&self, node: &MemberInfo) -> Result<(), Error> {
         let level = self.required.get().max(self.consensus.level());
         if !Feature::Levels.at_level(level) {
             return Ok(());
         }
+
         let required =
             nodes::require(self.consensus.keys(), std::slice::from_ref(node), level).await;
         required.map_err(|obstacle| match obstacle {

@@ -75,18 +75,20 @@ impl ClusterView {
 
     /// Returns the next step, unless there is none or it must wait.
     pub(super) fn next(&self) -> Option<MembershipStep> {
+        // Finish a joint configuration. The members that lose their vote stay if all of them are being demoted.
         if self.configs.len() > 1 {
             let leaving = self.leaving();
-            let is_learner = |id| {
+            let is_demoted = |id| {
                 self.members
                     .get(id)
-                    .is_some_and(|it| it.target == TargetRole::Learner)
+                    .is_some_and(|info| info.target == TargetRole::Learner)
             };
-            let stay = !leaving.is_empty() && leaving.iter().all(is_learner);
+            let stay = !leaving.is_empty() && leaving.iter().all(is_demoted);
             return Some(MembershipStep::Finish { stay });
         }
 
-        // A member may win an election during its demotion, and complete the change. openraft then keeps it as the leader.
+        // A leader without a vote hands over. It may have won an election during its demotion, and completed the change.
+        // openraft then keeps it as the leader.
         if self.members.contains_key(&self.me) && !self.voters().contains(&self.me) {
             return Some(MembershipStep::HandOver);
         }
@@ -106,6 +108,7 @@ impl ClusterView {
         self.caught_up.contains(&id) && self.alive.contains(&id)
     }
 
+    /// Returns the step for the first replacement that can go ahead.
     fn next_replacement(&self) -> Option<MembershipStep> {
         let voters = self.voters();
         self.members.keys().find_map(|&by| {
@@ -114,9 +117,10 @@ impl ClusterView {
                 return None;
             }
 
-            let mut after = voters.clone();
-            after.insert(by);
-            after.remove(&of);
+            let mut voters_after = voters.clone();
+            voters_after.insert(by);
+            voters_after.remove(&of);
+
             let step = if of != self.me {
                 MembershipStep::Replace { of, by }
             } else if voters.len() > 1 {
@@ -126,10 +130,11 @@ impl ClusterView {
                 let ids = BTreeSet::from([by]);
                 MembershipStep::Promote { ids }
             };
-            self.majority_acknowledges(&after).then_some(step)
+            self.majority_acknowledges(&voters_after).then_some(step)
         })
     }
 
+    /// Returns the promotion of the learners that are ready, and replace nobody.
     fn next_promotion(&self) -> Option<MembershipStep> {
         let voters = self.voters();
         let waiting = self.members.iter().filter(|(id, info)| {
@@ -138,11 +143,17 @@ impl ClusterView {
         });
         let ready = BTreeSet::from_iter(waiting.map(|(id, _)| *id));
 
-        // A learner that does not acknowledge must not hold the others back.
+        // Promote all of them if a majority would still acknowledge. Otherwise leave out those that do not acknowledge,
+        // so that they do not hold the others back.
         let acknowledging = &ready & &self.acknowledging;
         let is_possible =
             |ids: &BTreeSet<u64>| !ids.is_empty() && self.majority_acknowledges(&(&voters | ids));
         let ids = [ready, acknowledging].into_iter().find(is_possible)?;
+
+        debug_assert!(
+            ids.is_subset(&self.caught_up),
+            "a member must catch up before it votes"
+        );
         Some(MembershipStep::Promote { ids })
     }
 

@@ -1,4 +1,15 @@
 //! Requests to change the membership: by an operator, or by a node itself.
+//!
+//! | sender | request | method |
+//! | --- | --- | --- |
+//! | an operator | add a node, perhaps in the place of a member | [`Requests::add_member`] |
+//! | an operator | promote or demote a member, or change its addresses | [`Requests::set_member`] |
+//! | an operator | remove a member | [`Requests::remove_member`] |
+//! | a new node | join | [`Requests::join`] |
+//! | a member that has moved | note its addresses | [`Requests::update_addresses`] |
+//!
+//! A request first checks that the right node answers at each new address. Then it takes its turn, and commits one
+//! change. No request gives a vote: it only sets the target role, and the [`plan`](super::plan) promotes the member later.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -61,9 +72,12 @@ impl Requests {
                 "a node that stays a learner is never promoted, so it cannot replace a member",
             ));
         }
+
         let (address, node) = self.waiting_node(&request.address).await?;
-        let id = self.add_node(&address, node, request.learner, request.replaces);
-        self.changed_member(id.await?)
+        let id = self
+            .add_node(&address, node, request.learner, request.replaces)
+            .await?;
+        self.changed_member(id)
     }
 
     /// Promotes or demotes a member, or changes its addresses. A promotion waits until the member
@@ -81,13 +95,18 @@ impl Requests {
             .await?;
         let situation = self.changes.situation();
         let info = situation.member(id)?.clone();
+
+        let changes = removal(&situation, id);
+        let retain = false;
         self.changes
-            .change(&situation, removal(&situation, id), false, force)
+            .change(&situation, changes, retain, force)
             .await?;
+
         self.notifier.dismiss(&situation, [id]);
         Ok(info.to_member(id, false))
     }
 
+    /// Returns a member after its change. Another request may have removed it since.
     fn changed_member(&self, id: u64) -> Result<Member, Error> {
         let member = self
             .consensus
@@ -97,13 +116,18 @@ impl Requests {
         member.ok_or_else(|| unknown(format!("member {id} is gone again")))
     }
 
+    /// Changes the addresses or the target role of a member.
     async fn edit(&self, request: &SetMemberRequest) -> Result<(), Error> {
         let id = request.id;
         if !self.consensus.leads() {
             return Err(self.consensus.not_leader());
         }
+
+        // Check the addresses before taking the turn, so that slow calls delay no other change.
         let known = self.changes.situation().member(id)?.clone();
         self.check_addresses(&known, request).await?;
+
+        // The member may have changed in that time, so look it up again.
         let _turn = self
             .changes
             .turn(format!("member {id} is being changed"))
@@ -113,13 +137,16 @@ impl Requests {
         if id == self.consensus.node_id() {
             info.key = self.consensus.keys().map(Keys::key);
         }
-        // Another member may be registered at the new address, but this one has answered there.
+
+        // The addresses need not be unique. Another member may be registered at one, but this member has answered there.
         if let Some(address) = &request.client_address {
             info.client_address.clone_from(address);
         }
         if let Some(address) = &request.peer_address {
             info.peer_address.clone_from(address);
         }
+
+        // A promotion only sets the target role, because the member must catch up first. A demotion takes effect at once.
         let mut loses_vote = false;
         match request.voter {
             Some(true) if info.target == TargetRole::Learner => info.target = TargetRole::Voter,
@@ -132,13 +159,16 @@ impl Requests {
         if situation.members.get(&id) == Some(&info) {
             return Ok(());
         }
+
         let mut changes = vec![set(id, info.clone())];
         if loses_vote {
             changes.push(ChangeMembers::RemoveVoters(BTreeSet::from([id])));
         }
+        let retain = true;
         self.changes
-            .change(&situation, changes, true, request.force)
+            .change(&situation, changes, retain, request.force)
             .await?;
+
         tracing::info!(
             id,
             name = info.name,
@@ -165,6 +195,8 @@ impl Requests {
                 message: format!("member {id} is not known with this data directory"),
             };
         };
+
+        // Note the new address, if the member really answers there.
         let peer_address = &update.peer_address;
         if id != self.consensus.node_id() && info.peer_address != *peer_address {
             let found = self.identify_member(peer_address, info).await;
@@ -172,6 +204,8 @@ impl Requests {
                 self.consensus.peers().found(id, peer_address);
             }
         }
+
+        // Change the membership. That fails on all members but the leader.
         let request = SetMemberRequest {
             id,
             voter: None,
@@ -188,7 +222,7 @@ impl Requests {
         }
     }
 
-    /// Answers a node that asks to become a member.
+    /// Answers a node that asks to become a member. The reply to an error says whether another attempt can succeed.
     pub(crate) async fn join(&self, request: &JoinRequest) -> Reply {
         let later = |message| Reply::Later { message };
         match self.add_joining(request).await {
@@ -199,7 +233,7 @@ impl Requests {
                     None => later("the cluster has no leader".to_owned()),
                 }
             }
-            // A follower may not have received a new token yet.
+            // Only the leader refuses a token for good. A follower may not have received a new one yet.
             Err(Error::Unauthenticated { message }) if self.consensus.leads() => {
                 Reply::Refused { message }
             }
@@ -211,14 +245,18 @@ impl Requests {
         }
     }
 
+    /// Adds a node at its own request. With `rejoin`, it replaces a dead member that has its name.
     async fn add_joining(&self, request: &JoinRequest) -> Result<Reply, Error> {
-        // A stranger must not make this member call others.
+        // Check the token first, because a stranger must not make this member call others.
         self.check_token(request.token.as_ref()).await?;
         if !self.consensus.leads() {
             return Err(self.consensus.not_leader());
         }
-        // Afterwards this member knows everybody who was added before.
+
+        // After the confirmation, this member knows all members that were added before.
         self.consensus.confirm_leadership().await?;
+
+        // Call the node back, to check that the members can reach it at its address.
         let (address, node) = self.waiting_node(&request.peer_address).await?;
         if node.incarnation != request.incarnation {
             let reason = format!(
@@ -228,17 +266,33 @@ impl Requests {
             return unavailable(&address, reason);
         }
 
-        // A member and its replacement have the same name. A node that was added before is not its own namesake.
+        let replaced = self.dead_namesake(&node).await?;
+        if let Some(id) = replaced.filter(|_| !request.rejoin) {
+            let cluster_id = self.consensus.id().cluster;
+            return Ok(Reply::NameTaken { cluster_id, id });
+        }
+
+        let stays_learner = false;
+        self.add_node(&address, node, stays_learner, replaced)
+            .await?;
+        Ok(Reply::Done)
+    }
+
+    /// Returns the latest member that has the name of a new node. Fails if a member with that name answers, because a
+    /// member whose process runs is never replaced.
+    async fn dead_namesake(&self, node: &NodeInfo) -> Result<Option<u64>, Error> {
+        // There may be two, because a member and its replacement have the same name.
         let mut namesakes = self.consensus.effective_members();
         namesakes.retain(|_, info| info.name == node.name);
-        if namesakes
+
+        // A node that was added before, and asks again, replaces nobody.
+        let was_added = namesakes
             .values()
-            .any(|info| info.incarnation == node.incarnation)
-        {
+            .any(|info| info.incarnation == node.incarnation);
+        if was_added {
             namesakes.clear();
         }
 
-        // A member whose process runs is never replaced.
         let asking = namesakes
             .values()
             .map(|info| self.identify_member(&info.peer_address, info));
@@ -253,13 +307,7 @@ impl Requests {
             }
         }
 
-        let replaced = namesakes.into_keys().next_back();
-        if let Some(id) = replaced.filter(|_| !request.rejoin) {
-            let cluster_id = self.consensus.id().cluster;
-            return Ok(Reply::NameTaken { cluster_id, id });
-        }
-        self.add_node(&address, node, false, replaced).await?;
-        Ok(Reply::Done)
+        Ok(namesakes.into_keys().next_back())
     }
 
     /// Checks the token of a node that wants to join a closed cluster.
@@ -267,17 +315,20 @@ impl Requests {
         if self.consensus.keys().is_none() {
             return Ok(());
         }
+
         let is_valid = |token: &Token| self.keyring.has_token(token, TokenKind::Join);
         if token.is_some_and(is_valid) {
             return Ok(());
         }
+
+        // A new leader may not have applied the token yet. Let it apply all that is committed, and look again.
         if self.consensus.leads() {
-            // A new leader may not have applied everything yet.
             self.consensus.confirm_leadership().await?;
             if token.is_some_and(is_valid) {
                 return Ok(());
             }
         }
+
         Err(Error::Unauthenticated {
             message: "the token of the node has expired or does not belong to this cluster; run \
                       `raftctl members invite` on a member, with `--replace NAME` if the node takes the place of \
@@ -298,6 +349,8 @@ impl Requests {
         let ask = async |at: &str| {
             identify(self.consensus.keys(), at, Expected::Anyone, Timeouts::CALL).await
         };
+
+        // The port for clients answers with the address for members, so ask again there.
         let (address, found) = match ask(given).await {
             Found::ClientPort { peer_address, .. } => {
                 let found = ask(&peer_address).await;
@@ -310,6 +363,8 @@ impl Requests {
             Ok(node) => node,
             Err(reason) => return unavailable(address, reason),
         };
+
+        // Only a waiting node can be added. For all others, say what the operator can do.
         let name = &node.name;
         match &node.state {
             NodeState::Waiting => Ok((address.to_owned(), node)),
@@ -341,35 +396,39 @@ impl Requests {
         }
     }
 
-    /// Adds a node as a learner and tells it. It may replace a member.
+    /// Adds a node as a learner, tells it, and returns its id. It may replace a member.
     async fn add_node(
         &self,
         address: &str,
         node: NodeInfo,
-        learner: bool,
+        stays_learner: bool,
         replaced: Option<u64>,
     ) -> Result<u64, Error> {
         let turn = self
             .changes
             .turn(format!("{} is being added", node.name))
             .await?;
-        // Afterwards the highest id includes everything that is committed.
+
+        // Apply all that is committed, so that the new id is above all that were ever used.
         self.consensus.confirm_leadership().await?;
+
+        // Report a bad token as a fault of the node. `Unauthenticated` would blame the token of the operator.
         match self.check_token(node.token.as_ref()).await {
-            // The token of the operator is not at fault.
             Err(Error::Unauthenticated { message }) => return unavailable(address, message),
             checked => checked?,
         }
+
+        // The node may have been added before, and have missed the news. Then only tell it again.
         let situation = self.changes.situation();
         let mut members = situation.members.iter();
         if let Some((id, info)) = members.find(|(_, info)| info.incarnation == node.incarnation) {
-            // It was added before and does not know.
             drop(turn);
             self.notifier.admit(*id, info).await;
             return Ok(*id);
         }
 
-        let wanted = match learner || node.learner {
+        // Decide its target role, and which members it supersedes.
+        let wanted = match stays_learner || node.learner {
             true => TargetRole::Learner,
             false => TargetRole::Voter,
         };
@@ -382,19 +441,29 @@ impl Requests {
             key: node.key,
         };
         let Admission { target, superseded } = admit(&situation, &info, replaced)?;
-        (info.target, info.peer_address) = (target, address.to_owned());
+        debug_assert!(
+            superseded.is_disjoint(&situation.voters()),
+            "adding a node must remove no voter"
+        );
+        info.target = target;
+        info.peer_address = address.to_owned();
         self.notifier.check_new_member(&info).await?;
 
+        // Add it and remove those members in one change.
         let id = self.consensus.highest_id() + 1;
         let removals = superseded.iter().flat_map(|id| removal(&situation, *id));
         let changes = removals.chain([set(id, info.clone())]).collect();
+        let (retain, force) = (true, false);
         self.changes
-            .change(&situation, changes, true, false)
+            .change(&situation, changes, retain, force)
             .await?;
         tracing::info!(id, name = info.name, role = ?info.target, "node added as a learner");
+
+        // Tell the nodes. The call to the new one may be slow, so end the turn before it.
         self.notifier.dismiss(&situation, superseded);
         drop(turn);
         self.notifier.admit(id, &info).await;
+
         self.changes.reconcile_soon();
         Ok(id)
     }
@@ -407,8 +476,11 @@ impl Requests {
     ) -> Result<(), Error> {
         let id = request.id;
         let name = &known.name;
-        let new = |address: &Option<String>, old: &String| address.clone().filter(|it| it != old);
-        if let Some(address) = new(&request.peer_address, &known.peer_address) {
+        let changed =
+            |address: &Option<String>, old: &String| address.clone().filter(|new| new != old);
+
+        // Ask at the address for members who is there.
+        if let Some(address) = changed(&request.peer_address, &known.peer_address) {
             match self.identify_member(&address, known).await {
                 Ok(node) if is_member(&node, id, known) => {}
                 Ok(node) => {
@@ -421,11 +493,14 @@ impl Requests {
                 }
             }
         }
-        if let Some(address) = new(&request.client_address, &known.client_address) {
+
+        // Ask at the address for clients as a client would.
+        if let Some(address) = changed(&request.client_address, &known.client_address) {
             let mut config = ClientConfig::new([&address]);
             config.credentials = self.consensus.keys().map(|keys| keys.credentials().clone());
             let client = Client::new(config);
             let cluster = format!("{:032x}", self.consensus.id().cluster);
+
             match client.status_of(&address, Timeouts::CALL).await {
                 Ok(status) if status.cluster_id != cluster => {
                     return unavailable(

@@ -19,6 +19,7 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
         .nodes()
         .map(|(id, info)| (*id, info.clone()))
         .collect();
+
     let replies = |id: &u64| {
         let since = consensus.peers().since_reply(*id);
         *id == consensus.node_id()
@@ -28,6 +29,7 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
         let matched = consensus.peers().matched(*id, term);
         matched.is_some_and(|last| replication.has_caught_up(last.index()))
     };
+
     let mut situation = ClusterView {
         version: *membership.log_id(),
         me: consensus.node_id(),
@@ -37,8 +39,9 @@ pub(super) fn current(consensus: &Consensus, replication: &Replication) -> Clust
         acknowledging: replication.acknowledging(Level::Low),
         members,
     };
-    // Full disks still store membership changes. If they stop writes already, new members are
-    // the way out.
+
+    // A member with a full disk does not count, unless the voters lack a majority without such members. Then writes have
+    // stopped already, and new members are the way out. Full disks still store the changes that add them.
     if !situation.majority_acknowledges(&situation.voters()) {
         situation.acknowledging = replication.acknowledging(Level::Exhausted);
     }

@@ -35,12 +35,14 @@ impl RaftMembershipEdit<Membership> for Step {
         retain: bool,
     ) -> Result<Membership, MembershipError<u64, Infallible>> {
         let new = self.0.apply(old, retain)?;
+
+        // A change of the voters enters a joint configuration, unless it is the step that leaves one.
         let keeps_voters = new.get_joint_config() == old.get_joint_config();
-        Ok(if keeps_voters || is_joint(old) {
-            new
+        if keeps_voters || is_joint(old) {
+            Ok(new)
         } else {
-            old.joint_with(&new)
-        })
+            Ok(old.joint_with(&new))
+        }
     }
 }
 
