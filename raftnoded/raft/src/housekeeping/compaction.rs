@@ -1,12 +1,19 @@
-//! Limits the log in bytes: takes a snapshot when enough log has been written since the last one,
-//! and purges the entries that it covers, except some for members that lag a little, and those that a member
-//! needs [after its snapshot](super::retention).
+//! Limits the size of the log.
 //!
-//! openraft's own policies count entries, and an entry has between 60 bytes and some megabytes.
+//! The compactor takes a snapshot when enough log has been written since the last one, and purges the entries that the
+//! snapshot covers. It keeps some of those for members that lag a little, and all that a member needs
+//! [after its snapshot](super::retention):
 //!
-//! The memory engine writes its whole state for a snapshot. It takes the next one when the log
-//! since the last one is at least as large, so snapshots cost at most as much as the log. RocksDB
-//! writes only what changed, so it is flushed after a fixed amount of log.
+//! ```text
+//!                       last snapshot           end of the log
+//! |---- purged ----|-- kept --|-- replayed by a restart --|
+//! ```
+//!
+//! All limits are in bytes. openraft's own policies count entries, but an entry has between 60 bytes and some megabytes.
+//!
+//! The memory engine writes its whole state for a snapshot. It takes the next one when the log since the last one is at
+//! least as large, so snapshots cost at most as much as the log. RocksDB writes only what changed, so it is flushed after
+//! a fixed amount of log.
 
 use std::{
     sync::Arc,
@@ -50,7 +57,7 @@ impl Compactor {
     pub async fn trigger_snapshot(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
         self.consensus
             .peers()
-            .all_catch_ups(|it| it.resume(Instant::now()));
+            .all_catch_ups(|catch_up| catch_up.resume(Instant::now()));
         self.compact(until).await
     }
 
@@ -59,28 +66,19 @@ impl Compactor {
     pub(crate) async fn compact(&self, until: Instant) -> Result<(u64, Option<u64>), Error> {
         let began = Instant::now();
         let goal = self.consensus.applied();
-        let durable = || self.consensus.progress().durable();
-        while durable() <= goal {
-            let asked = self.consensus.raft().trigger().snapshot().await;
-            asked.map_err(|_| Error::ShuttingDown)?;
-            let again = Instant::now() + FAST_RETRY_INTERVAL;
-            while durable() <= goal && Instant::now() < again {
-                if Instant::now() >= until {
-                    let timeout = began.elapsed();
-                    return Err(Error::DeadlineExceeded { timeout });
-                }
-                tokio::time::sleep(POLL_EVERY).await;
-            }
-        }
-        // A member that has no room for the log may have room for the snapshot, if keys were deleted since.
+        self.snapshot_up_to(goal, began, until).await?;
+
+        // Find the members that lag and are full. One that is only slow catches up during this wait.
         let is_stuck = |lag: &Lag| {
             lag.matched < Some(goal) && self.consensus.peers().disk(lag.id) >= Level::Full
         };
-        // One that is only slow catches up in this time.
         let patience = until.min(began + Lag::MAX_BEHIND);
         while self.replication.lags().iter().any(is_stuck) && Instant::now() < patience {
             tokio::time::sleep(POLL_EVERY).await;
         }
+
+        // Keep no log for those members, so that they get the snapshot. They have no room for the log, but the snapshot
+        // may fit if keys were deleted since.
         let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
         let mut retain = self.consensus.settings().compaction.retain;
         for lag in self.replication.lags().into_iter().filter(is_stuck) {
@@ -89,23 +87,45 @@ impl Compactor {
                 .catch_up(lag.id, CatchUp::release_log);
             retain = 0;
         }
+
+        // Wait briefly for the purge. openraft delays it while a follower reads those entries.
         let upto = || self.consensus.peers().spare_needed(self.purgeable(retain));
         while self.purge(upto()).await? && Instant::now() < wait_until {
             tokio::time::sleep(POLL_EVERY).await;
         }
-        Ok((durable().saturating_sub(1), self.consensus.purged()))
+
+        let last_in_snapshot = self.consensus.progress().durable().saturating_sub(1);
+        Ok((last_in_snapshot, self.consensus.purged()))
+    }
+
+    /// Asks for snapshots until one has the entry `goal`. `began` is the start of the request, for the error.
+    async fn snapshot_up_to(&self, goal: u64, began: Instant, until: Instant) -> Result<(), Error> {
+        let lacks_goal = || self.consensus.progress().durable() <= goal;
+
+        while lacks_goal() {
+            let asked = self.consensus.raft().trigger().snapshot().await;
+            asked.map_err(|_| Error::ShuttingDown)?;
+
+            let ask_again = Instant::now() + FAST_RETRY_INTERVAL;
+            while lacks_goal() && Instant::now() < ask_again {
+                if Instant::now() >= until {
+                    let timeout = began.elapsed();
+                    return Err(Error::DeadlineExceeded { timeout });
+                }
+                tokio::time::sleep(POLL_EVERY).await;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the last index that a snapshot covers, except for the last `retain` bytes of the log.
     fn purgeable(&self, retain: u64) -> Option<u64> {
-        let durable = self.consensus.progress().durable();
-        self.consensus
-            .log()
-            .purgeable(retain)
-            .min(durable.checked_sub(1))
+        let last_in_snapshot = self.consensus.progress().durable().checked_sub(1);
+        let last_not_retained = self.consensus.log().purgeable(retain);
+        last_not_retained.min(last_in_snapshot)
     }
 
-    /// Requests a purge up to an index. Returns whether there was anything.
+    /// Requests a purge up to an index. Returns whether there was anything left to purge.
     async fn purge(&self, upto: Option<u64>) -> Result<bool, Error> {
         let Some(upto) = upto else {
             return Ok(false);
@@ -113,6 +133,7 @@ impl Compactor {
         if self.consensus.purged() >= Some(upto) {
             return Ok(false);
         }
+
         self.consensus.purge_log(upto).await?;
         Ok(true)
     }
@@ -120,32 +141,37 @@ impl Compactor {
     /// Compacts the log whenever it is due, until consensus stops.
     pub(crate) async fn compact_regularly(self: Arc<Self>) {
         let compaction = self.consensus.settings().compaction;
-        let mut asked: Option<Instant> = None;
-        let mut before = 0;
         let mut retention = Retention::new(&self.consensus, &self.replication);
+        // The time of the request for a snapshot that is still awaited.
+        let mut asked: Option<Instant> = None;
+        let mut durable_before = 0;
+
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
+
+            // The wait for a snapshot ends when there is a new one, or when the request seems to be lost.
             let durable = self.consensus.progress().durable();
-            if durable > before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
+            if durable > durable_before || asked.is_some_and(|at| at.elapsed() > RETRY_INTERVAL) {
                 asked = None;
             }
-            before = durable;
-            let size = self.consensus.state_bytes();
-            let behind = self.consensus.log().bytes_from(durable);
+            durable_before = durable;
+
+            // A snapshot is due if the log has grown enough since the last one, and the state has changed.
+            let state_bytes = self.consensus.state_bytes();
+            let log_bytes = self.consensus.log().bytes_from(durable);
             let is_due = asked.is_none()
                 && self.consensus.applied() >= durable
-                && behind >= compaction.due(size);
-            let fits = is_due
-                && self
-                    .consensus
-                    .free_space()
-                    .has(self.consensus.engine().persist_bytes());
-            self.consensus
-                .free_space()
-                .set_snapshot_postponed(is_due && !fits);
+                && log_bytes >= compaction.due(state_bytes);
+
+            // Take it if the disk has room, and otherwise report it as postponed.
+            let space = self.consensus.free_space();
+            let fits = is_due && space.has(self.consensus.engine().persist_bytes());
+            space.set_snapshot_postponed(is_due && !fits);
             if fits && self.consensus.raft().trigger().snapshot().await.is_ok() {
                 asked = Some(Instant::now());
             }
+
+            // Purge what the last snapshot covers, and no member needs.
             let upto = retention.retain(self.purgeable(compaction.retain));
             if !self.consensus.is_running() || self.purge(upto).await.is_err() {
                 return;

@@ -38,12 +38,15 @@ impl Retention {
 
     /// Looks at the members that are behind. Returns the last index to purge, which is at most `purgeable`.
     pub(crate) fn retain(&mut self, purgeable: Option<u64>) -> Option<u64> {
+        // Only the leader sends entries, so only it keeps log for others.
         if !self.consensus.leads() {
             self.requested = None;
             self.written.clear();
             self.consensus.peers().all_catch_ups(CatchUp::reset);
             return purgeable;
         }
+
+        // Review each member's attempt to catch up, and collect those that fail now.
         let leader = self.outlook(purgeable);
         let mut failed = Vec::new();
         for lag in self.replication.lags() {
@@ -51,26 +54,44 @@ impl Retention {
             if lag.matched.is_some_and(has_caught_up) {
                 self.consensus.peers().catch_up(lag.id, CatchUp::complete);
             }
-            let review = |it: &mut CatchUp| {
-                it.review(&lag, &leader, |at| self.consensus.log().bytes_from(at))
+
+            let review = |catch_up: &mut CatchUp| {
+                catch_up.review(&lag, &leader, |index| {
+                    self.consensus.log().bytes_from(index)
+                })
             };
             if let Some(obstacle) = self.consensus.peers().catch_up(lag.id, review) {
                 tracing::warn!(peer = lag.id, %obstacle, "the log is no longer kept for a member");
                 failed.push(lag.id);
             }
         }
+
+        // Keep what the remaining attempts need.
         let mut upto = self.consensus.peers().spare_needed(purgeable);
-        // openraft postpones a purge until its streams have passed the index. They might never pass one that moves.
-        if failed.is_empty() && self.requested > leader.purged {
+
+        // openraft postpones a purge until its streams have passed the index. They might never pass one that moves, so
+        // do not raise the index while a purge is pending.
+        let is_purge_pending = self.requested > leader.purged;
+        if failed.is_empty() && is_purge_pending {
             upto = upto.min(self.requested);
         }
+
+        // End the streams to the members that have failed, so that those do not postpone the purge.
         for id in failed {
-            self.consensus.peers().catch_up(id, |it| it.cut(upto));
+            self.consensus
+                .peers()
+                .catch_up(id, |catch_up| catch_up.cut(upto));
         }
+
+        debug_assert!(
+            upto <= purgeable,
+            "retention must only keep more of the log"
+        );
         self.requested = upto;
         upto
     }
 
+    /// Measures how much log this leader can afford to keep.
     fn outlook(&mut self, purgeable: Option<u64>) -> Outlook {
         let now = Instant::now();
         let written = self.consensus.log().written();
@@ -82,10 +103,15 @@ impl Retention {
             .log()
             .last_index()
             .saturating_sub(purged.unwrap_or(0));
-        let able = self.replication.acknowledging(Level::Exhausted);
+
+        let acknowledging = self.replication.acknowledging(Level::Exhausted);
         let mut voters = self.consensus.members();
         voters.retain(|member| member.voter);
-        let able = voters.iter().filter(|it| able.contains(&it.id)).count();
+        let acknowledging_voters = voters
+            .iter()
+            .filter(|voter| acknowledging.contains(&voter.id))
+            .count();
+
         Outlook {
             now,
             written,
@@ -105,15 +131,21 @@ impl Retention {
                 .saturating_sub(segment),
             has_memory: self.consensus.free_space().memory().free()
                 > MEMORY_MARGIN + INDEX_BYTES * entries,
-            lacks_majority: able < quorum(voters.len()),
+            lacks_majority: acknowledging_voters < quorum(voters.len()),
         }
     }
 
     /// Returns the recent growth of the log per second.
     fn write_rate(&mut self, now: Instant, written: u64) -> u64 {
-        while self.written.get(1).is_some_and(|it| now - it.0 >= WINDOW) {
+        // Keep only one sample that is as old as the window.
+        while self
+            .written
+            .get(1)
+            .is_some_and(|(at, _)| now - *at >= WINDOW)
+        {
             self.written.pop_front();
         }
+
         let first = self.written.front().copied();
         self.written.push_back((now, written));
         first.map_or(0, |(at, before)| {

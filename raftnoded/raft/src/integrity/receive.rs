@@ -1,4 +1,15 @@
 //! Receives a snapshot from the leader, or refuses it.
+//!
+//! A snapshot replaces the whole state, and openraft trusts it. So each check comes before openraft sees it:
+//!
+//! | when | the member refuses if |
+//! | --- | --- |
+//! | at the offer | the disk has no room, or the snapshot might destroy writes that only this member has |
+//! | during the [transfer](intake) | the data is damaged, or the disk fills up |
+//! | at the end | the state would not fit in memory, is of another cluster, or comes from a second leader of one term |
+//!
+//! The member remembers its last refusal. It reports that as a problem, and declines at once the next offer that would
+//! fill the disk again.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -58,7 +69,7 @@ impl Shortfall {
 /// Why a snapshot was not installed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    /// It is no refusal.
+    /// The connection has broken. This is no refusal, so it gets no reply and is not remembered.
     #[error("{0}")]
     Connection(io::Error),
     #[error(
@@ -88,7 +99,9 @@ impl Failure {
 struct Arrival {
     from: u64,
     vote: Vote,
+    /// The size that the leader has estimated.
     offered: u64,
+    /// The bytes that have arrived so far.
     received: u64,
     /// The free disk space at its beginning.
     free: u64,
@@ -123,10 +136,13 @@ impl SnapshotReceiver {
     pub(crate) fn problem(&self) -> Option<Problem> {
         let last_log = self.consensus.log().last_index();
         let refusal = self.refusal.lock();
-        let refusal = refusal.as_ref().filter(|it| it.last_log == last_log)?;
+        let refusal = refusal
+            .as_ref()
+            .filter(|refusal| refusal.last_log == last_log)?;
         Some(refusal.problem.clone())
     }
 
+    /// Serves one transfer from the member `from`, and replies whether its snapshot is installed.
     pub(crate) async fn serve_snapshot(
         &self,
         from: u64,
@@ -143,6 +159,7 @@ impl SnapshotReceiver {
             received: 0,
             free: self.consensus.free_space().disk().free(),
         };
+
         let failure = match self.receive_snapshot(&mut arrival, &mut connection).await {
             Ok(vote) => {
                 *self.refusal.lock() = None;
@@ -157,6 +174,8 @@ impl SnapshotReceiver {
             Err(failure) => failure,
         };
         self.note_refusal(&arrival, &failure);
+
+        // Tell the leader why. An older release knows only the reply without a code.
         let message = failure.to_string();
         let reply = if self.consensus.has(Feature::RefusalCodes) {
             let code = failure.code();
@@ -169,21 +188,30 @@ impl SnapshotReceiver {
         Ok(())
     }
 
+    /// Remembers a refusal, for the status and for the next offer.
     fn note_refusal(&self, arrival: &Arrival, failure: &Failure) {
         let last_log = self.consensus.log().last_index();
         let mut refusal = self.refusal.lock();
-        let before = refusal.take().filter(|it| it.last_log == last_log);
-        if before.is_none() || arrival.received > 0 {
+        let previous = refusal
+            .take()
+            .filter(|previous| previous.last_log == last_log);
+
+        // The leader repeats a declined offer often, so log only the first of a series.
+        let has_only_declined = arrival.received == 0;
+        if previous.is_none() || !has_only_declined {
             tracing::warn!(error = %failure, "snapshot not installed");
         }
+
+        // Only a transfer shows how much space the snapshot needs. A declined offer keeps what an earlier one has shown.
         let shortfall = match *failure {
-            _ if arrival.received == 0 => before.and_then(|it| it.shortfall),
+            _ if has_only_declined => previous.and_then(|previous| previous.shortfall),
             Failure::NoSpace(needed) => Some(Shortfall {
                 offered: arrival.offered,
                 needed,
             }),
             _ => None,
         };
+
         *refusal = Some(Refusal {
             problem: Problem::new(failure.code(), format!("cannot catch up: {failure}")),
             last_log,
@@ -191,21 +219,29 @@ impl SnapshotReceiver {
         });
     }
 
-    /// Receives, verifies and installs a snapshot.
+    /// Receives, verifies and installs a snapshot. Returns this member's vote afterwards.
     async fn receive_snapshot(
         &self,
         arrival: &mut Arrival,
         connection: &mut SnapshotConnection,
     ) -> Result<Vote, Failure> {
-        let bytes = arrival.offered;
-        let shortfall = self.refusal.lock().as_ref().and_then(|it| it.shortfall);
-        let needed = shortfall.map_or(bytes, |it| it.space_for(bytes));
+        // Decline the offer if the disk has no room. An earlier transfer may have shown that the offer is too low.
+        let offered = arrival.offered;
+        let shortfall = self
+            .refusal
+            .lock()
+            .as_ref()
+            .and_then(|refusal| refusal.shortfall);
+        let needed = shortfall.map_or(offered, |shortfall| shortfall.space_for(offered));
         if !self.has_space(needed).await? {
             return Err(Failure::NoSpace(needed));
         }
-        if let Some(needed) = self.consensus.free_space().lacks_for_snapshot(bytes) {
+
+        // Decline it, too, if there would be no room for the entries after it. Another snapshot would follow at once.
+        if let Some(needed) = self.consensus.free_space().lacks_for_snapshot(offered) {
             return Err(Failure::NoSpace(needed));
         }
+
         if self.log_check.would_lose_writes(arrival.from).await {
             return Err(Failure::Differs);
         }
@@ -216,7 +252,8 @@ impl SnapshotReceiver {
             snapshot: received.data,
         };
 
-        // openraft would panic. This comes last, because the vote may change during the transfer.
+        // Refuse a second leader of the same term, at which openraft would panic. This check comes last, because the vote
+        // may change during the transfer.
         if let Some(second) = self.consensus.log().second_leader(arrival.vote) {
             self.log_check.note_contradiction(second);
             return Err(Failure::Differs);
@@ -234,6 +271,7 @@ impl SnapshotReceiver {
         run_blocking(move || space.has(bytes)).await
     }
 
+    /// Stores the data of the snapshot, and counts it in `arrival`.
     async fn receive_chunks(
         &self,
         arrival: &mut Arrival,
@@ -246,18 +284,20 @@ impl SnapshotReceiver {
             .peers()
             .begin_transfer(from, direction, arrival.offered);
         let count = |bytes: usize| {
-            // An offer alone may repeat each second.
+            // Log the first chunk and not the offer, which may repeat each second.
             if arrival.received == 0 {
                 tracing::info!(bytes = arrival.offered, "receiving a snapshot");
             }
             arrival.received += bytes as u64;
             transfer.add(bytes);
         };
+
         let space = Arc::clone(self.consensus.free_space());
         let has_room = move || space.has(0);
         let draft = Arc::clone(self.consensus.engine()).draft();
         let files = self.consensus.files().clone();
-        // The leader decides when a transfer takes too long.
+
+        // There is no timeout here, because the leader decides when a transfer takes too long.
         let received =
             intake::receive(connection, draft, files, Duration::MAX, has_room, count).await;
         received.map_err(|broken| match broken {
@@ -266,16 +306,18 @@ impl SnapshotReceiver {
         })
     }
 
-    /// Checks a snapshot before openraft sees it, which trusts it.
+    /// Checks that a snapshot fits in memory and is of this cluster. Returns its description for openraft.
     fn check(&self, Received { header, size, .. }: &Received) -> Result<SnapshotMeta, Failure> {
         let memory = self.consensus.free_space().memory();
         memory
             .admit_snapshot(size.records, size.bytes)
             .map_err(Failure::NoMemory)?;
+
         let is_ours = header.cluster_id == self.consensus.id().cluster;
         let Some(membership) = header.membership.as_ref().filter(|_| is_ours) else {
             return Err(io::Error::other("it is of another cluster").into());
         };
+
         Ok(SnapshotMeta {
             last_log_id: header.applied.map(|at| log_id(at.term, at.index)),
             last_membership: decode_applied_members(membership)?.membership,

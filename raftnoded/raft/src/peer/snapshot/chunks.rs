@@ -25,12 +25,16 @@ pub(crate) async fn send(
     mut admit: impl FnMut(usize) -> io::Result<()>,
 ) -> io::Result<()> {
     let writer = run_blocking(move || SnapshotWriter::new(view, cluster_id)).await?;
-    let mut next = encode(writer.map_err(io::Error::other)?).await?;
+    let writer = writer.map_err(io::Error::other)?;
+
+    // Encode the next chunk while the current one is sent.
+    let mut next = encode(writer).await?;
     while let (writer, Some(chunk)) = next {
         admit(chunk.len())?;
         let sending = send_in_time(frames, SnapshotFrame::Chunk(chunk));
         ((), next) = tokio::try_join!(sending, encode(writer))?;
     }
+
     send_in_time(frames, SnapshotFrame::End).await
 }
 
@@ -43,6 +47,7 @@ async fn encode(mut writer: SnapshotWriter) -> io::Result<(SnapshotWriter, Optio
     run_blocking(encode).await?
 }
 
+/// Sends a frame, and fails if the receiver does not take it in time.
 pub(crate) async fn send_in_time(
     frames: &mut (impl Sink<SnapshotFrame, Error = io::Error> + Unpin),
     frame: SnapshotFrame,

@@ -52,6 +52,8 @@ pub(crate) async fn receive(
     mut count: impl FnMut(usize),
 ) -> Result<Received, Broken> {
     let (sender, chunks) = mpsc::channel(QUEUED_CHUNKS);
+
+    // This task passes the chunks on to a thread that stores them. It stops early if that thread has ended.
     let forwarding = async move {
         loop {
             let next = tokio::select! {
@@ -61,15 +63,19 @@ pub(crate) async fn receive(
             };
             let Some(chunk) = next else { return Ok(()) };
             count(chunk.len());
-            // The other side has the reason why it has ended.
+
+            // Ignore an error. It means that the thread has ended, and the thread returns the reason.
             let _ = sender.send(chunk).await;
         }
     };
     let storing = run_blocking(move || store(chunks, draft, &files, has_room));
-    // A broken transfer waits for its thread, so that its space is free before the next one begins.
+
+    // Wait for the thread even if the connection breaks, so that its space is free before the next transfer begins.
     let (forwarded, stored) = tokio::join!(forwarding, storing);
     forwarded?;
-    stored.and_then(|it| it).map_err(Broken::File)
+
+    // The outer error is that of the thread, and the inner one that of `store`.
+    stored.map_err(Broken::File)?.map_err(Broken::File)
 }
 
 /// Returns the next chunk, or `None` at the end.
@@ -77,39 +83,42 @@ async fn next_chunk(
     connection: &mut Connection<SnapshotFrame, SnapshotReply>,
     patience: Duration,
 ) -> Result<Option<Bytes>, Broken> {
-    Err(Broken::Connection(
-        match timeout(patience, connection.next()).await {
-            Ok(Some(Ok(SnapshotFrame::Chunk(chunk)))) => return Ok(Some(chunk)),
-            Ok(Some(Ok(SnapshotFrame::End))) => return Ok(None),
-            Ok(Some(Err(error))) => error,
-            Ok(_) => io::ErrorKind::UnexpectedEof.into(),
-            Err(elapsed) => elapsed.into(),
-        },
-    ))
+    let error = match timeout(patience, connection.next()).await {
+        Ok(Some(Ok(SnapshotFrame::Chunk(chunk)))) => return Ok(Some(chunk)),
+        Ok(Some(Ok(SnapshotFrame::End))) => return Ok(None),
+        Ok(Some(Err(error))) => error,
+        Ok(_) => io::ErrorKind::UnexpectedEof.into(),
+        Err(elapsed) => elapsed.into(),
+    };
+    Err(Broken::Connection(error))
 }
 
+/// Verifies the chunks, and writes them to the `draft` or to a new file. Blocks.
 fn store(
     mut chunks: mpsc::Receiver<Bytes>,
     draft: Option<Box<dyn Draft>>,
     files: &SnapshotFiles,
     has_room: impl Fn() -> bool,
 ) -> io::Result<Received> {
-    let mut unchecked = 0;
+    // The offered size is only an estimate, so check the free space now and then. An empty chunk marks the end.
+    let mut unchecked_bytes = 0;
     let mut next = || {
         let chunk = chunks.blocking_recv().unwrap_or_default();
-        unchecked += chunk.len();
-        if unchecked >= CHECK_SPACE_EVERY {
-            unchecked = 0;
+        unchecked_bytes += chunk.len();
+        if unchecked_bytes >= CHECK_SPACE_EVERY {
+            unchecked_bytes = 0;
             if !has_room() {
                 return Err(io::ErrorKind::StorageFull.into());
             }
         }
         Ok(chunk)
     };
+
     let ((header, size), data) = if let Some(mut draft) = draft {
         let loaded = state_machine::load_draft(Chunks::new(next), &mut *draft);
         (loaded.map_err(to_io)?, SnapshotData::Draft(draft))
     } else {
+        // Copy each chunk to the file on its way to the verifier.
         let mut file = files.incoming()?;
         let copied = || next().and_then(|chunk| file.write_all(&chunk).map(|()| chunk));
         let verified = state_machine::verify(Chunks::new(copied));
@@ -149,6 +158,7 @@ impl<F: FnMut() -> io::Result<Bytes>> Read for Chunks<F> {
         if self.rest.is_empty() {
             self.rest = (self.next)()?;
         }
+
         let length = buffer.len().min(self.rest.len());
         buffer[..length].copy_from_slice(&self.rest.split_to(length));
         Ok(length)

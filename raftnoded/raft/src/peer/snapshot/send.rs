@@ -1,4 +1,7 @@
-//! Sends a snapshot to a member.
+//! Sends a snapshot to a member that needs entries which the log no longer has.
+//!
+//! The leader sends one snapshot at a time. From the start of a transfer, it keeps the log after the snapshot, because the
+//! member continues there. The member's [`CatchUp`] has that state, and the pause after a failure.
 
 use std::{
     io,
@@ -37,6 +40,7 @@ impl Drop for Hold<'_> {
 }
 
 impl Link {
+    /// Gives access to what the leader knows of this member's attempts to catch up.
     fn catch_up<T>(&self, update: impl FnOnce(&mut CatchUp) -> T) -> T {
         self.context.peers.catch_up(self.id, update)
     }
@@ -50,45 +54,54 @@ impl Link {
         vote: Vote,
         snapshot: RaftSnapshot,
     ) -> io::Result<Vote> {
-        let (context, covered) = (&self.context, snapshot.meta.last_log_id);
+        let context = &self.context;
+        let last_entry = snapshot.meta.last_log_id;
         let SnapshotData::View(view) = snapshot.snapshot else {
             return Err(io::Error::other("only a view can be sent"));
         };
-        let next = covered.map_or(0, |id| id.index() + 1);
+
+        // Begin an attempt, unless another snapshot is being sent, or this member must pause after a failure.
+        let next_index = last_entry.map_or(0, |id| id.index() + 1);
         if context.snapshot_slot.available_permits() == 0
-            || !self.catch_up(|it| it.begin_transfer(next, Instant::now()))
+            || !self.catch_up(|state| state.begin_transfer(next_index, Instant::now()))
         {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         let _hold = Hold(self);
-        let size = context.progress.data_bytes(&*context.engine);
+        let data_bytes = context.progress.data_bytes(&*context.engine);
+
+        // Take the slot only after connecting, so that a member that is down does not block the others.
         let connection = self.open(Channel::Snapshot).await?;
         let slot = context.snapshot_slot.try_acquire();
         let _slot = slot.map_err(io::Error::other)?;
-        let (obstacle, error) = match self.exchange(connection, vote, view, covered).await {
+
+        let (obstacle, error) = match self.exchange(connection, vote, view, last_entry).await {
             Ok(SnapshotReply::Installed(answer)) => {
+                // A member with a later vote gives this reply, too, but has ignored the snapshot.
                 let answer: Vote = answer.into();
-                if let Some(covered) = covered.filter(|_| answer == vote) {
-                    let term = vote.leader_id.term;
-                    context.peers.acknowledged(self.id, term, covered);
-                    self.catch_up(|it| it.installed(Instant::now()));
+                let term = vote.leader_id.term;
+                if let Some(last_entry) = last_entry.filter(|_| answer == vote) {
+                    context.peers.acknowledged(self.id, term, last_entry);
+                    self.catch_up(|state| state.installed(Instant::now()));
                 }
-                return Ok(deposing(answer, vote.leader_id.term, context.id.node));
+                return Ok(deposing(answer, term, context.id.node));
             }
             Ok(SnapshotReply::Refused { code, message }) => (
-                self.catch_up(|it| it.refusal(code)),
+                self.catch_up(|state| state.refusal(code)),
                 io::Error::other(message),
             ),
             Ok(SnapshotReply::Failed { message }) => (
-                self.catch_up(|it| it.refusal(compat::code_of(&message))),
+                self.catch_up(|state| state.refusal(compat::code_of(&message))),
                 io::Error::other(message),
             ),
             Err(error) => (Obstacle::Broken(error.to_string()), error),
         };
+
+        // Begin the pause before the next attempt. A declined offer is repeated often, so it is not logged.
         if obstacle != Obstacle::Declined {
             tracing::warn!(peer = self.id, name = self.info.name, %error, "snapshot not sent");
         }
-        self.catch_up(|it| it.fail(obstacle, size, Instant::now()));
+        self.catch_up(|state| state.fail(obstacle, data_bytes, Instant::now()));
         Err(error)
     }
 
@@ -98,40 +111,49 @@ impl Link {
         connection: SnapshotConnection,
         vote: Vote,
         view: View,
-        covered: Option<LogId>,
+        last_entry: Option<LogId>,
     ) -> io::Result<SnapshotReply> {
         let context = &self.context;
         let (mut frames, mut replies) = connection.split();
+
+        // Make the offer.
         let bytes = context.progress.offered_bytes(&*context.engine);
         let vote = vote.into();
         chunks::send_in_time(&mut frames, SnapshotFrame::Begin { vote, bytes }).await?;
+
         let sending = async {
-            if self.catch_up(|it| it.has_failed()) {
-                // The member may decline.
-                sleep(self.context.timing.timeouts().reply()).await;
+            // After a failure, the member may well decline. Give it time for that before sending data in vain.
+            if self.catch_up(|state| state.has_failed()) {
+                sleep(context.timing.timeouts().reply()).await;
             }
             tracing::info!(
                 peer = self.id,
                 name = self.info.name,
-                index = covered.map(|id| id.index()),
+                index = last_entry.map(|id| id.index()),
                 "sending a snapshot"
             );
+
+            // Send the data, and report the progress before each chunk.
             let direction = TransferDirection::Sending;
             let transfer = context.peers.begin_transfer(self.id, direction, bytes);
             let mut sent = 0;
             let admit = |bytes: usize| {
                 sent += bytes as u64;
                 transfer.add(bytes);
-                match self.catch_up(|it| it.sends(sent, Instant::now())) {
+                match self.catch_up(|state| state.sends(sent, Instant::now())) {
                     true => Ok(()),
                     false => Err(io::Error::other("the leader has given up the transfer")),
                 }
             };
             chunks::send(&mut frames, view, context.id.cluster, admit).await?;
-            self.catch_up(|it| it.await_install(Instant::now()));
+
+            // Give the member time to install the snapshot.
+            self.catch_up(|state| state.await_install(Instant::now()));
             sleep(INSTALL_TIMEOUT + Duration::from_secs(sent / MIN_INSTALL_RATE)).await;
             io::Result::Ok(())
         };
+
+        // The member may refuse at any time, so listen while sending. If `sending` runs to its end, the reply is overdue.
         tokio::select! {
             biased;
             reply = replies.next() => reply.unwrap_or_else(|| Err(io::ErrorKind::UnexpectedEof.into())),
