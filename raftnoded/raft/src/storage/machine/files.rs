@@ -266,10 +266,11 @@ impl SnapshotFiles {
         if next < *current {
             return Ok(());
         }
-        *current = next;
 
+        // A rename can fail on a full disk, so the file counts only afterwards.
         failpoint!(SnapshotRenameBefore);
         file.persist(self.path()).map_err(|error| error.error)?;
+        *current = next;
         failpoint!(SnapshotRenameAfter);
 
         // The new name must be durable before the log that the old file needs is purged.
@@ -364,6 +365,22 @@ mod tests {
         assert_eq!(loaded(&files), Some(20));
         files.save(applied(30).snapshot(), 7, 31).unwrap();
         assert_eq!(loaded(&files), Some(30));
+    }
+
+    #[test]
+    fn a_snapshot_that_could_not_be_renamed_does_not_count() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = SnapshotFiles::open(directory.path().to_owned()).unwrap();
+
+        // A file cannot replace a folder.
+        fs::create_dir(files.path()).unwrap();
+        let file = tempfile::NamedTempFile::new_in(directory.path()).unwrap();
+        assert!(files.adopt(file.into_temp_path(), 21).is_err());
+        assert!(!files.has_current());
+
+        fs::remove_dir(files.path()).unwrap();
+        files.save(applied(10).snapshot(), 7, 11).unwrap();
+        assert_eq!(loaded(&files), Some(10));
     }
 
     #[test]
