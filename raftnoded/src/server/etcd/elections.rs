@@ -166,14 +166,14 @@ async fn await_turn(call: &Call, own: &LeaderKey) -> Result<Revision, Status> {
 }
 
 /// The key of a contender, just after an attempt has written it.
-struct Place {
+struct Candidacy {
     own: LeaderKey,
     /// The revision at which this attempt wrote the key.
     written: Revision,
     is_first: bool,
 }
 
-impl Place {
+impl Candidacy {
     /// Returns whether another attempt has created the key.
     fn is_shared(&self) -> bool {
         self.own.rev != self.written.cast_signed()
@@ -185,7 +185,7 @@ async fn enter(
     call: &Call,
     CampaignRequest { name, lease, value }: CampaignRequest,
     has_left: &CancellationToken,
-) -> Result<Place, Status> {
+) -> Result<Candidacy, Status> {
     let key = Bytes::from([&name[..], format!("/{lease:x}").as_bytes()].concat());
     let read = |keys| {
         let content = Content::Keys;
@@ -217,7 +217,7 @@ async fn enter(
                     rev: pair.create_revision.cast_signed(),
                     lease,
                 };
-                return Ok(Place {
+                return Ok(Candidacy {
                     own,
                     written: reply.revision,
                     is_first,
@@ -232,10 +232,10 @@ async fn enter(
 }
 
 /// Removes a contender, unless another attempt may rely on it. If this fails, the key ends with its lease.
-async fn withdraw(call: &Call, place: Place) {
-    let own = &place.own;
+async fn withdraw(call: &Call, candidacy: Candidacy) {
+    let own = &candidacy.own;
     let mut operations = vec![delete(own.key.clone())];
-    if place.is_shared() {
+    if candidacy.is_shared() {
         let is_not_older = test(Field::CreateRevision, Operator::GreaterOrEqual, own.rev);
         let unless_first = Branch {
             compare: vec![(contenders(&own.name), is_not_older)],
@@ -247,7 +247,7 @@ async fn withdraw(call: &Call, place: Place) {
     let unchanged = (
         own.key.clone(),
         Field::Revision,
-        place.written.cast_signed(),
+        candidacy.written.cast_signed(),
     );
     operations.insert(0, only_if(unchanged, operations.len() as u32));
     let _ = run(call, Txn(operations)).await;
@@ -268,20 +268,20 @@ async fn contend(
     if request.lease == 0 {
         request.lease = leases::granted(&call, 0, DEFAULT_TTL).await?.ID;
     }
-    let place = enter(&call, request, &has_left).await?;
+    let candidacy = enter(&call, request, &has_left).await?;
     drop(upload);
-    if place.is_first && !has_left.is_cancelled() {
-        return Ok((place.own, place.written));
+    if candidacy.is_first && !has_left.is_cancelled() {
+        return Ok((candidacy.own, candidacy.written));
     }
     let failure = match has_left
-        .run_until_cancelled(await_turn(&call, &place.own))
+        .run_until_cancelled(await_turn(&call, &candidacy.own))
         .await
     {
-        Some(Ok(revision)) => return Ok((place.own, revision)),
+        Some(Ok(revision)) => return Ok((candidacy.own, revision)),
         Some(Err(failure)) => failure,
         None => status::TIMEOUT,
     };
-    withdraw(&call, place).await;
+    withdraw(&call, candidacy).await;
     Err(failure)
 }
 
