@@ -12,6 +12,7 @@ const FOLDERS_OF_PARTS: &[&str] = &[
     "raftnoded/raft/src/integrity",
     "raftnoded/raft/src/member",
     "raftnoded/raft/src/membership",
+    "raftnoded/src/server/redis",
     "raftnoded/state/src/state_machine",
 ];
 

@@ -11,12 +11,12 @@ use std::{
 use common::{Client, token::TokenId};
 use parking_lot::Mutex;
 
-use super::{TIMEOUT, pipeline::Pipeline};
+use super::{limits::TIMEOUT, pipeline::Pipeline};
 use crate::service::{Identity, Service};
 
 /// Runs the commands of connections with the same rights.
 pub(super) struct Backend {
-    /// Its writes have no timeout, so a connection must [`attend`](super::attend) them.
+    /// Its writes have no timeout, so a connection must [`attend`](super::context::Context::attend) them.
     pub(super) client: Client,
     pub(super) pipeline: Pipeline,
     /// Takes the commands that may wait for an eviction, so that they delay no others.
@@ -37,11 +37,12 @@ impl Backend {
 
     /// Returns the pipeline for writes to a namespace. Submissions keep their order only within one pipeline.
     pub(super) fn pipeline_for(&self, namespace: &str) -> &Pipeline {
-        if self
+        let may_await_eviction = self
             .service
             .upgrade()
-            .is_some_and(|it| it.may_await_eviction(namespace))
-        {
+            .is_some_and(|service| service.may_await_eviction(namespace));
+
+        if may_await_eviction {
             self.of_caches
                 .get_or_init(|| Pipeline::new(&self.client, &self.service))
         } else {

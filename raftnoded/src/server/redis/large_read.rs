@@ -18,7 +18,7 @@ use common::{
 use raftnoded_base::limits::{MAX_REPLY, max_local_reply};
 use raftnoded_state::state_machine::KnownElements;
 
-use super::{Outcome, TIMEOUT, connection::Connection, transaction::Watched};
+use super::{context::Context, direct, limits::TIMEOUT, outcome::Outcome, watch, watched::Watched};
 use crate::{
     redis::{commands::results_size, reply::Reply},
     service::{Call, budget::Use},
@@ -34,16 +34,20 @@ const WRONG_PATCH: &str = "the transaction has run, but its reply belongs to ano
 /// Returns whether this member can take a step for a transaction. It can if the result depends only on the revisions of
 /// its keys. That excludes consumer groups, which have idle times.
 fn is_separable(step: &Step) -> bool {
-    matches!(step, Step::Lookup(it) if !matches!(it.operation, Lookup::Bits(_) | Lookup::Groups(_)))
+    matches!(step, Step::Lookup(lookup) if !matches!(lookup.operation, Lookup::Bits(_) | Lookup::Groups(_)))
 }
 
 /// Returns the steps before the first write.
 fn leading_reads(run: &Run) -> &[Step] {
-    let count = run.steps.iter().take_while(|it| it.only_reads()).count();
+    let count = run
+        .steps
+        .iter()
+        .take_while(|step| step.only_reads())
+        .count();
     &run.steps[..count]
 }
 
-/// Returns whether [`Connection::run_with_large_reads`] can lift the limit of a transaction.
+/// Returns whether [`run_with_large_reads`] can lift the limit of a transaction.
 pub(super) fn may_read_large(run: &Run) -> bool {
     leading_reads(run).iter().any(is_separable) && !run.has_scripts()
 }
@@ -52,9 +56,9 @@ pub(super) fn may_read_large(run: &Run) -> bool {
 fn keys_of(lookups: &[Step]) -> Vec<Get> {
     let mut keys = BTreeSet::new();
     for step in lookups {
-        if let Step::Lookup(it) = step {
-            let all = [&it.key].into_iter().chain(it.operation.sources());
-            keys.extend(all.map(|key| (&it.namespace, key)));
+        if let Step::Lookup(lookup) = step {
+            let all = [&lookup.key].into_iter().chain(lookup.operation.sources());
+            keys.extend(all.map(|key| (&lookup.namespace, key)));
         }
     }
     let keys = keys.into_iter();
@@ -75,140 +79,154 @@ fn unchanged(get: &Get, result: StepResult) -> Comparison {
     }
 }
 
-impl Connection<'_> {
-    /// Returns whether a step has this result only because it returns too much for the pipeline.
-    pub(super) fn is_large_read(&self, step: &Step, result: &StepResult) -> bool {
-        let (Step::Lookup(step), StepResult::Rejected(Rejection::ReplyTooLarge { size, .. })) =
-            (step, result)
-        else {
-            return false;
-        };
-        // Bitmaps have a limit of their own.
-        !matches!(step.operation, Lookup::Bits(_))
-            && *size <= max_local_reply(self.session.bounds.scale)
+/// Returns whether a step has this result only because it returns too much for the pipeline.
+pub(super) fn is_large_read(context: &Context<'_>, step: &Step, result: &StepResult) -> bool {
+    let (Step::Lookup(step), StepResult::Rejected(Rejection::ReplyTooLarge { size, .. })) =
+        (step, result)
+    else {
+        return false;
+    };
+    // Bitmaps have a separate limit.
+    !matches!(step.operation, Lookup::Bits(_))
+        && *size <= max_local_reply(context.session.bounds.scale)
+}
+
+/// Runs steps that only read on one state, and counts their results for the connection. It waits for the memory
+/// of the largest possible results.
+pub(super) async fn read_large(
+    context: &mut Context<'_>,
+    steps: Vec<Step>,
+) -> Outcome<Vec<StepResult>> {
+    let most = max_local_reply(context.session.bounds.scale);
+    let _reserved = context.reserve(most as usize).await?;
+    let (service, call) = (context.service(), Call::new(context.sender(), TIMEOUT));
+    let results = context
+        .attend(service.read_large_steps(&call, steps))
+        .await??;
+    context.link.usage.resume();
+    context
+        .link
+        .usage
+        .hold(Use::Results, results_size(&results));
+    Ok(results)
+}
+
+/// Like [`read_large`], but fails if the results are too large.
+async fn read_all(context: &mut Context<'_>, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
+    let results = read_large(context, steps).await?;
+    match results.first() {
+        Some(StepResult::Rejected(limit @ Rejection::ReplyTooLarge { .. })) => {
+            Err(Reply::from(limit).into())
+        }
+        _ => Ok(results),
+    }
+}
+
+/// Repeats a transaction whose reply was too large. Returns `None` if a watched key has changed.
+pub(super) async fn run_with_large_reads(
+    context: &mut Context<'_>,
+    run: Run,
+    mut watched: Watched,
+) -> Outcome<Option<Vec<StepResult>>> {
+    let reads = leading_reads(&run).len();
+    if run.compare.is_empty() && reads == run.steps.len() {
+        return read_all(context, run.steps).await.map(Some);
     }
 
-    /// Runs steps that only read on one state, and counts their results for the connection. It waits for the memory
-    /// of the largest possible results.
-    pub(super) async fn read_large(&mut self, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
-        let most = max_local_reply(self.session.bounds.scale);
-        let _reserved = self.expect(most as usize).await?;
-        let (service, call) = (
-            &self.server.gateway.service,
-            Call::new(self.sender, TIMEOUT),
-        );
-        let results = self
-            .attend(service.read_large_steps(&call, steps))
-            .await??;
-        self.link.usage.resume();
-        self.link.usage.hold(Use::Results, results_size(&results));
-        Ok(results)
-    }
-
-    /// Like [`read_large`](Self::read_large), but fails if the results are too large.
-    async fn read_all(&mut self, steps: Vec<Step>) -> Outcome<Vec<StepResult>> {
-        let results = self.read_large(steps).await?;
-        match results.first() {
-            Some(StepResult::Rejected(limit @ Rejection::ReplyTooLarge { .. })) => {
-                Err(Reply::from(limit).into())
-            }
-            _ => Ok(results),
+    // Separate the lookups that this member takes from the steps that go to the log.
+    let (mut lookups, mut others, mut is_lookup) = (Vec::new(), Vec::new(), Vec::new());
+    for (at, step) in run.steps.iter().cloned().enumerate() {
+        is_lookup.push(at < reads && is_separable(&step));
+        match is_lookup[at] {
+            true => lookups.push(step),
+            false => others.push(step),
         }
     }
 
-    /// Repeats a transaction whose reply was too large. Returns `None` if a watched key has changed.
-    pub(super) async fn run_with_large_reads(
-        &mut self,
-        run: Run,
-        mut watched: Watched,
-    ) -> Outcome<Option<Vec<StepResult>>> {
-        let reads = leading_reads(&run).len();
-        if run.compare.is_empty() && reads == run.steps.len() {
-            return self.read_all(run.steps).await.map(Some);
-        }
-        let (mut lookups, mut others, mut is_lookup) = (Vec::new(), Vec::new(), Vec::new());
-        for (at, step) in run.steps.iter().cloned().enumerate() {
-            is_lookup.push(at < reads && is_separable(&step));
-            match is_lookup[at] {
-                true => lookups.push(step),
-                false => others.push(step),
-            }
-        }
-        let keys = keys_of(&lookups);
-        let count = lookups.len();
-        lookups.extend(keys.iter().cloned().map(Step::Get));
-        for _ in 0..ATTEMPTS {
-            let mut found = self.read_all(lookups.clone()).await?;
-            let revisions = keys.iter().zip(found.split_off(count));
-            let revisions = revisions.map(|(get, result)| unchanged(get, result));
-            // A hash may be a value. The reply could not hold more of those, and the writes may delete them.
-            let values = found.iter().filter(|it| matches!(it, StepResult::Entry(_)));
-            if results_size(values) > MAX_REPLY as usize {
-                return Err(Reply::too_large().into());
-            }
-            if self.has_changed(&mut watched).await? {
-                return Ok(None);
-            }
-            let rest = Run {
-                compare: run.compare.iter().cloned().chain(revisions).collect(),
-                steps: others.clone(),
-                all_or_none: true,
-            };
-            match self.submit(rest).await? {
-                Some(taken) => {
-                    let (mut found, mut taken) = (found.into_iter(), taken.into_iter());
-                    let results = is_lookup.iter().filter_map(|is_lookup| match is_lookup {
-                        true => found.next(),
-                        false => taken.next(),
-                    });
-                    let results = Vec::from_iter(results);
-                    self.link.usage.hold(Use::Results, results_size(&results));
-                    return Ok(Some(results));
-                }
-                None if self.server.gateway.service.has(Feature::Rereads) => {
-                    let places = (0..reads).filter(|at| is_lookup[*at]);
-                    return self
-                        .run_with_rereads(run, places.zip(found).collect())
-                        .await;
-                }
-                None => self.link.usage.hold(Use::Results, 0),
-            }
-        }
-        Err(Reply::error(KEEPS_CHANGING).into())
-    }
+    // Read the revisions of their keys from the same state, so that the log entry can compare them.
+    let keys = keys_of(&lookups);
+    let count = lookups.len();
+    lookups.extend(keys.iter().cloned().map(Step::Get));
 
-    /// Runs a whole transaction, given earlier results of its lookups with their places among the steps.
-    async fn run_with_rereads(
-        &mut self,
-        mut run: Run,
-        earlier: Vec<(usize, StepResult)>,
-    ) -> Outcome<Option<Vec<StepResult>>> {
-        let mut known = Vec::new();
-        for (at, result) in &earlier {
-            if let (Step::Lookup(lookup), StepResult::Found(Answer::Elements(elements))) =
-                (&run.steps[*at], result)
-            {
-                let elements = KnownElements::new(elements, rand::random());
-                run.steps[*at] = Step::Reread(Box::new(elements.step(lookup.clone())));
-                known.push((*at, elements));
-            }
-        }
+    for _ in 0..ATTEMPTS {
+        let mut found = read_all(context, lookups.clone()).await?;
+        let revisions = keys.iter().zip(found.split_off(count));
+        let revisions = revisions.map(|(get, result)| unchanged(get, result));
 
-        let earlier_bytes = results_size(earlier.iter().map(|(_, result)| result));
-        self.link.usage.hold(Use::Results, earlier_bytes);
-        let Some(mut results) = self.submit(run).await? else {
+        // A hash may be a value. The reply could not hold more of those, and the writes may delete them.
+        let values = found
+            .iter()
+            .filter(|result| matches!(result, StepResult::Entry(_)));
+        if results_size(values) > MAX_REPLY as usize {
+            return Err(Reply::too_large().into());
+        }
+        if watch::has_changed(context, &mut watched).await? {
             return Ok(None);
-        };
-
-        for (at, known) in known {
-            if let StepResult::Found(answer) = &mut results[at]
-                && let Answer::Patch(patch) = answer
-            {
-                let elements = known.complete(std::mem::take(patch));
-                *answer = Answer::Elements(elements.ok_or_else(|| Reply::error(WRONG_PATCH))?);
-            }
         }
-        self.link.usage.hold(Use::Results, results_size(&results));
-        Ok(Some(results))
+
+        let rest = Run {
+            compare: run.compare.iter().cloned().chain(revisions).collect(),
+            steps: others.clone(),
+            all_or_none: true,
+        };
+        match direct::submit(context, rest).await? {
+            Some(taken) => {
+                let (mut found, mut taken) = (found.into_iter(), taken.into_iter());
+                let results = is_lookup.iter().filter_map(|is_lookup| match is_lookup {
+                    true => found.next(),
+                    false => taken.next(),
+                });
+                let results = Vec::from_iter(results);
+                context
+                    .link
+                    .usage
+                    .hold(Use::Results, results_size(&results));
+                return Ok(Some(results));
+            }
+            None if context.service().has(Feature::Rereads) => {
+                let places = (0..reads).filter(|at| is_lookup[*at]);
+                return run_with_rereads(context, run, places.zip(found).collect()).await;
+            }
+            None => context.link.usage.hold(Use::Results, 0),
+        }
     }
+    Err(Reply::error(KEEPS_CHANGING).into())
+}
+
+/// Runs a whole transaction, given earlier results of its lookups with their places among the steps.
+async fn run_with_rereads(
+    context: &mut Context<'_>,
+    mut run: Run,
+    earlier: Vec<(usize, StepResult)>,
+) -> Outcome<Option<Vec<StepResult>>> {
+    let mut known = Vec::new();
+    for (at, result) in &earlier {
+        if let (Step::Lookup(lookup), StepResult::Found(Answer::Elements(elements))) =
+            (&run.steps[*at], result)
+        {
+            let elements = KnownElements::new(elements, rand::random());
+            run.steps[*at] = Step::Reread(Box::new(elements.step(lookup.clone())));
+            known.push((*at, elements));
+        }
+    }
+
+    let earlier_bytes = results_size(earlier.iter().map(|(_, result)| result));
+    context.link.usage.hold(Use::Results, earlier_bytes);
+    let Some(mut results) = direct::submit(context, run).await? else {
+        return Ok(None);
+    };
+
+    for (at, known) in known {
+        if let StepResult::Found(answer) = &mut results[at]
+            && let Answer::Patch(patch) = answer
+        {
+            let elements = known.complete(std::mem::take(patch));
+            *answer = Answer::Elements(elements.ok_or_else(|| Reply::error(WRONG_PATCH))?);
+        }
+    }
+    context
+        .link
+        .usage
+        .hold(Use::Results, results_size(&results));
+    Ok(Some(results))
 }

@@ -179,7 +179,11 @@ impl Stream {
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut progress = Poll::Pending;
         let mut sent = 0;
-        while let first = self.output.parts.front().map_or(&self.shared[..], |it| it)
+        while let first = self
+            .output
+            .parts
+            .front()
+            .map_or(&self.shared[..], |part| part)
             && !first.is_empty()
             && let Poll::Ready(length) = Pin::new(&mut self.socket).poll_write(cx, first)?
         {
@@ -194,6 +198,7 @@ impl Stream {
             sent += length;
             progress = Poll::Ready(Ok(sent));
         }
+
         if self.needs_flush && Pin::new(&mut self.socket).poll_flush(cx)?.is_ready() {
             self.needs_flush = false;
             progress = Poll::Ready(Ok(sent));
@@ -210,7 +215,10 @@ impl Stream {
             && let Some(last) = self.backlog.parts.back_mut()
         {
             let wanted = wanted.min(last.capacity() - last.len());
-            debug_assert!(wanted > 0);
+            debug_assert!(
+                wanted > 0,
+                "an empty read would look like the end of the input"
+            );
             let count = ready!(poll_read_buf(socket, cx, &mut last.limit(wanted)))?;
             self.backlog.len += count;
             Poll::Ready(Ok(count))
@@ -277,14 +285,16 @@ impl Link {
 
     /// Adds bytes to the input. Returns false at its end.
     pub(super) async fn receive(&mut self) -> io::Result<bool> {
+        // Copy what the parser has left. Otherwise that rest would keep the whole buffer of a large command.
         if self.input.len() < self.received {
-            // The rest would keep the whole buffer of a large command.
             self.input = BytesMut::from(&self.input[..]);
         }
+
         self.wait(Goal::Input).await?;
         let Some(count) = self.stream.backlog.move_to(&mut self.input) else {
             return Ok(false);
         };
+
         if self.stream.output.len == 0 {
             self.consumed = 0;
         }
@@ -300,7 +310,12 @@ impl Link {
 
     /// Queues a reply. Waits while the client is too far behind, so a large reply is never encoded as a whole.
     pub(super) async fn reply(&mut self, reply: Reply, version: Version) -> io::Result<()> {
-        debug_assert!(self.stream.shared.is_empty());
+        debug_assert!(
+            self.stream.shared.is_empty(),
+            "a reply would pass the content of a message"
+        );
+
+        // Writing a part may leave further parts in `rest`.
         let (mut next, mut rest) = (Some(reply), Vec::new());
         while let Some(part) = next {
             let output = &mut self.stream.output;
@@ -410,24 +425,33 @@ impl Link {
             if self.has_reached(goal) {
                 return Ok(());
             }
-            let (unparsed, is_sending) = (self.unparsed(), self.stream.is_sending());
-            // Further replies have taken the place of their commands.
+
+            let unparsed = self.unparsed();
+            let is_sending = self.stream.is_sending();
+
+            // Decide whether to read ahead. Replies beyond `MIN_UNSENT` have taken the place of their commands, so they
+            // count against the backlog, unless other connections leave enough of the pool.
             let buffered = unparsed + self.stream.output.len.saturating_sub(MIN_UNSENT);
-            // They do not count while other connections leave enough of the pool.
             let reads_ahead = self.reads_ahead
                 && (is_sending || goal == Goal::Closed)
                 && unparsed < MAX_BACKLOG
                 && (buffered < MAX_BACKLOG || self.usage.fits(MIN_UNSENT))
                 && self.stream.backlog.may_grow();
+
+            // Input beyond the allowance needs room in the budget.
             let wants_input = !self.stream.has_ended && (goal == Goal::Input || reads_ahead);
             let reads = wants_input && (unparsed <= ALLOWANCE || self.usage.has_room());
             let is_throttled = wants_input && !reads;
+
+            // The client has a time limit only within a command, or while replies wait for it.
             let waits_for_client = !is_throttled && (is_sending || goal == Goal::Input);
             let has_limit = waits_for_client && (is_sending || unparsed > 0);
+
             // An idle connection or a blocked command may wait forever, but not with memory that others need.
             let is_evictable =
                 self.usage.is_charged() && (waits_for_client || goal == Goal::Closed);
             let _transfer = is_evictable.then(|| self.usage.account().transfer());
+
             let wanted = if reads {
                 unparsed.clamp(SMALL_READ, CHUNK)
             } else {
@@ -449,6 +473,7 @@ impl Link {
                 }
             };
             self.usage.account().count(transferred);
+
             // A transfer that needs no waiting belongs to the current time slice.
             if began.elapsed() > Duration::from_millis(1) {
                 self.usage.resume();

@@ -1,70 +1,118 @@
 //! The Redis protocol. Clients of Redis can use the cluster, and no acknowledged write is lost.
 //!
-//! - [`commands`]: decides how each command continues. [`outcome`] has its failures, and [`redis`](crate::redis) its
-//!   meaning.
-//! - [`connection`]: reads the commands of a client, and checks its token. [`session`] has its state, and
-//!   [`link`] its socket.
-//! - [`batch`], [`transaction`] and [`keyspace`]: run the commands of one connection.
-//! - [`attend`]: withdraws the commands of a client that has left. [`shedding`] sends an idle one away.
-//! - [`waiting`] and [`messages`]: blocking commands, and subscriptions. [`sources`] adds the messages of the cluster
-//!   itself, such as those of [`sentinel`]. [`roles`] says which members that names.
-//! - [`pipeline`]: runs the batches of all connections together. Each token has one, in its [`backend`].
+//! [`redis`](crate::redis) says what each command means. This folder decides when commands run, and which ones share a
+//! request. A SET or a GET takes this path:
 //!
-//! A connection reads all complete commands, runs them, and sends the replies. Commands that arrive in
-//! between are the next batch, so batches grow with the load.
+//! 1. The [`connection`] parses all complete commands that the [`link`] has received.
+//! 2. [`commands`] drafts each one, and [`steps`] adds its steps to the [`batch`].
+//! 3. [`fetch`] submits the steps to the [`pipeline`], which sends them together with those of other connections.
+//! 4. The batch makes a reply from the results of each command, and the link sends the replies.
+//!
+//! Commands that arrive in between are the next batch, so batches grow with the load.
+//!
+//! Each module imports only those below it.
+//!
+//! | layer | job |
+//! | --- | --- |
+//! | [`connection`] | Reads the commands of one client, and plans each. |
+//! | [`login`] | Checks the token of a client in a closed cluster. |
+//! | [`shedding`] | Closes an idle connection when the member becomes unfit. |
+//! | [`dispatch`] | Hands a command that cannot join a batch to one of the layers below. |
+//! | [`listing`] | Runs SCAN and KEYS. |
+//! | [`keyspace`] | Runs other commands about whole databases. |
+//! | [`blocking`] | Runs commands that wait, such as BLPOP. |
+//! | [`lines`] | Keeps the blocked commands of all connections in order. |
+//! | [`pubsub`] | Changes subscriptions, and delivers messages. |
+//! | [`transaction`] | Runs EXEC and MSET, each in one log entry. |
+//! | [`quota`] | Predicts whether a transaction fits in a quota. |
+//! | [`batch`] | Collects commands, and writes their replies in order. |
+//! | [`fetch`] | Gets the results of a batch, and handles requests that end early. |
+//! | [`large_read`] | Repeats a read whose result was too large. |
+//! | [`shrink`] | Runs a large removal in parts. |
+//! | [`watch`] | Runs WATCH, and checks the watched keys. |
+//! | [`metadata`] | Finds the revisions and sizes of keys. |
+//! | [`direct`] | Sends steps in a request that no other connection shares. |
+//! | [`steps`] | Turns a command into steps, and their results into its reply. |
+//! | [`context`] | Gives a command the socket, session and rights of its connection. |
+//! | [`commands`] | Decides how a command continues, and answers those that need only the session. |
+//! | [`session`] | Has the state that a client changes with commands. |
+//! | [`watched`] | Has the watched keys of a session. |
+//! | [`subscriptions`] | Has the topics of a session. |
+//! | [`sources`] | Adds the messages of the cluster itself to subscriptions. |
+//! | [`sentinel`] | Answers as a Redis Sentinel, and announces failovers. |
+//! | [`roles`] | Decides which members are masters, and which role a client expects. |
+//! | [`origin`] | Has the id and the addresses of a connection. |
+//! | [`link`] | Reads and writes the socket, and counts its buffers. |
+//! | [`backend`] | Keeps a client and pipelines for each token in use. |
+//! | [`pipeline`] | Combines the steps of all connections into requests. |
+//! | [`outcome`] | Defines how a command fails. |
+//! | [`limits`] | Has the sizes and times that several layers share. |
 //!
 //! # Caveats
 //!
 //! If the member that has the connection dies, the client does not know whether its last command ran.
 
-mod attend;
 mod backend;
 mod batch;
+mod blocking;
 mod commands;
 mod connection;
+mod context;
+mod direct;
+mod dispatch;
+mod fetch;
 mod keyspace;
 mod large_read;
+mod limits;
+mod lines;
 mod link;
-mod messages;
+mod listing;
+mod login;
+mod metadata;
+mod origin;
 mod outcome;
 mod pipeline;
+mod pubsub;
+mod quota;
 mod roles;
 mod sentinel;
 mod session;
 mod shedding;
 mod shrink;
 mod sources;
+mod steps;
+mod subscriptions;
 mod transaction;
-mod waiting;
+mod watch;
+mod watched;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, sync::Arc};
 
 use common::transport::Socket;
 use raftnoded_base::process::{connections::Capacity, tasks};
-use tokio::{io::AsyncWriteExt, sync::Semaphore};
+use tokio::io::AsyncWriteExt;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::Gateway;
-use crate::{server::peer::Newcomer, service::Identity};
-use backend::{Backend, Backends};
+use crate::{
+    server::peer::Newcomer,
+    service::{Caller, Identity, Protocol, budget::Usage},
+};
+use backend::Backends;
 use connection::Connection;
-use outcome::{Failed, Outcome, existing};
+use context::Context;
+use dispatch::Dispatcher;
+use link::Link;
+use login::Login;
+use origin::Origin;
 use sentinel::Sentinel;
-use waiting::Lines;
-
-/// How long a read may take, for example while there is no leader. A write waits for as long as its client does.
-const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The memory that an argument can need as a step, as a result and in a reply, without its bytes.
-const ARGUMENT_BYTES: usize = 400;
+use session::Session;
 
 /// Serves connections.
 pub(super) struct Server {
     gateway: Arc<Gateway>,
     backends: Backends,
-    /// Limits the bookmarks that are on their way to the log.
-    bookmarks: Arc<Semaphore>,
-    lines: Lines,
+    dispatcher: Dispatcher,
     sentinel: Arc<Sentinel>,
     _announcing: AbortOnDropHandle<()>,
 }
@@ -75,12 +123,12 @@ impl Server {
         let service = Arc::downgrade(&gateway.service);
         let backends = Backends::new(&client, service.clone());
         let sentinel = Arc::<Sentinel>::default();
-        let announce = move |it| Sentinel::announce_failovers(it, service.clone());
+        let announce = move |sentinel| Sentinel::announce_failovers(sentinel, service.clone());
+
         Self {
             backends,
             gateway,
-            bookmarks: Arc::new(Semaphore::new(pipeline::MAX_STEPS)),
-            lines: Lines::default(),
+            dispatcher: Dispatcher::new(),
             _announcing: tasks::restarting("announcing failovers", &sentinel, announce),
             sentinel,
         }
@@ -100,8 +148,30 @@ impl Server {
                 .await?;
             return socket.shutdown().await;
         }
-        let mut connection = Connection::new(self, socket, newcomer, stopping);
+
+        let mut connection = self.connect(socket, newcomer, stopping);
         connection.serve().await?;
-        connection.link.close().await
+        connection.close().await
+    }
+
+    /// Assembles the parts of a connection.
+    fn connect<'a>(
+        &'a self,
+        socket: Socket,
+        newcomer: Newcomer<'a>,
+        stopping: CancellationToken,
+    ) -> Connection<'a> {
+        let is_closed = self.gateway.service.keys().is_some();
+        let caller = Caller::new(&socket, Protocol::Redis);
+        let origin = Origin::new(newcomer.visit.id as i64, &socket);
+        let session = Session::new(&self.gateway, &self.sentinel, origin);
+
+        // A client that has not logged in may not fill a backlog.
+        let mut link = Link::new(socket, Usage::new(newcomer.account.clone()));
+        link.reads_ahead = !is_closed;
+
+        let context = Context::new(&self.gateway, &self.backends, link, session, stopping);
+        let login = Login::new(caller, newcomer.visit, newcomer.pending_login, is_closed);
+        Connection::new(context, login, &self.dispatcher, newcomer.visit)
     }
 }

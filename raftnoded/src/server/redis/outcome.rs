@@ -4,7 +4,7 @@ use std::io;
 
 use common::{Error, Rejection};
 
-use crate::redis::reply::Reply;
+use crate::{redis::reply::Reply, service::Dismissal};
 
 /// Why a command has no regular reply.
 pub(super) enum Failed {
@@ -41,4 +41,14 @@ pub(super) fn existing<T>(result: Result<T, Error>) -> Result<Option<T>, Error> 
         Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) => Ok(None),
         Err(error) => Err(error),
     }
+}
+
+/// Returns the error that ends a connection without a reply.
+pub(super) fn aborted(reason: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, reason)
+}
+
+/// Returns the error that sends a waiting client to another member. Every library reconnects after it.
+pub(super) fn dismissed(dismissal: Dismissal) -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, Error::from(dismissal))
 }

@@ -99,6 +99,49 @@ impl Seen {
     }
 }
 
+/// The role that the client expects. One port serves both roles, so it is inferred from the client's commands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    Unknown,
+    /// It has sent SENTINEL, and no command that only a master needs.
+    Sentinel,
+    /// It has then checked that role with INFO, as StackExchange.Redis does.
+    CheckedSentinel,
+    /// It uses the data, at a master or at a replica.
+    Data,
+    /// It has also sent CONFIG, as StackExchange.Redis does. No Sentinel names a replica to that client.
+    Master,
+}
+
+impl Role {
+    pub(super) fn is_sentinel(self) -> bool {
+        matches!(self, Self::Sentinel | Self::CheckedSentinel)
+    }
+
+    pub(super) fn uses_data(self) -> bool {
+        matches!(self, Self::Data | Self::Master)
+    }
+
+    pub(super) fn may_expect_replica(self) -> bool {
+        matches!(self, Self::Unknown | Self::Data)
+    }
+
+    /// Returns the role after a command.
+    ///
+    /// StackExchange.Redis sends SENTINEL to each server, and then asks INFO for the role. But it has sent CLIENT and
+    /// CONFIG before that to a server that it takes for a master.
+    pub(super) fn after(self, command: &str) -> Self {
+        match (self, command) {
+            (_, "config") => Self::Master,
+            (Self::Data | Self::Master, _) | (Self::CheckedSentinel, "sentinel") => self,
+            (Self::Sentinel, "info") => Self::CheckedSentinel,
+            (_, "sentinel") => Self::Sentinel,
+            (_, "auth" | "hello" | "ping" | "info" | "role" | "command") => self,
+            _ => Self::Data,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

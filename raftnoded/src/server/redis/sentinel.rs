@@ -23,10 +23,8 @@ use lru::LruCache;
 use parking_lot::Mutex;
 
 use super::{
-    Outcome,
-    connection::Connection,
-    roles::Roles,
-    session::{Role, Session},
+    origin::Origin,
+    roles::{Role, Roles},
 };
 use crate::{
     redis::{
@@ -88,7 +86,7 @@ struct Addresses([String; 2]);
 
 impl Addresses {
     fn new(client: &str, redis: Option<&String>) -> Self {
-        Self([client, redis.map_or(client, |it| it)].map(str::to_owned))
+        Self([client, redis.map_or(client, |address| address)].map(str::to_owned))
     }
 
     fn own(service: &Service) -> Self {
@@ -102,18 +100,18 @@ impl Addresses {
         let redis = other
             .report
             .as_ref()
-            .and_then(|it| it.details.redis_address.as_ref());
+            .and_then(|report| report.details.redis_address.as_ref());
         Self::new(&other.member.client_address, redis)
     }
 
     /// Returns the host and the port for a client. It stays with the kind of port that it uses.
-    fn for_client(&self, session: &Session) -> Option<[String; 2]> {
-        let own = session.gateway.service.node().redis_address.as_ref();
-        let own_port = own.and_then(|it| it.rsplit_once(':')?.1.parse().ok());
-        let is_on_redis_port = session
+    fn for_client(&self, asker: &Asker<'_>) -> Option<[String; 2]> {
+        let own = asker.service.node().redis_address.as_ref();
+        let own_port = own.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
+        let is_on_redis_port = asker
             .origin
             .member
-            .is_some_and(|it| Some(it.port()) == own_port);
+            .is_some_and(|member| Some(member.port()) == own_port);
         let (host, port) = self.0[usize::from(is_on_redis_port)].rsplit_once(':')?;
         Some([host.trim_matches(['[', ']']), port].map(str::to_owned))
     }
@@ -139,10 +137,10 @@ impl<'a> Layout<'a> {
     }
 
     /// Returns the host and the port of a member for a client.
-    fn address(&self, id: NodeId, session: &Session) -> Option<[String; 2]> {
+    fn address(&self, id: NodeId, asker: &Asker<'_>) -> Option<[String; 2]> {
         let other = self.others.iter().find(|other| other.member.id == id);
         let addresses = other.map_or_else(|| Addresses::own(self.service), Addresses::of);
-        addresses.for_client(session)
+        addresses.for_client(asker)
     }
 
     fn is_degraded(&self) -> bool {
@@ -152,8 +150,8 @@ impl<'a> Layout<'a> {
 }
 
 /// Returns the group of a client, by its address.
-fn group_of(session: &Session) -> usize {
-    let octets = match session.origin.client.map(|it| it.ip().to_canonical()) {
+fn group_of(asker: &Asker<'_>) -> usize {
+    let octets = match asker.origin.client.map(|client| client.ip().to_canonical()) {
         Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
         Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
         None => Vec::new(),
@@ -161,32 +159,54 @@ fn group_of(session: &Session) -> usize {
     octets.into_iter().map(usize::from).sum::<usize>() % GROUPS
 }
 
-impl Session {
+/// What the Sentinel needs to know about a client.
+pub(super) struct Asker<'a> {
+    pub(super) service: &'a Arc<Service>,
+    pub(super) origin: &'a Origin,
+    pub(super) role: Role,
+    pub(super) user: &'a Option<String>,
+}
+
+impl Asker<'_> {
     /// Returns the host and the port of the master, if this member is a replica for the client.
     pub(super) fn replica_of(&self) -> Option<[String; 2]> {
         if !self.role.may_expect_replica() {
             return None;
         }
-        let layout = Layout::of(&self.gateway.service);
+        let layout = Layout::of(self.service);
         layout.address(layout.roles.master_of(layout.own)?, self)
+    }
+
+    /// Takes a look at the other members, if they decide the role of this one. A client may have been sent here just now.
+    pub(super) async fn update_role(&self) {
+        let service = self.service;
+        let welcome = service.welcome();
+
+        // The voter with the lowest id is never the replica.
+        let mut voters = welcome.members.iter().filter(|member| member.voter);
+        let may_be_replica = voters.any(|voter| voter.id < welcome.node_id);
+
+        if may_be_replica && self.role.may_expect_replica() {
+            let _ = service.census().survey(|_| true).await;
+        }
     }
 }
 
 impl Sentinel {
     /// Returns the host and the port of the master for a client, unless no member is fit.
-    fn master(&self, session: &Session) -> Option<[String; 2]> {
-        let layout = Layout::of(&session.gateway.service);
+    fn master(&self, asker: &Asker<'_>) -> Option<[String; 2]> {
+        let layout = Layout::of(asker.service);
         let (own, candidates) = (layout.own, &layout.roles.masters);
 
         // StackExchange.Redis asks all Sentinels each second while its former master is down. It opens two more
         // connections whenever the answer differs, and never closes them. So all Sentinels give it the same one.
-        if session.role == Role::CheckedSentinel && layout.is_degraded() {
-            return layout.address(*candidates.first()?, session);
+        if asker.role == Role::CheckedSentinel && layout.is_degraded() {
+            return layout.address(*candidates.first()?, asker);
         }
 
         // Prefer another member, and then the last answer. A first reader would take the replica away, so avoid that one.
         // Among the rest, take the member with the fewest groups, and then the next id.
-        let (group, mut masters) = (group_of(session), self.masters.lock());
+        let (group, mut masters) = (group_of(asker), self.masters.lock());
         let best = candidates.iter().copied().min_by_key(|&id| {
             let groups = masters.iter().filter(|named| **named == Some(id)).count();
             let is_new = masters[group] != Some(id);
@@ -196,39 +216,102 @@ impl Sentinel {
 
         masters[group] = Some(best);
         self.has_named_itself.fetch_or(best == own, Relaxed);
-        layout.address(best, session)
+        layout.address(best, asker)
     }
 
     /// Returns the host and the port of the replica for a client, and those of its master.
-    fn replica(&self, session: &Session) -> Option<([String; 2], [String; 2])> {
+    fn replica(&self, asker: &Asker<'_>) -> Option<([String; 2], [String; 2])> {
         // StackExchange.Redis would find two masters when it reconnects, and spread its commands over both.
-        if session.role == Role::CheckedSentinel {
+        if asker.role == Role::CheckedSentinel {
             return None;
         }
 
-        let layout = Layout::of(&session.gateway.service);
-        let replica = layout.address(layout.roles.replica?, session)?;
+        let layout = Layout::of(asker.service);
+        let replica = layout.address(layout.roles.replica?, asker)?;
 
         // The client's master may be the replica itself, until this first reader is noted.
-        let first = || layout.address(*layout.roles.masters.first()?, session);
-        let master = self.master(session).filter(|master| *master != replica);
+        let first = || layout.address(*layout.roles.masters.first()?, asker);
+        let master = self.master(asker).filter(|master| *master != replica);
         Some((replica, master.or_else(first)?))
     }
 
+    /// Runs SENTINEL with what this member knows.
+    pub(super) fn answer(&self, asker: &Asker<'_>, request: Request) -> Plan<Reply> {
+        let others = asker.service.census().others();
+        self.was_asked.store(true, Relaxed);
+        if let [_, _, name] = &request[..] {
+            self.add_name(asker.user, name);
+        }
+
+        let entry = |name: &'static str, value: &str| (Reply::text(name), Reply::text(value));
+        let describe = |name: Bytes| {
+            let [host, port] = self.master(asker)?;
+            Some(Reply::Map(vec![
+                (Reply::text("name"), Reply::Bytes(name)),
+                entry("ip", &host),
+                entry("port", &port),
+                entry("flags", "master"),
+                entry(
+                    "num-slaves",
+                    &self.replica(asker).iter().count().to_string(),
+                ),
+                entry("num-other-sentinels", &others.len().to_string()),
+                entry("quorum", "1"),
+            ]))
+        };
+
+        Ok(match (&*option(&request[1]), &request[2..]) {
+            ("get-master-addr-by-name", [_]) => match self.master(asker) {
+                Some(address) => Reply::Array(address.map(Reply::text).into()),
+                None => Reply::NullArray,
+            },
+            ("masters", []) => {
+                let masters = MASTER_NAMES
+                    .into_iter()
+                    .filter_map(|name| describe(name.into()));
+                Reply::Array(masters.collect())
+            }
+            ("master", [name]) => describe(name.clone())
+                .ok_or_else(|| Reply::error("No such master with that name"))?,
+            ("sentinels", [_]) => {
+                let sentinels = others.iter().filter_map(|other| {
+                    let [host, port] = Addresses::of(other).for_client(asker)?;
+                    Some(Reply::Map(vec![
+                        entry("name", &other.member.name),
+                        entry("ip", &host),
+                        entry("port", &port),
+                        entry("flags", "sentinel"),
+                    ]))
+                });
+                Reply::Array(sentinels.collect())
+            }
+            ("replicas" | "slaves", [_]) => {
+                let replica = self.replica(asker);
+                if replica.is_some() {
+                    asker.service.census().note_redis_reader();
+                }
+                let described =
+                    replica.map(|(replica, master)| describe_replica(&replica, &master));
+                Reply::Array(described.into_iter().collect())
+            }
+            (other, _) => return Err(unsupported("SENTINEL", other)),
+        })
+    }
+
     fn add_name(&self, user: &Option<String>, name: &[u8]) {
-        if name.len() <= MAX_NAMES && MASTER_NAMES.iter().all(|it| it.as_bytes() != name) {
+        if name.len() <= MAX_NAMES && MASTER_NAMES.iter().all(|known| known.as_bytes() != name) {
             let name = Bytes::copy_from_slice(name);
             self.names.lock().put((user.clone(), name), ());
         }
     }
 
     /// Returns the messages that an announcement becomes for a client.
-    pub(super) fn messages(&self, session: &Session, announcement: &Message) -> Vec<Bytes> {
+    pub(super) fn messages(&self, asker: &Asker<'_>, announcement: &Message) -> Vec<Bytes> {
         let content = String::from_utf8_lossy(&announcement.content);
         let old = content.split_once(' ').and_then(|(client, redis)| {
-            Addresses([client, redis].map(str::to_owned)).for_client(session)
+            Addresses([client, redis].map(str::to_owned)).for_client(asker)
         });
-        let (Some(old), Some(new)) = (old, self.master(session)) else {
+        let (Some(old), Some(new)) = (old, self.master(asker)) else {
             return Vec::new();
         };
         let (start, end) = match announcement.channel == DOWN {
@@ -236,7 +319,7 @@ impl Sentinel {
             false => ("", [old, new].concat().join(" ")),
         };
         let names = self.names.lock();
-        let own = names.iter().filter(|((user, _), ())| *user == session.user);
+        let own = names.iter().filter(|((user, _), ())| user == asker.user);
         let all = MASTER_NAMES.into_iter().map(str::as_bytes);
         all.chain(own.map(|((_, name), ())| &name[..]))
             .map(|name| {
@@ -257,12 +340,12 @@ impl Sentinel {
                 return;
             };
             let channels = service.hub().map(|hub| hub.channels()).ok();
-            let channels = channels.filter(|it| it.has_subscribers(SPACE));
+            let channels = channels.filter(|channels| channels.has_subscribers(SPACE));
             if channels.is_none() && !self.was_asked.load(Relaxed) {
                 continue;
             }
             let others = service.census().survey(|_| true).await.unwrap_or_default();
-            for other in others.iter().filter(|it| it.member.voter) {
+            for other in others.iter().filter(|other| other.member.voter) {
                 let (addresses, is_announced) = masters
                     .entry(other.member.id)
                     .or_insert_with(|| (Addresses::of(other), false));
@@ -277,8 +360,8 @@ impl Sentinel {
 
             let mut left = Vec::new();
             masters.retain(|id, (addresses, is_announced)| {
-                let other = others.iter().find(|it| it.member.id == *id);
-                let is_unfit = other.is_none_or(|it| it.is_fit() == Some(false));
+                let other = others.iter().find(|other| other.member.id == *id);
+                let is_unfit = other.is_none_or(|other| other.is_fit() == Some(false));
                 if is_unfit && !std::mem::replace(is_announced, true) {
                     left.push(addresses.clone());
                 }
@@ -304,31 +387,8 @@ impl Sentinel {
 /// Returns whether channels are those of a client that listens to a Sentinel, and to nothing else.
 pub(super) fn are_events<'a>(mut channels: impl Iterator<Item = &'a Bytes> + Clone) -> bool {
     let mut all = channels.clone();
-    all.all(|it| it.starts_with(b"+") || it.starts_with(b"-")) && channels.any(|it| it == SWITCH)
-}
-
-impl Connection<'_> {
-    /// Runs SENTINEL after a look at the other members. The client may ask because its master has just died.
-    pub(super) async fn ask_sentinel(&mut self, request: Request) -> Outcome<Reply> {
-        let service = &self.server.gateway.service;
-        // A member without a cluster knows no master.
-        let _ = service.census().survey(|_| true).await;
-        Ok(answer(&mut self.session, request)?)
-    }
-
-    /// Takes a look at the other members, if they decide the role of this one. A client may have been sent here just now.
-    pub(super) async fn update_role(&self) {
-        let service = &self.server.gateway.service;
-        let welcome = service.welcome();
-
-        // The voter with the lowest id is never the replica.
-        let mut voters = welcome.members.iter().filter(|member| member.voter);
-        let may_be_replica = voters.any(|voter| voter.id < welcome.node_id);
-
-        if may_be_replica && self.session.role.may_expect_replica() {
-            let _ = service.census().survey(|_| true).await;
-        }
-    }
+    all.all(|channel| channel.starts_with(b"+") || channel.starts_with(b"-"))
+        && channels.any(|channel| channel == SWITCH)
 }
 
 /// Describes a replica. Some clients find a field by its position, so these are in the order of Redis.
@@ -357,65 +417,4 @@ fn describe_replica([host, port]: &[String; 2], [master_host, master_port]: &[St
     ]
     .map(|(name, value)| (Reply::text(name), Reply::text(value)));
     Reply::Map(fields.into())
-}
-
-/// Runs SENTINEL with what this member knows.
-pub(super) fn answer(session: &mut Session, request: Request) -> Plan<Reply> {
-    let (sentinel, others) = (&session.sentinel, session.gateway.service.census().others());
-    sentinel.was_asked.store(true, Relaxed);
-    if let [_, _, name] = &request[..] {
-        sentinel.add_name(&session.user, name);
-    }
-    let entry = |name: &'static str, value: &str| (Reply::text(name), Reply::text(value));
-    let describe = |name: Bytes| {
-        let [host, port] = sentinel.master(session)?;
-        Some(Reply::Map(vec![
-            (Reply::text("name"), Reply::Bytes(name)),
-            entry("ip", &host),
-            entry("port", &port),
-            entry("flags", "master"),
-            entry(
-                "num-slaves",
-                &sentinel.replica(session).iter().count().to_string(),
-            ),
-            entry("num-other-sentinels", &others.len().to_string()),
-            entry("quorum", "1"),
-        ]))
-    };
-    Ok(match (&*option(&request[1]), &request[2..]) {
-        ("get-master-addr-by-name", [_]) => match sentinel.master(session) {
-            Some(address) => Reply::Array(address.map(Reply::text).into()),
-            None => Reply::NullArray,
-        },
-        ("masters", []) => {
-            let masters = MASTER_NAMES
-                .into_iter()
-                .filter_map(|name| describe(name.into()));
-            Reply::Array(masters.collect())
-        }
-        ("master", [name]) => {
-            describe(name.clone()).ok_or_else(|| Reply::error("No such master with that name"))?
-        }
-        ("sentinels", [_]) => {
-            let sentinels = others.iter().filter_map(|other| {
-                let [host, port] = Addresses::of(other).for_client(session)?;
-                Some(Reply::Map(vec![
-                    entry("name", &other.member.name),
-                    entry("ip", &host),
-                    entry("port", &port),
-                    entry("flags", "sentinel"),
-                ]))
-            });
-            Reply::Array(sentinels.collect())
-        }
-        ("replicas" | "slaves", [_]) => {
-            let replica = sentinel.replica(session);
-            if replica.is_some() {
-                session.gateway.service.census().note_redis_reader();
-            }
-            let described = replica.map(|(replica, master)| describe_replica(&replica, &master));
-            Reply::Array(described.into_iter().collect())
-        }
-        (other, _) => return Err(unsupported("SENTINEL", other)),
-    })
 }

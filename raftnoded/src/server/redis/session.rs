@@ -1,13 +1,20 @@
 //! The state of a connection.
 
-use std::{net::SocketAddr, sync::Arc, time::Instant};
+use std::{future::pending, io, sync::Arc};
 
 use bytes::Bytes;
-use common::transport::Socket;
 use raftnoded_base::limits::MAX_QUEUED_ARGUMENTS;
 use raftnoded_state::state_machine::Account;
 
-use super::{ARGUMENT_BYTES, messages::Subscriptions, sentinel::Sentinel, transaction::Watched};
+use super::{
+    limits::ARGUMENT_BYTES,
+    origin::Origin,
+    outcome::dismissed,
+    roles::Role,
+    sentinel::{Asker, Sentinel},
+    subscriptions::Subscriptions,
+    watched::Watched,
+};
 use crate::{
     redis::{
         databases::Databases,
@@ -15,7 +22,7 @@ use crate::{
         request::Request,
     },
     server::Gateway,
-    service::{Bounds, Stay},
+    service::Bounds,
 };
 
 /// The size that a transaction counts for each command, in addition to its arguments.
@@ -39,74 +46,6 @@ pub(super) struct Session {
     pub(super) sentinel: Arc<Sentinel>,
     pub(super) role: Role,
     transaction: Option<Transaction>,
-}
-
-/// The role that the client expects. One port serves both roles, so it is inferred from the client's commands.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    Unknown,
-    /// It has sent SENTINEL, and no command that only a master needs.
-    Sentinel,
-    /// It has then checked that role with INFO, as StackExchange.Redis does.
-    CheckedSentinel,
-    /// It uses the data, at a master or at a replica.
-    Data,
-    /// It has also sent CONFIG, as StackExchange.Redis does. No Sentinel names a replica to that client.
-    Master,
-}
-
-impl Role {
-    pub(super) fn is_sentinel(self) -> bool {
-        matches!(self, Self::Sentinel | Self::CheckedSentinel)
-    }
-
-    pub(super) fn uses_data(self) -> bool {
-        matches!(self, Self::Data | Self::Master)
-    }
-
-    pub(super) fn may_expect_replica(self) -> bool {
-        matches!(self, Self::Unknown | Self::Data)
-    }
-
-    /// Returns the role after a command.
-    ///
-    /// StackExchange.Redis sends SENTINEL to each server, and then asks INFO for the role. But it has sent CLIENT and
-    /// CONFIG before that to a server that it takes for a master.
-    pub(super) fn after(self, command: &str) -> Self {
-        match (self, command) {
-            (_, "config") => Self::Master,
-            (Self::Data | Self::Master, _) | (Self::CheckedSentinel, "sentinel") => self,
-            (Self::Sentinel, "info") => Self::CheckedSentinel,
-            (_, "sentinel") => Self::Sentinel,
-            (_, "auth" | "hello" | "ping" | "info" | "role" | "command") => self,
-            _ => Self::Data,
-        }
-    }
-}
-
-/// The properties of a connection that never change.
-#[derive(Clone, Copy)]
-pub(super) struct Origin {
-    pub(super) id: i64,
-    pub(super) client: Option<SocketAddr>,
-    pub(super) member: Option<SocketAddr>,
-    pub(super) opened: Instant,
-}
-
-impl Origin {
-    pub(super) fn new(id: i64, socket: &Socket) -> Self {
-        Self {
-            id,
-            client: socket.tcp().peer_addr().ok(),
-            member: socket.tcp().local_addr().ok(),
-            opened: Instant::now(),
-        }
-    }
-
-    pub(super) fn stay(&self) -> Stay {
-        let (since, deadline) = (self.opened, None);
-        Stay { since, deadline }
-    }
 }
 
 /// The settings that the client can change.
@@ -173,15 +112,50 @@ impl Session {
 
     /// Returns the memory that the watched keys, the subscriptions and the transaction need, in bytes.
     pub(super) fn memory(&self) -> usize {
-        let queued = self.transaction.as_ref().filter(|it| !it.is_broken);
+        let queued = self.transaction.as_ref().filter(|queued| !queued.is_broken);
         self.watched.memory()
             + self.subscriptions.memory()
-            + queued.map_or(0, |it| it.bytes + it.arguments * ARGUMENT_BYTES)
+            + queued.map_or(0, |queued| queued.bytes + queued.arguments * ARGUMENT_BYTES)
     }
 
     /// Returns whether the client could not tell the replies to ordinary commands from messages.
     pub(super) fn only_listens(&self) -> bool {
         !self.subscriptions.is_empty() && self.settings.version == Version::Two
+    }
+
+    /// Returns what the Sentinel needs to know about this client.
+    pub(super) fn asker(&self) -> Asker<'_> {
+        Asker {
+            service: &self.gateway.service,
+            origin: &self.origin,
+            role: self.role,
+            user: &self.user,
+        }
+    }
+
+    /// Returns whether the client uses this member as a Sentinel, which works even while the member is unfit.
+    pub(super) fn is_with_sentinel(&self) -> bool {
+        self.role.is_sentinel()
+            || (self.subscriptions.subscriber().is_some() && self.subscriptions.is_of_sentinel())
+    }
+
+    /// Waits until the connection should [deliver](super::pubsub::deliver) messages. Fails if a subscriber must
+    /// leave this member.
+    pub(super) async fn await_message(&self) -> io::Result<()> {
+        let Some(subscriber) = self.subscriptions.subscriber() else {
+            return pending().await;
+        };
+        if self.subscriptions.is_of_sentinel() {
+            subscriber.filled().await;
+            return Ok(());
+        }
+
+        let service = &self.gateway.service;
+        let filled = service
+            .fitness()
+            .wait(self.origin.stay(), subscriber.filled());
+        // Boxed to keep the connection's future small.
+        Box::pin(filled).await.map_err(dismissed)
     }
 
     pub(super) fn in_transaction(&self) -> bool {

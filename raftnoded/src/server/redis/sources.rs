@@ -12,8 +12,8 @@ use raftnoded_state::{
     state_machine::notifications::{KEYEVENT, KEYSPACE, space_of},
 };
 
-use super::{sentinel, session::Session};
-use crate::redis::commands::Pattern;
+use super::sentinel;
+use crate::redis::{commands::Pattern, databases::Databases};
 
 /// The end of the database in the channel of a notification.
 const SEPARATOR: &[u8] = b"__:";
@@ -47,17 +47,23 @@ pub(super) fn of_sentinel(kind: TopicKind, name: &Bytes) -> Source {
 fn split(channel: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
     let start = [KEYSPACE, KEYEVENT]
         .into_iter()
-        .find(|it| channel.starts_with(it))?;
+        .find(|start| channel.starts_with(start))?;
     let rest = &channel[start.len()..];
     let (database, rest) = rest.split_at(
         rest.windows(SEPARATOR.len())
-            .position(|it| it == SEPARATOR)?,
+            .position(|window| window == SEPARATOR)?,
     );
     Some((start, database, rest))
 }
 
-/// Returns the sources of a subscription, whatever the rights of its user are.
-pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source> {
+/// Returns the sources of a subscription, whatever the rights of its user are. `selected` is the namespace of the
+/// connection.
+pub(super) fn of(
+    databases: &Databases,
+    selected: &str,
+    kind: TopicKind,
+    name: &Bytes,
+) -> Vec<Source> {
     let prefix = match kind {
         TopicKind::Channel => name.clone(),
         TopicKind::Pattern => Pattern::new(name.clone()).prefix(),
@@ -74,10 +80,15 @@ pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source
         return vec![of_sentinel(kind, name)];
     }
     if let Some((start, database, rest)) = split(&prefix) {
-        let namespace = session.databases.parse(database).ok();
-        let of = |it: String| {
+        let namespace = databases.parse(database).ok();
+        let of = |namespace: String| {
             let database = Bytes::copy_from_slice(database);
-            source(space_of(&it), kind, [start, rest].concat().into(), database)
+            source(
+                space_of(&namespace),
+                kind,
+                [start, rest].concat().into(),
+                database,
+            )
         };
         return namespace.map(of).into_iter().collect();
     }
@@ -88,12 +99,12 @@ pub(super) fn of(session: &Session, kind: TopicKind, name: &Bytes) -> Vec<Source
     {
         return Vec::new();
     }
-    let mut namespaces = session.databases.all();
-    namespaces.push(session.settings.namespace.clone());
+    let mut namespaces = databases.all();
+    namespaces.push(selected.to_owned());
     namespaces.sort_unstable();
     namespaces.dedup();
     let of = |namespace: String| {
-        let number = session.databases.number_of(&namespace);
+        let number = databases.number_of(&namespace);
         let space = space_of(&namespace);
         let database = number.map_or(namespace, |number| number.to_string());
         source(space, kind, Bytes::new(), database.into())

@@ -39,7 +39,9 @@ impl Selection {
         clients: &[ConnectedClient],
     ) -> String {
         let is_selected = |id: i64| self.0.as_ref().is_none_or(|ids| ids.contains(&id));
-        let selected = clients.iter().filter(|it| is_selected(it.id as i64));
+        let selected = clients
+            .iter()
+            .filter(|client| is_selected(client.id as i64));
         let describe = |client: &ConnectedClient| match client.id as i64 == session.origin.id {
             true => own_line(session),
             false => line(session, client, "", ""),
@@ -51,7 +53,7 @@ impl Selection {
 /// Returns the line of CLIENT INFO.
 pub(super) fn own_line(session: &Session) -> String {
     let (origin, settings) = (session.origin, &session.settings);
-    let address = |address: Option<SocketAddr>| address.map(|it| it.to_string());
+    let address = |address: Option<SocketAddr>| address.map(|address| address.to_string());
     let mut own = ConnectedClient::default();
     (own.id, own.address) = (origin.id as u64, address(origin.client));
     (own.protocol, own.user) = ("redis".to_owned(), session.user.clone());
@@ -67,12 +69,15 @@ pub(super) fn own_line(session: &Session) -> String {
 fn line(session: &Session, client: &ConnectedClient, member: &str, version: &str) -> String {
     let word = |text: &Option<String>| {
         let text = text.as_deref().unwrap_or_default().replace(' ', "%20");
-        text.replace(|it: char| it.is_control() || it.is_whitespace(), "?")
+        text.replace(
+            |character: char| character.is_control() || character.is_whitespace(),
+            "?",
+        )
     };
     let number = client
         .namespace
         .as_ref()
-        .and_then(|it| session.databases.number_of(it));
+        .and_then(|namespace| session.databases.number_of(namespace));
     let library = session.gateway.service.library(client.id);
     format!(
         "id={} addr={} laddr={member} name={} age={} idle={} flags=N db={} sub=0 psub=0 ssub=0 \

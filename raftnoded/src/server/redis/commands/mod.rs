@@ -15,10 +15,7 @@ use common::{
     types::Comparison,
 };
 
-use super::{
-    sentinel,
-    session::{Session, Transaction},
-};
+use super::session::{Session, Transaction};
 use crate::redis::{
     commands::{
         Awaited, COMMANDS, Draft, Drafted, Handler, OnSession, Pattern, Plan, Scan, find, integer,
@@ -69,8 +66,9 @@ pub(super) enum Unbatched {
     Role,
 }
 
-/// Plans a command.
+/// Plans a command. A GET or a SET outside a transaction becomes [`Planned::Steps`].
 pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
+    // An unknown or malformed command also fails the transaction that it is part of.
     let (name, handler) = match find(&request) {
         Ok(found) => found,
         Err(error) => {
@@ -79,11 +77,14 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
         }
     };
     session.role = session.role.after(name);
+
     if session.only_listens() && !name.ends_with("subscribe") && !WHILE_LISTENING.contains(&name) {
         return Planned::Reply(Reply::error(format!(
             "Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
         )));
     }
+
+    // After MULTI, commands are only queued. EXEC plans them.
     if session.in_transaction() && !NEVER_QUEUED.contains(&name) {
         if let Handler::Unbatched(_) = handler.in_transaction() {
             session.break_transaction();
@@ -92,10 +93,11 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
         }
         return Planned::Reply(session.queue(request));
     }
-    // In a transaction, these need only the session.
-    let alone = match handler {
+
+    // These commands are unbatched here, although a transaction answers them from the session alone.
+    let unbatched = match handler {
         Handler::Session(OnSession::Client) => {
-            clients::Selection::of(&request).map(|it| it.map(Unbatched::Clients))
+            clients::Selection::of(&request).map(|selection| selection.map(Unbatched::Clients))
         }
         Handler::Session(OnSession::Sentinel) => {
             return Planned::Unbatched(Unbatched::Sentinel(request));
@@ -107,9 +109,11 @@ pub(super) fn plan(session: &mut Session, request: Request) -> Planned {
         }
         _ => None,
     };
-    if let Some(planned) = alone {
+    if let Some(planned) = unbatched {
         return planned.map_or_else(Planned::Reply, Planned::Unbatched);
     }
+
+    // A blocking command has the steps of one attempt, and repeats them while it waits.
     let awaited = match handler {
         Handler::Blocks(_, awaited) => awaited(&request).transpose(),
         _ => None,
@@ -131,6 +135,7 @@ pub(super) fn plan_queued(session: &mut Session, request: Request) -> Planned {
     }
 }
 
+/// Drafts the steps of a command, or else answers it from the session or parses it as an unbatched one.
 fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
     let (settings, hub) = (&session.settings, session.gateway.service.hub().ok());
     let calendar = || session.gateway.service.calendar();
@@ -142,6 +147,7 @@ fn run(session: &mut Session, handler: Handler, request: Request) -> Planned {
         calendar,
         |feature| session.gateway.service.has(feature),
     );
+
     let planned = match drafted {
         Drafted::Steps(mut draft) => {
             if session.settings.no_touch {
@@ -172,7 +178,7 @@ fn reply(session: &mut Session, command: OnSession, mut request: Request) -> Pla
         OnSession::Reset => session.reset(),
         OnSession::Role => server::role(session),
         OnSession::Select => connection::select(session, request),
-        OnSession::Sentinel => sentinel::answer(session, request),
+        OnSession::Sentinel => session.sentinel.answer(&session.asker(), request),
         OnSession::Time => Ok(time(&session.gateway.service.calendar())),
         OnSession::Unwatch => session.unwatch(),
         OnSession::Wait => server::wait(&request).map(|_| Reply::Integer(replicas(session))),

@@ -22,7 +22,10 @@ pub(super) const REDIS_VERSION: &str = "7.2.0";
 const NOTIFICATIONS: &str = "notify-keyspace-events";
 
 pub(super) fn command(request: Request) -> Plan<Reply> {
-    let options: Vec<_> = request[1..].iter().map(|it| option(it)).collect();
+    let options: Vec<_> = request[1..]
+        .iter()
+        .map(|argument| option(argument))
+        .collect();
     let options: Vec<_> = options.iter().map(String::as_str).collect();
     let mut pattern = match options[..] {
         [] | ["info"] => return Ok(Reply::Array(COMMANDS.iter().map(describe).collect())),
@@ -57,8 +60,8 @@ fn ignoring_case(pattern: &[u8]) -> Pattern {
 
 /// Returns the policy of a database. Redis has no name for that of a cache at feature level 2.
 fn policy(cache: Option<CacheInfo>) -> &'static str {
-    cache.map_or("noeviction", |it| {
-        it.policy.map_or("allkeys-ttl", EvictionPolicy::as_str)
+    cache.map_or("noeviction", |cache| {
+        cache.policy.map_or("allkeys-ttl", EvictionPolicy::as_str)
     })
 }
 
@@ -92,7 +95,7 @@ pub(super) fn set_config(session: &Session, request: &Request) -> Option<Plan<Un
 /// Returns the number of other members that have each acknowledged write.
 pub(in crate::server::redis) fn replicas(session: &Session) -> i64 {
     let members = session.gateway.service.welcome().members;
-    members.iter().filter(|it| it.voter).count() as i64 / 2
+    members.iter().filter(|member| member.voter).count() as i64 / 2
 }
 
 /// Parses the number of members and the timeout of WAIT.
@@ -120,7 +123,10 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
         ("save", ""),
         ("timeout", "0"),
     ];
-    let mut patterns: Vec<_> = request[2..].iter().map(|it| ignoring_case(it)).collect();
+    let mut patterns: Vec<_> = request[2..]
+        .iter()
+        .map(|pattern| ignoring_case(pattern))
+        .collect();
     let mut found = Vec::new();
     for (name, value) in settings {
         for pattern in &mut patterns {
@@ -140,7 +146,7 @@ pub(in crate::server::redis) fn role(session: &Session) -> Plan<Reply> {
         return Ok(Reply::Array(vec![Reply::text("sentinel"), names]));
     }
     let offset = Reply::Integer(0);
-    if let Some([host, port]) = &session.replica_of() {
+    if let Some([host, port]) = &session.asker().replica_of() {
         return Ok(Reply::Array(vec![
             Reply::text("slave"),
             Reply::text(host),
@@ -234,7 +240,7 @@ pub(in crate::server::redis) fn info(
          keyspace_hits:{hits}\r\nkeyspace_misses:{misses}\r\n",
         summary.traffic.connections, summary.traffic.requests,
     );
-    let replication = match &session.replica_of() {
+    let replication = match &session.asker().replica_of() {
         Some([host, port]) => format!(
             "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:up\r\n\
              slave_read_only:0\r\nconnected_slaves:0\r\n"

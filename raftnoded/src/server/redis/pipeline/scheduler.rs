@@ -1,0 +1,168 @@
+//! The task that turns a queue of submissions into requests.
+//!
+//! Each turn of its loop handles one event:
+//!
+//! | event | what happens |
+//! | --- | --- |
+//! | A request ends. | Its submissions get their results, or wait again. |
+//! | A large change ends, or the wait for it times out. | The submissions that it has locked out wait again. |
+//! | Submissions wait, and there is room for a request. | The next request starts. |
+
+use std::{
+    sync::{Arc, Weak},
+    time::Instant,
+};
+
+use common::{
+    Client, Error,
+    protocol::{Step, StepResult},
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use raftnoded_base::process::{gather::gather, overlap::MAX_ROUNDS};
+use tokio::{
+    sync::{Mutex, mpsc},
+    task::JoinSet,
+};
+
+use super::{
+    request,
+    waiting::{Ran, Submission, Together, Waiting},
+};
+use crate::{
+    server::redis::limits::{MAX_BYTES, MAX_STEPS, TIMEOUT},
+    service::{Service, is_locked_by},
+};
+
+/// Runs the submissions of one queue.
+pub(super) struct Scheduler {
+    client: Client,
+    service: Weak<Service>,
+    /// Whether each request is a transaction that only stores values.
+    is_atomic: bool,
+    /// Each task returns the revision of a large change when its parked submissions should try again.
+    large_changes: JoinSet<u64>,
+    waiting: Waiting,
+    /// No request gets an earlier deadline. So while requests succeed, the commands behind them do not time out.
+    earliest_deadline: Instant,
+    /// The size of the results of the last request.
+    reply_bytes: u64,
+    /// The number of submissions that were last taken for a request.
+    last_taken: usize,
+    /// Whether no submission could be taken, and no request has ended since.
+    is_blocked: bool,
+}
+
+impl Scheduler {
+    pub(super) fn new(client: Client, service: Weak<Service>, is_atomic: bool) -> Self {
+        Self {
+            client,
+            service,
+            is_atomic,
+            large_changes: JoinSet::new(),
+            waiting: Waiting::new(),
+            earliest_deadline: Instant::now(),
+            reply_bytes: 0,
+            last_taken: 0,
+            is_blocked: false,
+        }
+    }
+
+    /// Runs submissions until their queue closes. The mutex lets a restarted task take over the queue.
+    pub(super) async fn run(mut self, queue: Arc<Mutex<mpsc::UnboundedReceiver<Submission>>>) {
+        let mut queue = queue.lock().await;
+        let client = self.client.clone();
+        let mut requests = FuturesUnordered::new();
+
+        loop {
+            let has_room = requests.is_empty() || self.may_overlap(requests.len());
+            let ended = tokio::select! {
+                biased;
+                Some(ended) = requests.next() => Some(ended),
+                Some(Ok(revision)) = self.large_changes.join_next() => {
+                    self.waiting.resume(revision);
+                    continue;
+                }
+                () = async {}, if has_room && !self.waiting.is_empty() => None,
+                next = queue.recv(), if has_room => {
+                    let Some(first) = next else { return };
+                    self.waiting.push(first);
+                    None
+                }
+            };
+
+            if let Some((together, ran, rest)) = ended {
+                self.note_end(&ran);
+                match ran {
+                    Err(Error::Locked { revision }) => self.park(together, rest, revision).await,
+                    ran => self.waiting.settle(together, ran, rest),
+                }
+                continue;
+            }
+
+            // Let other connections submit their steps, so that they share the request.
+            let count = || self.waiting.len() + queue.len();
+            gather(self.last_taken, count, MAX_STEPS).await;
+            while let Ok(more) = queue.try_recv() {
+                self.waiting.push(more);
+            }
+
+            let (together, steps) = self.waiting.take();
+            self.last_taken = together.len();
+            self.is_blocked = together.is_empty();
+
+            if let Some((_, first)) = together.first() {
+                let deadline = first.deadline().max(self.earliest_deadline);
+                requests.push(request::send(
+                    &client,
+                    together,
+                    steps,
+                    deadline,
+                    self.is_atomic,
+                ));
+            }
+        }
+    }
+
+    /// Returns whether another request may start beside those that are `running`.
+    fn may_overlap(&self, running: usize) -> bool {
+        // No budget counts a reply before it arrives, so requests stop overlapping after a large one.
+        if self.is_blocked || self.reply_bytes > MAX_BYTES as u64 {
+            return false;
+        }
+
+        let service = self.service.upgrade();
+        service.is_some_and(|service| running < service.overlap().min(MAX_ROUNDS))
+    }
+
+    /// Notes that a request has ended.
+    fn note_end(&mut self, ran: &Ran) {
+        self.is_blocked = false;
+        self.reply_bytes = ran.iter().flatten().map(StepResult::size).sum();
+
+        if ran.as_ref().is_ok_and(|results| !results.is_empty()) {
+            self.earliest_deadline = Instant::now() + TIMEOUT;
+        }
+    }
+
+    /// Handles a request that has met the keys of the large change at `revision`.
+    async fn park(&mut self, together: Together, steps: Vec<Step>, revision: u64) {
+        let service = &self.service;
+        let running = async { service.upgrade()?.large_changes().find(revision).await }.await;
+        let is_locked = |step: &Step| {
+            running
+                .as_ref()
+                .is_some_and(|change| is_locked_by(change, step))
+        };
+
+        // One task waits for each large change, however many requests meet it.
+        let is_first = self.waiting.park(together, steps, revision, is_locked);
+        if is_first {
+            let client = self.client.clone();
+            self.large_changes.spawn(async move {
+                // The steps try again after the timeout, so that reads notice an outage.
+                let _ = tokio::time::timeout(TIMEOUT, client.await_job(revision)).await;
+                revision
+            });
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! The commands for subscriptions, and the delivery of messages.
+//!
+//! A client is disconnected if it has missed a message, or if the member is unfit. So it never waits in vain.
+
+use std::io;
+
+use bytes::Bytes;
+use common::{
+    protocol::{Message, TopicKind},
+    types::MAX_KEY_BYTES,
+};
+use raftnoded_base::limits::{MAX_COMMAND_BYTES, MAX_PATTERNS, MAX_SUBSCRIPTION_BYTES};
+use raftnoded_state::{
+    hub::{Lost, Subscriber, Topic},
+    state_machine::notifications::namespace_of,
+};
+
+use super::{
+    commands::Census,
+    context::Context,
+    outcome::{Outcome, aborted, dismissed},
+    sentinel,
+    sources::{self, Source},
+    subscriptions::size_of_topic,
+};
+use crate::{
+    redis::{commands::Pattern, reply::Reply},
+    service::budget::Use,
+};
+
+/// Runs SUBSCRIBE, or its form for patterns or shards.
+pub(super) async fn subscribe(
+    context: &mut Context<'_>,
+    kind: TopicKind,
+    names: Vec<Bytes>,
+) -> Outcome<Reply> {
+    let service = context.service();
+    let namespace = context.session.settings.namespace.clone();
+
+    // Check all names first, so that a refused command changes nothing.
+    let (mut checked, mut bytes) = (Vec::new(), context.session.subscriptions.memory());
+    for name in &names {
+        let too_many = || {
+            Reply::error(format!(
+                "a connection has at most about 100,000 subscriptions, each with {MAX_KEY_BYTES} bytes"
+            ))
+        };
+        if name.len() > MAX_KEY_BYTES {
+            return Err(too_many().into());
+        }
+        let (has_topic, sources) = check_subscription(context, kind, name).await?;
+        bytes += size_of_topic(name, sources.len());
+        if bytes > MAX_SUBSCRIPTION_BYTES {
+            return Err(too_many().into());
+        }
+        checked.push((has_topic, sources));
+        context.link.usage.pace().await;
+    }
+
+    context.link.room().await?;
+    let hub = match kind == TopicKind::Channel && sentinel::are_events(names.iter()) {
+        true => service.hub(),
+        // Catch up first. A member that lags would deliver messages from before the subscription.
+        false => {
+            let current = service
+                .fitness()
+                .wait(context.session.origin.stay(), service.current_hub());
+            current.await.map_err(dismissed)?
+        }
+    };
+
+    let channels = hub?.channels();
+    if kind == TopicKind::Pattern && channels.patterns(&namespace) + names.len() > MAX_PATTERNS {
+        return Err(Reply::error(format!(
+            "a database has at most {MAX_PATTERNS} patterns on a member"
+        ))
+        .into());
+    }
+
+    let mut replies = Vec::new();
+    for (name, (has_topic, sources)) in names.into_iter().zip(checked) {
+        // Copy the name, because a slice of the request would keep its whole buffer.
+        let name = Bytes::copy_from_slice(&name);
+
+        // A user who may read only the sources gets a namespace without a name, where nobody publishes.
+        let namespace = if has_topic {
+            namespace.clone()
+        } else {
+            String::new()
+        };
+        let topic = Topic {
+            namespace,
+            kind,
+            name: name.clone(),
+        };
+
+        let own = &mut context.session.subscriptions;
+        own.add(topic, sources, || channels.subscriber());
+        replies.push(own.confirm(kind, "subscribe", Some(name)));
+        context.link.usage.pace().await;
+    }
+    context
+        .link
+        .usage
+        .hold(Use::Session, context.session.memory());
+    Ok(Reply::Several(replies))
+}
+
+/// Returns whether a subscription gets the messages of clients, and the sources that its user may read.
+async fn check_subscription(
+    context: &mut Context<'_>,
+    kind: TopicKind,
+    name: &Bytes,
+) -> Outcome<(bool, Vec<Source>)> {
+    let service = context.service();
+    let namespace = &context.session.settings.namespace;
+    let prefix = prefix_of(kind, name);
+    let mut sources = sources::of(&context.session.databases, namespace, kind, name);
+
+    // A notification may name any key, so the user must be able to read all keys.
+    if let [(topic, _)] = &sources[..]
+        && let Some(namespace) = namespace_of(&topic.namespace)
+    {
+        service
+            .check_reading(context.sender(), namespace, b"")
+            .await?;
+    }
+    sources.retain(|(topic, _)| {
+        namespace_of(&topic.namespace)
+            .is_none_or(|namespace| service.may_read(context.sender(), namespace, b""))
+    });
+    if sources.is_empty() {
+        service
+            .check_reading(context.sender(), namespace, &prefix)
+            .await?;
+    }
+    let gets_messages =
+        sources.is_empty() || service.may_read(context.sender(), namespace, &prefix);
+    // Some clients ask a Sentinel for all its messages.
+    if kind == TopicKind::Pattern && name == "*" {
+        sources.push(sources::of_sentinel(kind, name));
+    }
+    Ok((gets_messages, sources))
+}
+
+/// Runs UNSUBSCRIBE, or its form for patterns or shards. Without names, it ends all subscriptions of the kind.
+pub(super) async fn unsubscribe(
+    context: &mut Context<'_>,
+    kind: TopicKind,
+    mut names: Vec<Bytes>,
+) -> Outcome<Reply> {
+    if !context.session.subscriptions.is_empty() {
+        // Earlier messages come first. A member without a leader has none, and must still unsubscribe.
+        let _ = context.service().current_hub().await;
+        deliver(context).await?;
+    }
+    let own = &mut context.session.subscriptions;
+    if names.is_empty() {
+        names = own.names(kind);
+    }
+
+    let mut replies = Vec::new();
+    for name in names {
+        own.remove(kind, &name);
+        replies.push(own.confirm(kind, "unsubscribe", Some(name)));
+        context.link.usage.pace().await;
+    }
+    if replies.is_empty() {
+        replies.push(own.confirm(kind, "unsubscribe", None));
+    }
+    Ok(Reply::Several(replies))
+}
+
+/// Writes the messages that are waiting now. Fails if the client has missed one, or may not get it.
+pub(super) async fn deliver(context: &mut Context<'_>) -> io::Result<()> {
+    let own = &context.session.subscriptions;
+    let Some(waiting) = own.subscriber().map(Subscriber::waiting) else {
+        return Ok(());
+    };
+
+    // One more turn finds out whether the subscriber is lost.
+    let missed = |Lost| aborted("a subscriber has missed messages");
+    for _ in 0..=waiting {
+        let Some(subscriber) = context.session.subscriptions.subscriber() else {
+            break;
+        };
+        let Some(message) = subscriber.peek().map_err(missed)? else {
+            break;
+        };
+        let lost = subscriber.lost();
+        tokio::select! {
+            biased;
+            written = Box::pin(write_message(context, &message)) => written?,
+            lost = lost => return Err(missed(lost)),
+        }
+        if let Some(subscriber) = context.session.subscriptions.subscriber() {
+            subscriber.advance();
+        }
+    }
+    Ok(())
+}
+
+async fn write_message(context: &mut Context<'_>, message: &Message) -> io::Result<()> {
+    let Message {
+        namespace,
+        channel,
+        content,
+        is_sharded,
+    } = message;
+
+    // Each subscription that matches gets the message, with the items that go before its content.
+    let own = &context.session.subscriptions;
+    let mut heads = Vec::new();
+    for channel in own.channels_for(message) {
+        let word = if *is_sharded { "smessage" } else { "message" };
+        heads.push(vec![Reply::text(word), Reply::Bytes(channel)]);
+    }
+    for (pattern, channel) in own.patterns_for(message) {
+        let matches = Pattern::new(pattern.clone()).matches(&channel);
+        if matches.map_err(|_| aborted("the pattern of a subscriber is too slow"))? {
+            heads.push(vec![
+                Reply::text("pmessage"),
+                Reply::Bytes(pattern.clone()),
+                Reply::Bytes(channel),
+            ]);
+        }
+        context.link.usage.pace().await;
+    }
+
+    let version = context.session.settings.version;
+    for items in heads {
+        if namespace == sentinel::SPACE {
+            let session = &context.session;
+            for content in session.sentinel.messages(&session.asker(), message) {
+                context.link.push(items.clone(), &content, version).await?;
+            }
+            continue;
+        }
+        let (namespace, prefix) = namespace_of(namespace)
+            .map_or((&**namespace, &channel[..]), |notified| (notified, b""));
+        let service = context.service();
+        let checked = service.check_reading(context.sender(), namespace, prefix);
+        checked.await.map_err(|error| aborted(&error.to_string()))?;
+        context.link.push(items, content, version).await?;
+    }
+    Ok(())
+}
+
+/// Runs PUBSUB for the whole cluster.
+pub(super) async fn census(
+    context: &mut Context<'_>,
+    Census { list, pattern }: Census,
+) -> Outcome<Reply> {
+    let service = context.service();
+    let prefix = pattern.as_ref().map(Pattern::prefix).unwrap_or_default();
+    let names = list
+        .names
+        .as_deref()
+        .unwrap_or(std::slice::from_ref(&prefix));
+
+    let bytes = names.iter().map(|name| name.len() + 8).sum::<usize>();
+    let limit = 1 << 20;
+    if bytes > limit {
+        return Err(Reply::error(format!("PUBSUB has at most {limit} bytes")).into());
+    }
+    for name in names {
+        service
+            .check_reading(context.sender(), &list.namespace, name)
+            .await?;
+        context.link.usage.pace().await;
+    }
+
+    let expected = list.names.as_ref().map_or(MAX_COMMAND_BYTES / 2, |_| bytes);
+    let _reserved = context.reserve(expected).await?;
+    let counts = service.census().count_subscribers(&list).await?;
+    if let Some(mut pattern) = pattern {
+        let mut channels = Vec::new();
+        for name in counts.into_keys() {
+            channels.extend(pattern.matches(&name)?.then_some(Reply::Bytes(name)));
+            context.link.usage.pace().await;
+        }
+        return Ok(Reply::Array(channels));
+    }
+
+    let Some(names) = list.names else {
+        return Ok(Reply::count(counts.len()));
+    };
+    let counted = names.into_iter().flat_map(|name| {
+        let count = counts.get(&name).copied().unwrap_or(0);
+        [Reply::Bytes(name), Reply::Integer(count.cast_signed())]
+    });
+    Ok(Reply::Array(counted.collect()))
+}
+
+/// Returns the prefix of the channels of a topic.
+fn prefix_of(kind: TopicKind, name: &Bytes) -> Bytes {
+    match kind {
+        TopicKind::Pattern => Pattern::new(name.clone()).prefix(),
+        TopicKind::Channel | TopicKind::Shard => name.clone(),
+    }
+}

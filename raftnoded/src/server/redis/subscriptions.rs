@@ -1,0 +1,149 @@
+//! The topics to which a connection has subscribed. [`pubsub`](super::pubsub) has the commands that change them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use common::protocol::{Message, TopicKind};
+use raftnoded_state::hub::{Subscriber, Topic, kind_of};
+
+use super::{
+    sentinel,
+    sources::{Source, Sources},
+};
+use crate::redis::reply::Reply;
+
+/// The memory of a subscription without its name.
+const TOPIC_BYTES: usize = 320;
+
+/// The topics of a connection.
+#[derive(Default)]
+pub(super) struct Subscriptions {
+    subscriber: Option<Subscriber>,
+    /// The namespace of each name, for each kind.
+    topics: [BTreeMap<Bytes, String>; 3],
+    sources: Sources,
+    bytes: usize,
+}
+
+impl Subscriptions {
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes == 0
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the inbox of the connection, if it has subscriptions.
+    pub(super) fn subscriber(&self) -> Option<&Subscriber> {
+        self.subscriber.as_ref()
+    }
+
+    /// Returns the number of the topics of a kind.
+    fn count(&self, kind: TopicKind) -> usize {
+        self.topics[kind as usize].len()
+    }
+
+    /// Returns the reply for a change of a topic.
+    pub(super) fn confirm(&self, kind: TopicKind, command: &str, name: Option<Bytes>) -> Reply {
+        let unsharded = self.count(TopicKind::Channel) + self.count(TopicKind::Pattern);
+        let (prefix, count) = match kind {
+            TopicKind::Channel => ("", unsharded),
+            TopicKind::Pattern => ("p", unsharded),
+            TopicKind::Shard => ("s", self.count(kind)),
+        };
+        Reply::Push(vec![
+            Reply::text([prefix, command].concat()),
+            Reply::maybe(name),
+            Reply::count(count),
+        ])
+    }
+
+    /// Adds a subscription, or moves it to another namespace. The first one calls `new_subscriber`.
+    pub(super) fn add(
+        &mut self,
+        topic: Topic,
+        sources: Vec<Source>,
+        new_subscriber: impl FnOnce() -> Subscriber,
+    ) {
+        let Topic {
+            namespace,
+            kind,
+            name,
+        } = &topic;
+        if self.topics[*kind as usize].get(name) == Some(namespace) {
+            return;
+        }
+
+        self.remove(*kind, name);
+        self.topics[*kind as usize].insert(name.clone(), namespace.clone());
+        self.bytes += size_of_topic(name, sources.len());
+
+        let subscriber = self.subscriber.get_or_insert_with(new_subscriber);
+        self.sources.add(subscriber, name, sources);
+        subscriber.add(&topic);
+    }
+
+    pub(super) fn remove(&mut self, kind: TopicKind, name: &Bytes) {
+        if let Some((name, namespace)) = self.topics[kind as usize].remove_entry(name)
+            && let Some(subscriber) = &self.subscriber
+        {
+            self.bytes -= size_of_topic(&name, self.sources.remove(subscriber, kind, &name));
+            subscriber.remove(&Topic {
+                namespace,
+                kind,
+                name,
+            });
+        }
+        if self.is_empty() {
+            self.subscriber = None;
+        }
+    }
+
+    pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {
+        self.topics[kind as usize].keys().cloned().collect()
+    }
+
+    /// Returns whether it listens only to the Sentinel, which works on an unfit member, too.
+    pub(super) fn is_of_sentinel(&self) -> bool {
+        let [channels, others @ ..] = &self.topics;
+        others.iter().all(BTreeMap::is_empty) && sentinel::are_events(channels.keys())
+    }
+
+    /// Returns each channel by whose name the connection has subscribed to a message.
+    pub(super) fn channels_for(&self, message: &Message) -> impl Iterator<Item = Bytes> {
+        let kind = kind_of(message.is_sharded);
+        let is_named = self.topics[kind as usize].get(&message.channel) == Some(&message.namespace);
+
+        let of_sources = self
+            .sources
+            .candidates(kind, message)
+            .map(|(_, channel)| channel);
+        of_sources.chain(is_named.then(|| message.channel.clone()))
+    }
+
+    /// Returns the patterns that may match a message, each with the channel that it must match.
+    pub(super) fn patterns_for(&self, message: &Message) -> impl Iterator<Item = (&Bytes, Bytes)> {
+        let in_namespace = self.topics[TopicKind::Pattern as usize]
+            .iter()
+            .filter(move |(_, namespace)| !message.is_sharded && **namespace == message.namespace)
+            .map(move |(pattern, _)| (pattern, message.channel.clone()));
+
+        in_namespace.chain(self.sources.candidates(TopicKind::Pattern, message))
+    }
+}
+
+impl Drop for Subscriptions {
+    fn drop(&mut self) {
+        for kind in [TopicKind::Channel, TopicKind::Pattern, TopicKind::Shard] {
+            self.names(kind)
+                .iter()
+                .for_each(|name| self.remove(kind, name));
+        }
+    }
+}
+
+/// Returns the memory of a subscription with this many sources.
+pub(super) fn size_of_topic(name: &[u8], sources: usize) -> usize {
+    (TOPIC_BYTES + name.len()) * (1 + 3 * sources)
+}
