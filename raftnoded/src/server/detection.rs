@@ -1,5 +1,13 @@
 //! Recognizes the protocol of a connection by its first bytes.
 //!
+//! | start | protocol |
+//! | --- | --- |
+//! | a zero byte, from the length of a small frame | RPC |
+//! | `{` | classic |
+//! | `PRI * HTTP/2.0` | etcd |
+//! | `*`, or a line such as `GET key` | Redis |
+//! | a line such as `GET /key HTTP/1.1` | HTTP |
+//!
 //! Redis accepts commands as lines of text, so it would run the lines of an HTTP body. Text is therefore
 //! Redis only if its first line is complete and cannot be an HTTP request line. In doubt it is HTTP, which
 //! rejects everything else without an effect.
@@ -30,12 +38,15 @@ const MAX_PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn recognize(socket: &mut Socket) -> io::Result<Option<Protocol>> {
     let mut start = vec![0; FIRST_PEEK];
     let mut pause = MIN_PAUSE;
+
     loop {
+        // Ask before the peek. Otherwise the last bytes could arrive between the two, and be missed.
         let is_final = cannot_grow(socket);
         let length = socket.peek(&mut start).await?;
         if length == 0 {
             return Ok(None);
         }
+
         let found = protocol_of(&start[..length]).map_err(|first| {
             let reason =
                 format!("this port has no protocol that starts with the byte {first:#04x}");
@@ -44,12 +55,14 @@ pub(super) async fn recognize(socket: &mut Socket) -> io::Result<Option<Protocol
         if let Some(protocol) = found? {
             return Ok(Some(protocol));
         }
+
+        // These bytes do not decide it. Look at more of them, give up, or wait for more.
         if length == start.len() && length < MAX_LINE {
             start.resize(4 * length, 0);
         } else if is_final || length >= MAX_LINE {
             return Ok(Some(Protocol::Http));
         } else {
-            // The socket stays readable, so there is nothing to wait for.
+            // Poll with pauses. The bytes stay in the socket, so it would always report that it is readable.
             tokio::time::sleep(pause).await;
             pause = MAX_PAUSE.min(2 * pause);
         }
@@ -71,6 +84,7 @@ fn protocol_of(start: &[u8]) -> Result<Option<Protocol>, u8> {
     // Empty lines may precede a request (RFC 9112, section 2.2).
     let empty = start.iter().take_while(|byte| b"\r\n".contains(byte));
     let text = &start[empty.count()..];
+
     match (start.first(), text.first()) {
         (Some(0), _) => Ok(Some(Protocol::Rpc)),
         (Some(b'{'), _) => Ok(Some(Protocol::Classic)),
@@ -84,20 +98,29 @@ fn protocol_of(start: &[u8]) -> Result<Option<Protocol>, u8> {
     }
 }
 
+/// Tells HTTP from Redis by the first line. Returns `None` if the line is incomplete, and may still be either.
 fn protocol_of_text(text: &[u8]) -> Option<Protocol> {
-    let end = text.iter().position(|byte| *byte == b'\n');
-    let words = text[..end.unwrap_or(text.len())].split(u8::is_ascii_whitespace);
-    let mut words = words.filter(|word| !word.is_empty());
+    let line_end = text.iter().position(|byte| *byte == b'\n');
+    let line = &text[..line_end.unwrap_or(text.len())];
+    let mut words = line
+        .split(u8::is_ascii_whitespace)
+        .filter(|word| !word.is_empty());
+
+    // A request line starts with a method and a path, or has a version in any later word.
     let is_method = words.next()?.iter().all(u8::is_ascii_uppercase);
-    let has_path = words.clone().next().is_some_and(|it| it.starts_with(b"/"));
+    let has_path = words
+        .clone()
+        .next()
+        .is_some_and(|word| word.starts_with(b"/"));
     let is_version = |word: &[u8]| {
         word.get(..5)
             .is_some_and(|name| name.eq_ignore_ascii_case(b"HTTP/"))
     };
-    match is_method && has_path || words.any(is_version) {
-        true => Some(Protocol::Http),
-        false => end.map(|_| Protocol::Redis),
+
+    if (is_method && has_path) || words.any(is_version) {
+        return Some(Protocol::Http);
     }
+    line_end.map(|_| Protocol::Redis)
 }
 
 #[cfg(test)]

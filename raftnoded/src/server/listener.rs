@@ -3,7 +3,7 @@
 //! The first byte may also start TLS. What is inside is then recognized in the same way. A closed member
 //! serves nobody else, and each protocol says so with its own error.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use common::transport::{self, Socket};
 use parking_lot::Mutex;
@@ -42,6 +42,7 @@ pub(crate) struct Server {
     http: http::Server,
     health: http::Server,
     redis: redis::Server,
+    /// Limits the connections that are relayed to other members.
     relays: Semaphore,
     /// For a closed member, or one with `--tls-cert`.
     handshakes: Option<Handshakes>,
@@ -51,12 +52,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Creates a server for a member. `databases` are the first namespaces of the Redis protocol.
+    /// Creates a server for a member.
     pub(crate) fn new(service: Arc<Service>, config: &Config) -> Result<Self, Failure> {
         let mut handshakes = Handshakes::new(service.keys(), service.certificate())?;
         if config.tls_min_version == TlsVersion::V12 {
             handshakes = handshakes.map(Handshakes::with_tls12).transpose()?;
         }
+
         let gateway = Arc::new(Gateway::new(service));
         Ok(Self {
             http: http::Server::new(Arc::clone(&gateway), config),
@@ -79,6 +81,7 @@ impl Server {
     ) -> Connections {
         let connections = Connections::with_grace(SHUTDOWN_GRACE);
         let server = Arc::new(self);
+
         for (listener, protocol) in special {
             server.accept(&connections, listener, Some(protocol));
         }
@@ -86,6 +89,7 @@ impl Server {
         connections
     }
 
+    /// Serves each connection to a port in a new task. A special port has `only` one protocol.
     fn accept(
         self: &Arc<Self>,
         connections: &Connections,
@@ -95,29 +99,29 @@ impl Server {
         let server = Arc::clone(self);
         let stopping = connections.stopping();
         let limit = server.gateway.service.bounds().max_connections;
-        let places = connections.accept(
-            listener,
-            limit,
-            MAX_PENDING_LOGINS,
-            move |socket, capacity, pending_login| {
-                let server = Arc::clone(&server);
-                // Each connection has its own token, because a shared one is a contended lock.
-                let stopping = stopping.child_token();
-                async move {
-                    if let Err(error) = server
-                        .serve_connection(socket, capacity, pending_login, only, stopping)
-                        .await
-                    {
-                        tracing::debug!(%error, "client connection ended");
-                    }
+
+        let serve = move |socket, capacity, pending_login| {
+            let server = Arc::clone(&server);
+            // Each connection has its own token, because a shared one is a contended lock.
+            let stopping = stopping.child_token();
+
+            async move {
+                let served = server
+                    .serve_connection(socket, capacity, pending_login, only, stopping)
+                    .await;
+                if let Err(error) = served {
+                    tracing::debug!(%error, "client connection ended");
                 }
-            },
-        );
+            }
+        };
+
+        let places = connections.accept(listener, limit, MAX_PENDING_LOGINS, serve);
         self.gateway.service.add_port(places);
     }
 
     /// Performs the TLS handshake, if there is one, and recognizes the protocol. With `may_idle`, the client
-    /// may take any time before each of the two.
+    /// may take any time before each of the two. Returns `None` if the client sends nothing, or if it starts TLS with a
+    /// member that has none.
     async fn open(
         &self,
         socket: TcpStream,
@@ -128,19 +132,14 @@ impl Server {
         }
         let mut deadline = Instant::now() + DETECTION_TIMEOUT;
         let client = socket.peer_addr()?;
-        let opened = timeout_at(deadline, Handshakes::open(self.handshakes.as_ref(), socket));
-        let opened = opened.await?.inspect_err(|error| {
-            if Handshakes::is_incompatible(error) && self.refusals.lock().is_due() {
-                let advice = match self.tls_min_version {
-                    TlsVersion::V13 => "it needs TLS 1.3; --tls-min-version 1.2 allows TLS 1.2",
-                    TlsVersion::V12 => "it needs TLS 1.3, or TLS 1.2 with ECDHE and an AEAD cipher",
-                };
-                tracing::warn!(%client, %error, "refused a TLS client: {advice}");
-            }
-        });
+        let handshake = Handshakes::open(self.handshakes.as_ref(), socket);
+        let opened = timeout_at(deadline, handshake).await?;
+        let opened = opened.inspect_err(|error| self.log_refusal(client, error));
+
         let Some(mut socket) = opened? else {
             return Ok(None);
         };
+
         if may_idle {
             socket.peek(&mut [0]).await?;
             deadline = Instant::now() + DETECTION_TIMEOUT;
@@ -149,6 +148,18 @@ impl Server {
         Ok(found.map(|found| (socket, found)))
     }
 
+    /// Tells the operator if a handshake has failed because the client needs other TLS settings.
+    fn log_refusal(&self, client: SocketAddr, error: &io::Error) {
+        if Handshakes::is_incompatible(error) && self.refusals.lock().is_due() {
+            let advice = match self.tls_min_version {
+                TlsVersion::V13 => "it needs TLS 1.3; --tls-min-version 1.2 allows TLS 1.2",
+                TlsVersion::V12 => "it needs TLS 1.3, or TLS 1.2 with ECDHE and an AEAD cipher",
+            };
+            tracing::warn!(%client, %error, "refused a TLS client: {advice}");
+        }
+    }
+
+    /// Serves one connection, from its first byte to its end.
     async fn serve_connection(
         &self,
         socket: TcpStream,
@@ -158,13 +169,16 @@ impl Server {
         stopping: CancellationToken,
     ) -> io::Result<()> {
         transport::tune(&socket)?;
-        // Pools of Redis clients connect long before their first command. In a closed cluster, they log in.
+
+        // Pools of Redis clients connect long before their first command, so their port has no time limit. In a closed
+        // cluster it has one, because they log in at once.
         let may_idle = only == Some(Protocol::Redis)
             && capacity == Capacity::Available
             && self.gateway.service.keys().is_none();
         if may_idle {
             pending_login.waive();
         }
+
         let opened = tokio::select! {
             () = stopping.cancelled() => return Ok(()),
             opened = self.open(socket, may_idle) => opened?,
@@ -172,9 +186,13 @@ impl Server {
         let Some((socket, mut found)) = opened else {
             return Ok(());
         };
+
+        // The port for health checks speaks HTTP, but has a different server.
         if (only, found) == (Some(Protocol::Health), Protocol::Http) {
             found = Protocol::Health;
         }
+
+        // Add the connection to the list of clients, and open the account that counts its memory.
         let address = socket.tcp().peer_addr().ok();
         let listed = self.gateway.service.enter_connection(found, address);
         let account = &Account::new(self.gateway.service.budget(), found);
@@ -184,17 +202,12 @@ impl Server {
             visit: &listed.visit,
             account,
         };
+
         let serving = async {
-            // The port for HTTP has both versions of it.
-            let is_served = |found: &Protocol| {
-                only.is_none_or(|it| {
-                    it == *found || (it, *found) == (Protocol::Http, Protocol::Etcd)
-                })
-            };
-            match Some(found).filter(is_served) {
+            // The large futures are boxed, so that a connection does not pay for the other protocols.
+            match Some(found).filter(|found| is_served(*found, only)) {
                 Some(Protocol::Rpc) => {
                     let service = Arc::clone(&self.gateway.service);
-                    // Boxed to keep the connection's future small.
                     Box::pin(rpc::serve(
                         socket,
                         newcomer,
@@ -221,10 +234,22 @@ impl Server {
                 )),
             }
         };
+
+        // The budget may evict a connection that holds memory which others need.
         tokio::select! {
             biased;
             served = serving => served,
             reason = account.evicted() => Err(reason),
         }
+    }
+}
+
+/// Returns whether a port serves a protocol. A special port has `only` one.
+fn is_served(protocol: Protocol, only: Option<Protocol>) -> bool {
+    match only {
+        None => true,
+        // The port for HTTP has both versions of it, and etcd's gRPC is HTTP/2.
+        Some(Protocol::Http) => matches!(protocol, Protocol::Http | Protocol::Etcd),
+        Some(only) => protocol == only,
     }
 }

@@ -1,6 +1,8 @@
-//! The client port. Each protocol has a file or folder that only translates.
+//! The client port, which serves five protocols.
 //!
-//! - [`listener`]: accepts connections, and [`detection`] recognizes their protocol.
+//! The [`listener`] accepts a connection, opens TLS, and lets [`detection`] recognize the protocol by the first bytes.
+//! It then hands the socket to one of these, together with the state in [`peer`]:
+//!
 //! - [`rpc`]: raftnode's own protocol, for the Rust client and `raftctl`.
 //! - [`http`]: HTTP with JSON.
 //! - [`redis`]: the Redis protocol.
@@ -10,6 +12,9 @@
 //! The last four are translated to requests of a [`common::Client`] from the [`gateway`], which calls this
 //! member directly. The client follows the leader and retries safely, so a request survives a
 //! failover without the help of the program that sent it.
+//!
+//! A protocol decides when it reads, batches and answers the requests of a connection. The
+//! [`service`](crate::service) decides whether a request may run, and runs it.
 
 mod classic;
 mod detection;

@@ -1,4 +1,7 @@
 //! The frames of a connection. Large ones are announced before they are received, and are not decoded here.
+//!
+//! A frame is a length of four bytes and a message. A small one becomes a [`Received::Message`]. A large one becomes a
+//! [`Received::Start`], so that the conversation can reserve its memory, and later a [`Received::Frame`].
 
 use std::io;
 
@@ -51,19 +54,26 @@ impl<In: Wire, Out> Decoder for Frames<In, Out> {
     fn decode(&mut self, source: &mut BytesMut) -> io::Result<Option<Received<In>>> {
         let head = source.first_chunk::<HEAD>();
         let length = head.map_or(0, |head| u32::from_be_bytes(*head) as usize);
+
+        // The inner codec decodes a small frame, waits for an incomplete length, and rejects a frame above its limit.
         if length <= LARGE || length > self.max_frame {
             return Ok(self.codec.decode(source)?.map(Received::Message));
         }
+
+        // Announce a large frame once, before the buffer grows for it.
         let Some(counted) = self.counted.replace(source.len()) else {
             return Ok(Some(Received::Start(length)));
         };
+
+        // Report the progress of the client, and wait for the rest.
         self.account.count(source.len() - counted);
         if source.len() < HEAD + length {
             source.reserve(HEAD + length - source.len());
             return Ok(None);
         }
         self.counted = None;
-        // The connection gets a new buffer, or it would keep the large one.
+
+        // The frame takes the large buffer with it. The connection gets a new one for the bytes after the frame.
         let rest = BytesMut::from(&source[HEAD + length..]);
         let mut frame = std::mem::replace(source, rest);
         frame.truncate(HEAD + length);

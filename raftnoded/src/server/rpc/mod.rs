@@ -1,11 +1,24 @@
 //! The client API over TCP: a handshake, then tarpc.
+//!
+//! The client sends a [`Hello`], and [`serve`] checks it. The greeting selects one of two services for the connection:
+//!
+//! | service | examples | each request goes to |
+//! | --- | --- | --- |
+//! | data | a put, a get, a watch | [`RpcConnection::answer`] |
+//! | control | a change of members, the download of a backup | [`RpcConnection::answer_control`] |
+//!
+//! Each request has one reply. A watch is a series of requests that each wait for the next changes, and a download is
+//! a series of requests for the next part. So the same [`conversation`] serves them all. It reads [`frames`], and keeps
+//! the requests without a reply in [`running`].
+//!
+//! A greeting may also name another member. The connection is then a [`relay`] to that member.
 
 mod conversation;
 mod frames;
 pub(super) mod relay;
 mod running;
 
-use std::{convert::identity, sync::Arc, time::Duration};
+use std::{convert::identity, io, sync::Arc, time::Duration};
 
 use common::{
     Error,
@@ -37,21 +50,145 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent requests on a connection to the control service. Its replies can be large.
 const MAX_CONTROL_REQUESTS: usize = 16;
 
-async fn reject(mut connection: Connection<Hello, HelloReply>, reply: HelloReply) {
-    // Closing a socket with unread bytes would discard the reply, so read them first.
-    let _ = tokio::time::timeout(LINGER, async {
-        connection.send(reply).await?;
-        connection.close().await?;
-        while connection.next().await.transpose()?.is_some() {}
-        Ok::<_, std::io::Error>(())
-    })
-    .await;
+/// Serves a connection until it closes, or until `stopping` is cancelled and all running requests have
+/// their replies.
+pub(super) async fn serve(
+    mut socket: Socket,
+    newcomer: Newcomer<'_>,
+    service: Arc<Service>,
+    relays: &Semaphore,
+    stopping: CancellationToken,
+) -> io::Result<()> {
+    let caller = Caller::new(&socket, Protocol::Rpc);
+
+    // A member may have mistaken this port for the peer port, so send it there. A closed member tells that address
+    // only over TLS.
+    let may_redirect = caller.is_encrypted() || service.keys().is_none();
+    if may_redirect && raftnoded_raft::is_from_node(&mut socket).await? {
+        let node = service.node();
+        let redirect = raftnoded_raft::redirect(socket, &node.name, &node.peer_address);
+        return tokio::time::timeout(HELLO_TIMEOUT, redirect).await?;
+    }
+
+    let mut connection: Connection<Hello, HelloReply> = framed(socket, MAX_HANDSHAKE_BYTES);
+    let Some(hello) = receive_greeting(&mut connection, &stopping).await? else {
+        return Ok(());
+    };
+
+    let sender = match check(&hello, caller, newcomer.capacity, &service).await {
+        Ok(sender) => sender,
+        Err(reply) => {
+            reject(connection, reply).await;
+            return Ok(());
+        }
+    };
+
+    // The client has identified itself, so newer connections can no longer push it out.
+    drop(newcomer.pending_login);
+    let (visit, account) = (newcomer.visit, newcomer.account);
+    visit.set_sender(Some(sender));
+    visit.set_names(&hello.program, "");
+
+    // A token is checked with each request, but the key of a member only once. So close the connection of a member
+    // when that member is removed.
+    let _removal = match hello.token {
+        None => service.close_on_removal(caller, stopping.clone()),
+        Some(_) => None,
+    };
+
+    // Relay the connection if the client wants another member.
+    if let Some(id) = hello.member {
+        let welcome = service.welcome();
+        if id != welcome.node_id {
+            let Ok(_permit) = relays.try_acquire() else {
+                let reply = busy("this member has reached its limit of relayed connections");
+                reject(connection, reply).await;
+                return Ok(());
+            };
+
+            // The other member knows this one by its key, and the client by its token. Leave out the local token, which
+            // only this member knows.
+            let hello = Hello {
+                member: None,
+                token: hello.token.filter(|_| sender != Identity::Cluster),
+                ..hello
+            };
+            let credentials = service.keys().map(Keys::credentials);
+            let members = &welcome.members;
+            let allowance = service.allowance();
+            return relay::relay(
+                connection,
+                credentials,
+                hello,
+                id,
+                members,
+                allowance,
+                stopping,
+            )
+            .await;
+        }
+    }
+
+    // Welcome the client. Both sides then use the newest protocol that they share.
+    let protocol = hello.protocol.min(LATEST_PROTOCOL);
+    let frame = service.bounds().max_run_bytes();
+    let mut limits = Limits {
+        requests: service.bounds().max_in_flight,
+        frame,
+        account,
+    };
+    let rpc = RpcConnection {
+        service: Arc::clone(&service),
+        account: Some(account.clone()),
+        sender,
+        follow_leader: hello.follow_leader,
+        protocol,
+    };
+    connection.send(HelloReply::Welcome(rpc.welcome())).await?;
+
+    // The handshake is over, so frames may now be as large as a request.
+    match hello.service {
+        Wanted::Data => {
+            let answer = |context, request| {
+                visit.count(1);
+                rpc.answer(context, request)
+            };
+
+            let connection = reframe(connection, frame);
+            serve_requests(connection, limits, stopping, answer, Ok).await
+        }
+        Wanted::Control => {
+            // Control replies reserve no memory, so limit their number instead.
+            limits.requests = limits.requests.min(MAX_CONTROL_REQUESTS);
+            let answer = |context, request| {
+                visit.count(1);
+                rpc.clone()
+                    .answer_control(context, request)
+                    .map(move |result| {
+                        let for_client = result.map(|response| response.downgrade(protocol));
+                        (for_client, Reserved::default())
+                    })
+            };
+
+            let connection = reframe(connection, frame);
+            serve_requests(connection, limits, stopping, answer, identity).await
+        }
+    }
 }
 
-fn busy(message: impl Into<String>) -> HelloReply {
-    HelloReply::Busy {
-        message: message.into(),
-        retry_after: RETRY_AFTER,
+/// Waits for the greeting. Returns `None` if the client closes the connection first, or the member stops.
+async fn receive_greeting(
+    connection: &mut Connection<Hello, HelloReply>,
+    stopping: &CancellationToken,
+) -> io::Result<Option<Hello>> {
+    let greeting = tokio::select! {
+        () = stopping.cancelled() => return Ok(None),
+        greeting = tokio::time::timeout(HELLO_TIMEOUT, connection.next()) => greeting,
+    };
+
+    match greeting {
+        Ok(hello) => hello.transpose(),
+        Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
@@ -76,9 +213,10 @@ async fn check(
         );
         return Err(HelloReply::Refused { message });
     }
-    let sender = service
-        .authenticate(caller, hello.token.clone().map(Ok))
-        .await;
+
+    // Only a wrong token is final. After any other error, the client should try again.
+    let token = hello.token.clone().map(Ok);
+    let sender = service.authenticate(caller, token).await;
     let sender = sender.map_err(|error| match error {
         Error::Unauthenticated { message } => HelloReply::Unauthenticated { message },
         error => {
@@ -86,7 +224,8 @@ async fn check(
             busy(format!("the token cannot be checked now: {reason}"))
         }
     })?;
-    // Operators and the other members must reach a member that has too many connections.
+
+    // Operators and the other members must reach a member that has too many connections, so refuse only others.
     let is_member = sender == Identity::Cluster && hello.program.ends_with(FORWARDING);
     if capacity == Capacity::Exceeded && hello.service != Wanted::Control && !is_member {
         let limit = service.bounds().max_connections;
@@ -95,120 +234,26 @@ async fn check(
              some, or share them"
         )));
     }
+
     Ok(sender)
 }
 
-/// Serves a connection until it closes, or until `stopping` is cancelled and all running requests have
-/// their replies.
-pub(super) async fn serve(
-    mut socket: Socket,
-    newcomer: Newcomer<'_>,
-    service: Arc<Service>,
-    relays: &Semaphore,
-    stopping: CancellationToken,
-) -> std::io::Result<()> {
-    let caller = Caller::new(&socket, Protocol::Rpc);
-    // A closed member tells nothing without TLS.
-    let may_redirect = caller.is_encrypted() || service.keys().is_none();
-    if may_redirect && raftnoded_raft::is_from_node(&mut socket).await? {
-        let node = service.node();
-        let redirect = raftnoded_raft::redirect(socket, &node.name, &node.peer_address);
-        return tokio::time::timeout(HELLO_TIMEOUT, redirect).await?;
-    }
-    let mut connection: Connection<Hello, HelloReply> = framed(socket, MAX_HANDSHAKE_BYTES);
-    let greeting = tokio::select! {
-        () = stopping.cancelled() => return Ok(()),
-        greeting = tokio::time::timeout(HELLO_TIMEOUT, connection.next()) => greeting,
-    };
-    let hello = match greeting {
-        Ok(Some(hello)) => hello?,
-        Ok(None) => return Ok(()),
-        Err(_) => return Err(std::io::ErrorKind::TimedOut.into()),
-    };
-    let sender = match check(&hello, caller, newcomer.capacity, &service).await {
-        Ok(sender) => sender,
-        Err(reply) => {
-            reject(connection, reply).await;
-            return Ok(());
-        }
-    };
-    drop(newcomer.pending_login);
-    let (visit, account) = (newcomer.visit, newcomer.account);
-    visit.set_sender(Some(sender));
-    visit.set_names(&hello.program, "");
-    // A token is checked with each request, but the key of a member only once.
-    let _removal = match hello.token {
-        None => service.close_on_removal(caller, stopping.clone()),
-        Some(_) => None,
-    };
-    if let Some(id) = hello.member {
-        let welcome = service.welcome();
-        if id != welcome.node_id {
-            let Ok(_permit) = relays.try_acquire() else {
-                let reply = busy("this member has reached its limit of relayed connections");
-                reject(connection, reply).await;
-                return Ok(());
-            };
-            let credentials = service.keys().map(Keys::credentials);
-            let members = &welcome.members;
-            // The other member knows this one by its key, and the client by its token. Only this member
-            // knows the local token.
-            let hello = Hello {
-                member: None,
-                token: hello.token.filter(|_| sender != Identity::Cluster),
-                ..hello
-            };
-            return relay::relay(
-                connection,
-                credentials,
-                hello,
-                id,
-                members,
-                service.allowance(),
-                stopping,
-            )
-            .await;
-        }
-    }
-    let protocol = hello.protocol.min(LATEST_PROTOCOL);
-    let frame = service.bounds().max_run_bytes();
-    let mut limits = Limits {
-        requests: service.bounds().max_in_flight,
-        frame,
-        account,
-    };
-    let rpc = RpcConnection {
-        service: Arc::clone(&service),
-        account: Some(account.clone()),
-        sender,
-        follow_leader: hello.follow_leader,
-        protocol,
-    };
-    connection.send(HelloReply::Welcome(rpc.welcome())).await?;
-    match hello.service {
-        Wanted::Data => {
-            let answer = |context, request| {
-                visit.count(1);
-                rpc.answer(context, request)
-            };
-            serve_requests(reframe(connection, frame), limits, stopping, answer, Ok).await
-        }
-        Wanted::Control => {
-            let answer = |context, request| {
-                visit.count(1);
-                let reply = rpc.clone().answer_control(context, request);
-                reply.map(move |it| (it.map(|it| it.downgrade(protocol)), Reserved::default()))
-            };
-            limits.requests = limits.requests.min(MAX_CONTROL_REQUESTS);
-            serve_requests(
-                reframe(connection, frame),
-                limits,
-                stopping,
-                answer,
-                identity,
-            )
-            .await
-        }
+/// Sends the reason for a rejection, and closes the connection.
+async fn reject(mut connection: Connection<Hello, HelloReply>, reply: HelloReply) {
+    // Closing a socket with unread bytes would discard the reply, so read them first.
+    let _ = tokio::time::timeout(LINGER, async {
+        connection.send(reply).await?;
+        connection.close().await?;
+        while connection.next().await.transpose()?.is_some() {}
+        Ok::<_, io::Error>(())
+    })
+    .await;
+}
+
+fn busy(message: impl Into<String>) -> HelloReply {
+    HelloReply::Busy {
+        message: message.into(),
+        retry_after: RETRY_AFTER,
     }
 }
 

@@ -46,15 +46,19 @@ pub(super) async fn relay(
             return client.close().await;
         }
     };
+
+    // Pass on what the client has already sent after its greeting.
     let mut client = client.into_parts();
     member.write_all(&client.read_buf).await?;
     member.flush().await?;
+
     tokio::select! {
         () = stopping.cancelled() => Ok(()),
         copied = copy_bidirectional(&mut client.io, &mut member) => copied.map(|_| ()),
     }
 }
 
+/// Connects to a member, and sends it the greeting. Its reply is left for the client.
 async fn open(
     id: NodeId,
     members: &[Member],
@@ -64,6 +68,7 @@ async fn open(
     let member = members.iter().find(|member| member.id == id);
     let member =
         member.ok_or_else(|| io::Error::other(format!("there is no member with id {id}")))?;
+
     let socket = transport::connect(&member.client_address, credentials).await?;
     let mut connection: Connection<HelloReply, Hello> = framed(socket, MAX_HANDSHAKE_BYTES);
     connection.send(hello).await?;

@@ -2,6 +2,14 @@
 //!
 //! They share the task of the connection, and one timer for their deadlines. A task, a timer and a channel for each
 //! would be a fifth of the work of a small request.
+//!
+//! Each request has a [`Slot`] with a separate waker. That waker notes the index of the slot, and wakes the task. So
+//! [`Running::poll`] polls only the requests that can continue.
+//!
+//! # Invariants
+//!
+//! - A slot is either free, or has the request whose id maps to it.
+//! - A waker may outlive its request. A late wake-up then polls the next request in that slot, which is harmless.
 
 use std::{
     collections::{VecDeque, hash_map::Entry},
@@ -22,34 +30,34 @@ use tokio::{
     time::{Sleep, sleep_until},
 };
 
-/// This many places keep the memory of their futures for the next requests, until the timer is due.
+/// This many slots keep the memory of their futures for the next requests, until the timer is due.
 const REUSED: usize = 32;
 
-/// The places whose requests can continue.
+/// The indexes of the slots whose requests can continue.
 #[derive(Default)]
 struct Woken {
-    places: Mutex<Vec<usize>>,
+    indexes: Mutex<Vec<usize>>,
     task: AtomicWaker,
 }
 
-/// Wakes the request at one place.
-struct Bell {
-    place: usize,
+/// Wakes the request in one slot.
+struct SlotWaker {
+    index: usize,
     woken: Arc<Woken>,
 }
 
-impl Wake for Bell {
+impl Wake for SlotWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.woken.places.lock().push(self.place);
+        self.woken.indexes.lock().push(self.index);
         self.woken.task.wake();
     }
 }
 
-/// A place for one request at a time.
+/// Holds one request at a time.
 struct Slot<F> {
     /// The id and the deadline of its request.
     request: Option<(u64, Instant)>,
@@ -62,10 +70,12 @@ struct Slot<F> {
 /// The requests without a reply, and the replies that are not sent yet.
 pub(super) struct Running<F: Future> {
     slots: Vec<Slot<F>>,
+    /// The indexes of the slots without a request.
     free: Vec<usize>,
-    places: HashMap<u64, usize>,
+    /// The index of the slot of each request, by its id.
+    by_id: HashMap<u64, usize>,
     woken: Arc<Woken>,
-    /// The places that were taken from `woken`, last one first.
+    /// The indexes that were taken from `woken`, last one first.
     due: Vec<usize>,
     /// No deadline or alarm is earlier.
     timer: Option<Pin<Box<Sleep>>>,
@@ -77,7 +87,7 @@ impl<F: Future> Running<F> {
         Self {
             slots: Vec::new(),
             free: Vec::new(),
-            places: HashMap::default(),
+            by_id: HashMap::default(),
             woken: Arc::default(),
             due: Vec::new(),
             timer: None,
@@ -87,7 +97,7 @@ impl<F: Future> Running<F> {
 
     /// Returns the number of requests whose replies were not taken.
     pub(super) fn len(&self) -> usize {
-        self.places.len() + self.replies.len()
+        self.by_id.len() + self.replies.len()
     }
 
     pub(super) fn has_replies(&self) -> bool {
@@ -102,32 +112,39 @@ impl<F: Future> Running<F> {
     /// Runs a request until it must wait. It ignores one with the id of a running request.
     #[inline]
     pub(super) fn start(&mut self, id: u64, deadline: Instant, request: impl FnOnce() -> F) {
-        let Some(place) = self.occupy(id, deadline) else {
+        let Some(index) = self.occupy(id, deadline) else {
             return;
         };
-        match &mut self.slots[place].future {
+
+        match &mut self.slots[index].future {
             Some(reused) => reused.set(Some(request())),
             none => *none = Some(Box::pin(Some(request()))),
         }
-        self.resume(place);
+        self.resume(index);
     }
 
+    /// Finds a slot for a request, and returns its index. Returns `None` if the id is in use.
     fn occupy(&mut self, id: u64, deadline: Instant) -> Option<usize> {
-        let Entry::Vacant(new) = self.places.entry(id) else {
+        let Entry::Vacant(new) = self.by_id.entry(id) else {
             return None;
         };
-        let place = *new.insert(self.free.pop().unwrap_or(self.slots.len()));
-        if place == self.slots.len() {
+
+        // Take a free slot, or else add one.
+        let index = *new.insert(self.free.pop().unwrap_or(self.slots.len()));
+        if index == self.slots.len() {
             let woken = Arc::clone(&self.woken);
             self.slots.push(Slot {
                 request: None,
                 alarm: None,
                 future: None,
-                waker: Arc::new(Bell { place, woken }).into(),
+                waker: Arc::new(SlotWaker { index, woken }).into(),
             });
         }
-        self.slots[place].request = Some((id, deadline));
-        Some(place)
+
+        let slot = &mut self.slots[index];
+        debug_assert!(slot.request.is_none(), "a free slot has a request");
+        slot.request = Some((id, deadline));
+        Some(index)
     }
 
     /// Makes the timer due no later than `at`.
@@ -135,72 +152,94 @@ impl<F: Future> Running<F> {
         let timer = self.timer.as_ref();
         if timer.is_none_or(|timer| at < timer.deadline().into_std()) {
             self.timer = Some(Box::pin(sleep_until(at.into())));
-            // The timer starts when it is polled.
+            // The timer starts only when it is polled, so ask for another poll.
             self.woken.task.wake();
         }
     }
 
     /// Drops a request, if it runs.
     pub(super) fn cancel(&mut self, id: u64) {
-        let Some(place) = self.places.remove(&id) else {
+        let Some(index) = self.by_id.remove(&id) else {
             return;
         };
-        let slot = &mut self.slots[place];
-        (slot.request, slot.alarm) = (None, None);
+
+        let slot = &mut self.slots[index];
+        debug_assert!(
+            slot.request.is_some_and(|(own, _)| own == id),
+            "an id maps to the slot of another request"
+        );
+        slot.request = None;
+        slot.alarm = None;
+
         match &mut slot.future {
-            Some(future) if place < REUSED => future.set(None),
+            Some(future) if index < REUSED => future.set(None),
             future => *future = None,
         }
-        self.free.push(place);
+        self.free.push(index);
     }
 
-    fn resume(&mut self, place: usize) {
+    /// Polls the request in a slot, if there is one. Frees the slot when the request has its reply.
+    fn resume(&mut self, index: usize) {
         let Some(Slot {
             request: Some((id, end)),
             alarm,
             future: Some(future),
             waker,
-        }) = self.slots.get_mut(place)
+        }) = self.slots.get_mut(index)
         else {
             return;
         };
-        let (id, end, replies) = (*id, *end, &mut self.replies);
+        let (id, end) = (*id, *end);
+
+        // The closure returns whether the request still waits.
+        let replies = &mut self.replies;
         let mut poll = || {
-            let future = future.as_mut().as_pin_mut()?;
+            let Some(future) = future.as_mut().as_pin_mut() else {
+                return false;
+            };
             match future.poll(&mut Context::from_waker(waker)) {
-                Poll::Ready(reply) => replies.push_back((id, reply)),
-                Poll::Pending => return Some(()),
+                Poll::Ready(reply) => {
+                    replies.push_back((id, reply));
+                    false
+                }
+                Poll::Pending => true,
             }
-            None
         };
-        // A bug in one request must not end the others.
-        let (polled, due) = deadline::hosting(waker, || catch_unwind(AssertUnwindSafe(&mut poll)));
+
+        // Catch a panic, because a bug in one request must not end the others. That request gets no reply.
+        let (is_waiting, due) =
+            deadline::hosting(waker, || catch_unwind(AssertUnwindSafe(&mut poll)));
         *alarm = due;
-        match polled {
-            Ok(Some(())) => self.wake_by(due.map_or(end, |due| due.min(end))),
-            Ok(None) | Err(_) => self.cancel(id),
+
+        match is_waiting {
+            Ok(true) => self.wake_by(due.map_or(end, |due| due.min(end))),
+            Ok(false) | Err(_) => self.cancel(id),
         }
     }
 
     /// Continues the requests that were woken, and drops those whose deadline has passed.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) {
         self.woken.task.register(context.waker());
+
+        // Take the woken slots, unless some are left from the last poll.
         if self.due.is_empty() {
-            std::mem::swap(&mut self.due, &mut self.woken.places.lock());
+            std::mem::swap(&mut self.due, &mut self.woken.indexes.lock());
             self.due.reverse();
         } else {
-            // Others may have been woken since.
+            // Others may have been woken since, so come back for them.
             context.waker().wake_by_ref();
         }
-        // Without a budget, tokio would only make each of them wait again.
+
+        // Stop when the task has used up its budget. Then tokio would only make each request wait again.
         while has_budget_remaining()
-            && let Some(place) = self.due.pop()
+            && let Some(index) = self.due.pop()
         {
-            self.resume(place);
+            self.resume(index);
         }
         if !self.due.is_empty() {
             context.waker().wake_by_ref();
         }
+
         while let Some(timer) = &mut self.timer
             && timer.as_mut().poll(context).is_ready()
         {
@@ -212,24 +251,30 @@ impl<F: Future> Running<F> {
     /// Continues the requests whose alarm is due, and drops those whose deadline has passed. Frees the memory that the
     /// others do not need.
     fn expire(&mut self, now: Instant) {
-        for place in 0..self.slots.len() {
-            if self.slots[place].alarm.is_some_and(|alarm| alarm <= now) {
-                self.resume(place);
+        for index in 0..self.slots.len() {
+            if self.slots[index].alarm.is_some_and(|alarm| alarm <= now) {
+                self.resume(index);
             }
-            match self.slots[place].request {
+            match self.slots[index].request {
                 Some((_, deadline)) if deadline > now => continue,
                 Some((id, _)) => self.cancel(id),
                 None => {}
             }
-            self.slots[place].future = None;
+            self.slots[index].future = None;
         }
-        let deadlines = self.slots.iter().filter_map(|it| Some(it.request?.1));
-        let alarms = self.slots.iter().filter_map(|it| it.alarm);
+
+        // Set the timer for the next deadline or alarm.
+        let deadlines = self
+            .slots
+            .iter()
+            .filter_map(|slot| slot.request.map(|(_, deadline)| deadline));
+        let alarms = self.slots.iter().filter_map(|slot| slot.alarm);
         let next = deadlines.chain(alarms).min();
-        self.timer = next.map(|it| Box::pin(sleep_until(it.into())));
+        self.timer = next.map(|at| Box::pin(sleep_until(at.into())));
+
         self.replies.shrink_to_fit();
-        if self.places.is_empty() {
-            (self.slots, self.free, self.places) = Default::default();
+        if self.by_id.is_empty() {
+            (self.slots, self.free, self.by_id) = Default::default();
         }
     }
 

@@ -1,6 +1,6 @@
 //! The requests and replies of a connection.
 //!
-//! A conversation reads no more requests while `limit` of them have no reply, or while the client does not
+//! A conversation reads no more requests while [`Limits::requests`] of them have no reply, or while the client does not
 //! read its replies. So the client waits, and no request is rejected because of the limit. tarpc's own server
 //! reads all requests at once, and buffers replies without limit.
 //!
@@ -42,7 +42,9 @@ pub(super) struct Limits<'a> {
 /// The memory for a large frame.
 enum Incoming<'a> {
     None,
+    /// The frame is announced. Nothing more is read until its memory is free.
     Waiting(BoxFuture<'a, Reserved>),
+    /// The client sends the frame.
     Receiving {
         memory: Reserved,
         _transfer: Option<Transfer>,
@@ -79,15 +81,19 @@ async fn flush<In, Out: Wire>(
 ) -> io::Result<()> {
     let is_large = connection.write_buffer().len() > 2 * connection.backpressure_boundary();
     let _transfer = account.transfer();
+
     poll_fn(|context| {
-        // Other connections wait behind this one.
+        // Take the memory for a large frame even now, because other connections wait behind this one for theirs.
         incoming.advance(context);
+
         let before = connection.write_buffer().len();
         let flushed = connection.poll_flush_unpin(context);
         account.count(before - connection.write_buffer().len());
         flushed
     })
     .await?;
+
+    // Free a buffer that a large reply has grown.
     if is_large {
         *connection.write_buffer_mut() = BytesMut::new();
     }
@@ -96,11 +102,13 @@ async fn flush<In, Out: Wire>(
 
 /// The next step of a conversation, besides starting small requests.
 enum Next {
+    /// Only writes the replies that are ready.
     Reply,
     /// Lets other tasks run.
     Pause,
     /// Reserves this much memory for a large frame.
     Reserve(usize),
+    /// Decodes a large frame on another thread, and starts its request.
     Decode(BytesMut),
     /// Ends, because the client has closed the connection, or has all replies of a member that stops.
     End,
@@ -109,7 +117,8 @@ enum Next {
 /// Answers the requests of a connection until it closes. After `stopping` is cancelled, reads no more
 /// requests, and closes the connection when the client has all replies.
 ///
-/// `to_message` converts the result of `answer`.
+/// `answer` runs a request. It returns the result, which `to_message` converts, and the memory to keep until the reply
+/// is written.
 pub(super) async fn serve_requests<Req, Resp, T, F>(
     connection: Connection<ClientMessage<Req>, Response<Resp>>,
     limits: Limits<'_>,
@@ -128,33 +137,46 @@ where
         connection.map_codec(|codec| Frames::new(codec, limits.frame, account.clone()));
     let mut stopped = pin!(stopping.cancelled());
     let mut running = Running::new();
-    let take = |running: &mut Running<F>, message| match message {
-        ClientMessage::Request(it) => {
-            running.start(it.id, it.context.deadline, || {
-                answer(it.context, it.message)
+
+    let dispatch = |running: &mut Running<F>, message| match message {
+        ClientMessage::Request(request) => {
+            running.start(request.id, request.context.deadline, || {
+                answer(request.context, request.message)
             });
         }
         ClientMessage::Cancel { request_id, .. } => running.cancel(request_id),
         _ => {}
     };
-    let mut reads = true;
+
+    let mut is_reading = true;
+    // The number of bytes that had been received at the last pause.
     let mut paused_at = 0;
-    // The memory of the replies in the buffer.
+    // The memory of the replies in the write buffer.
     let mut buffered: Vec<Reserved> = Vec::new();
     let mut incoming = Incoming::None;
+
     loop {
+        debug_assert!(
+            running.len() <= limits.requests,
+            "a request was read beyond the limit"
+        );
+
+        // Run requests and read new ones, until the conversation has something else to do.
         let next = poll_fn(|context| {
             running.poll(context);
             incoming.advance(context);
-            while reads
+
+            while is_reading
                 && running.len() < limits.requests
                 && !matches!(incoming, Incoming::Waiting(_))
                 && let Poll::Ready(received) = connection.poll_next_unpin(context)
             {
                 let next = match received {
                     Some(Ok(Received::Message(message))) => {
-                        take(&mut running, message);
-                        if connection.codec().codec.received() - paused_at < YIELD_AFTER_BYTES {
+                        dispatch(&mut running, message);
+
+                        let since_pause = connection.codec().codec.received() - paused_at;
+                        if since_pause < YIELD_AFTER_BYTES {
                             continue;
                         }
                         Next::Pause
@@ -163,25 +185,31 @@ where
                     Some(Ok(Received::Frame(frame))) => Next::Decode(frame),
                     Some(Err(error)) => return Poll::Ready(Err(error)),
                     None => {
+                        // The client has left, so drop all its requests.
                         running = Running::new();
                         Next::End
                     }
                 };
                 return Poll::Ready(Ok(next));
             }
-            if reads && stopped.as_mut().poll(context).is_ready() {
-                (reads, incoming) = (false, Incoming::None);
+
+            // A member that stops reads no more, not even the rest of a large frame.
+            if is_reading && stopped.as_mut().poll(context).is_ready() {
+                is_reading = false;
+                incoming = Incoming::None;
             }
+
             if running.has_replies() {
                 return Poll::Ready(Ok(Next::Reply));
             }
-            match reads || running.len() > 0 {
+            match is_reading || running.len() > 0 {
                 true => Poll::Pending,
                 false => Poll::Ready(Ok(Next::End)),
             }
         });
         let next = next.await?;
-        // One write to the socket for all replies that are ready.
+
+        // Send all replies that are ready. They share one write to the socket, unless they fill the buffer.
         while let Some((request_id, (reply, reserved))) = running.take_reply() {
             let message = to_message(reply);
             connection.start_send_unpin(Response {
@@ -189,6 +217,7 @@ where
                 message,
             })?;
             buffered.push(reserved);
+
             let is_full = connection.write_buffer().len() >= connection.backpressure_boundary();
             if is_full || !running.has_replies() {
                 let flushing = flush(&mut connection, account, &mut incoming);
@@ -196,6 +225,8 @@ where
                 buffered.clear();
             }
         }
+        debug_assert!(buffered.is_empty(), "a reply was left in the write buffer");
+
         match next {
             Next::Reply => {}
             Next::Pause => {
@@ -210,11 +241,13 @@ where
                 let decoding = account.decode(move || ClientMessage::read(&frame));
                 let decoded = running.during(decoding).await;
                 drop(memory);
-                take(&mut running, decoded.map_err(io::Error::other)??);
+
+                dispatch(&mut running, decoded.map_err(io::Error::other)??);
             }
             Next::End => break,
         }
     }
+
     // Closing a socket with unread bytes would discard replies, so read them first.
     if connection.close().await.is_ok() {
         let _ = tokio::io::copy(connection.get_mut(), &mut tokio::io::sink()).await;
