@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | [`program`] | Parses the command line, runs the subcommands, and sets the exit code. |
 //! | [`node`] | Opens, starts, supervises and stops a member. |
-//! | [`server`] | Translates RPC, HTTP, Redis, etcd and the classic protocol. It decides nothing. |
+//! | [`server`] | Translates RPC, HTTP, Redis, etcd and the classic protocol. It schedules the requests of connections. |
 //! | [`service`] | Runs requests, and has all their rules: rights, limits, budgets and audit. |
 //! | [`redis`] | Turns the commands and scripts of Redis into steps, and their results into replies. |
 //! | [`config`] | Defines and checks the settings. |
