@@ -287,7 +287,7 @@ fn is_narrow(start: Bound<&[u8]>, end: Bound<&[u8]>) -> bool {
 struct Rows<'a> {
     rows: rdb::DBRawIteratorWithThreadMode<'a, rdb::DB>,
     reverse: bool,
-    place: Place,
+    state: ScanState,
     view: &'a Pinned,
 }
 
@@ -307,7 +307,7 @@ impl Iterator for OwnedRows {
 }
 
 /// The state of a scan.
-enum Place {
+enum ScanState {
     Before,
     On,
     End,
@@ -339,7 +339,11 @@ impl<'a> Rows<'a> {
         Rows {
             rows: view.handle.db.raw_iterator_opt(options),
             reverse,
-            place: if is_empty { Place::End } else { Place::Before },
+            state: if is_empty {
+                ScanState::End
+            } else {
+                ScanState::Before
+            },
             view,
         }
     }
@@ -349,21 +353,25 @@ impl Iterator for Rows<'_> {
     type Item = Result<Record, EngineError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match (&self.place, self.reverse) {
-            (Place::Before, false) => self.rows.seek_to_first(),
-            (Place::Before, true) => self.rows.seek_to_last(),
-            (Place::On, false) => self.rows.next(),
-            (Place::On, true) => self.rows.prev(),
-            (Place::End, _) => return None,
+        match (&self.state, self.reverse) {
+            (ScanState::Before, false) => self.rows.seek_to_first(),
+            (ScanState::Before, true) => self.rows.seek_to_last(),
+            (ScanState::On, false) => self.rows.next(),
+            (ScanState::On, true) => self.rows.prev(),
+            (ScanState::End, _) => return None,
         }
 
         if let Some((key, stored)) = self.rows.item() {
             let value = self.view.resolve(key, stored.into());
-            self.place = if value.is_ok() { Place::On } else { Place::End };
+            self.state = if value.is_ok() {
+                ScanState::On
+            } else {
+                ScanState::End
+            };
             return Some(value.map(|value| (key.into(), value)));
         }
 
-        self.place = Place::End;
+        self.state = ScanState::End;
         let status = self.rows.status().err();
         status.map(|error| Err(self.view.handle.damage.note("scan", error)))
     }

@@ -31,7 +31,7 @@ use super::{
 };
 
 /// An entry, by namespace and key.
-type Place = (u32, Vec<u8>);
+type EntryName = (u32, Vec<u8>);
 
 /// All records by kind.
 #[derive(Default)]
@@ -44,11 +44,11 @@ struct Walk {
     namespaces: BTreeMap<String, NamespaceRecord>,
     dropped: BTreeMap<u32, DroppedRecord>,
     names: BTreeMap<u32, String>,
-    entries: BTreeMap<Place, (EntryHead, Vec<u8>)>,
+    entries: BTreeMap<EntryName, (EntryHead, Vec<u8>)>,
     /// By their end, with the length of the value.
-    mortal: BTreeMap<(u64, Place), u64>,
+    mortal: BTreeMap<(u64, EntryName), u64>,
     /// The same by their date.
-    dated: BTreeMap<(u64, Place), u64>,
+    dated: BTreeMap<(u64, EntryName), u64>,
     due_leases: BTreeMap<u64, u64>,
     due_sessions: BTreeMap<u64, u64>,
     due_tokens: BTreeMap<u64, u64>,
@@ -56,7 +56,7 @@ struct Walk {
     users: BTreeSet<String>,
     access: u64,
     leases: BTreeMap<u64, LeaseRecord>,
-    leased: BTreeMap<(u64, Place), u64>,
+    leased: BTreeMap<(u64, EntryName), u64>,
     tenants: Vec<String>,
     /// The native id of each etcd lease.
     etcd_leases: BTreeMap<(u64, i64), u64>,
@@ -647,7 +647,7 @@ fn check_counts(walk: &Walk, reader: &dyn Reader) {
         assert_eq!(described.is_ok(), walk.clock < lease.ends, "lease {id}");
         if let Ok(described) = described {
             let live =
-                |place: &&(u64, Place)| place.0 == *id && walk.names.contains_key(&place.1.0);
+                |place: &&(u64, EntryName)| place.0 == *id && walk.names.contains_key(&place.1.0);
             let keys = walk.leased.keys().filter(live).count();
             assert_eq!(described.keys.len(), keys);
         }

@@ -1,6 +1,6 @@
 //! One file of large values.
 //!
-//! The file `values-NNNNNNNNNN.val` has the values one after the other, and nothing else. Their [places](Place) are in
+//! The file `values-NNNNNNNNNN.val` has the values one after the other, and nothing else. Their [places](ValueLocation) are in
 //! the [index](super::index). A value that is stored with fewer bytes than its length is one block of LZ4. In a
 //! recycled file, old bytes may follow the last value. They count as waste.
 
@@ -31,7 +31,7 @@ const MIN_SAVING: usize = 8;
 
 /// Where a value is stored, and how to recognize it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ValueLocation {
     /// The number of the file.
     pub file: u64,
     pub offset: u64,
@@ -105,7 +105,7 @@ impl ValueFile {
     }
 
     /// Counts a value that the index has at a start.
-    pub fn recover(&self, place: Place) -> Result<(), EngineError> {
+    pub fn recover(&self, place: ValueLocation) -> Result<(), EngineError> {
         if place.offset + place.stored > self.usage().size {
             return Err(damaged(&self.path, "its end is missing"));
         }
@@ -114,17 +114,17 @@ impl ValueFile {
     }
 
     /// Notes that a value has got a key.
-    pub fn hold(&self, place: Place) {
+    pub fn hold(&self, place: ValueLocation) {
         self.live.fetch_add(place.stored, Relaxed);
     }
 
     /// Notes that a value has lost its key.
-    pub fn release(&self, place: Place) {
+    pub fn release(&self, place: ValueLocation) {
         let before = self.live.fetch_sub(place.stored, Relaxed);
         debug_assert!(before >= place.stored);
     }
 
-    pub fn read(&self, place: Place) -> Result<Slice, EngineError> {
+    pub fn read(&self, place: ValueLocation) -> Result<Slice, EngineError> {
         let stored = filled(place.stored, |buffer| match &self.open {
             Some(file) => file.read_exact_at(buffer, place.offset),
             None => File::open(&self.path)?.read_exact_at(buffer, place.offset),
@@ -133,7 +133,7 @@ impl ValueFile {
     }
 
     /// Checks a value as a restart would find it: by the name of the file, and on the disk.
-    pub fn verify(&self, place: Place) -> Result<(), EngineError> {
+    pub fn verify(&self, place: ValueLocation) -> Result<(), EngineError> {
         let stored = filled(place.stored, |buffer| {
             page_cache::read_past(&self.path, buffer, place.offset)
         });
@@ -142,7 +142,7 @@ impl ValueFile {
     }
 
     /// Returns the value whose stored bytes were read, unless they are damaged.
-    fn decode(&self, place: Place, stored: Slice) -> Result<Slice, EngineError> {
+    fn decode(&self, place: ValueLocation, stored: Slice) -> Result<Slice, EngineError> {
         let decompress =
             |value: &mut [u8]| lz4_flex::block::decompress_into(&stored, value).map(drop);
         let value = match place.stored < place.fingerprint.length {
@@ -226,7 +226,11 @@ impl Appender {
     }
 
     /// Writes a value. It is durable after the next [`sync`](Self::sync).
-    pub fn append(&mut self, value: &[u8], fingerprint: Fingerprint) -> Result<Place, EngineError> {
+    pub fn append(
+        &mut self,
+        value: &[u8],
+        fingerprint: Fingerprint,
+    ) -> Result<ValueLocation, EngineError> {
         let offset = self.end;
         let stored = compress(value, &mut self.buffer);
         self.output
@@ -236,7 +240,7 @@ impl Appender {
         let stored = stored.len() as u64;
         self.end += stored;
         self.file.size.fetch_max(self.end, Relaxed);
-        Ok(Place {
+        Ok(ValueLocation {
             file: self.file.number,
             offset,
             stored,

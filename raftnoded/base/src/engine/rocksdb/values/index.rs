@@ -16,7 +16,7 @@ use std::{iter, ops::Range};
 use ::rocksdb as rdb;
 use bytes::{Buf, BufMut};
 
-use super::file::{Fingerprint, Place};
+use super::file::{Fingerprint, ValueLocation};
 use crate::engine::{EngineError, RawKey, rocksdb::handle::fault};
 
 /// The keys from this one on belong to the engine. Scans end before it.
@@ -44,7 +44,7 @@ fn owner_key(file: u64, offset: u64) -> RawKey {
     ])
 }
 
-fn encode(place: Place) -> Vec<u8> {
+fn encode(place: ValueLocation) -> Vec<u8> {
     let mut record = Vec::new();
     record.put_u64(place.file);
     record.put_u64(place.offset);
@@ -55,9 +55,9 @@ fn encode(place: Place) -> Vec<u8> {
 }
 
 /// Returns the place at the start of a record, and the bytes after it.
-pub fn decode(mut record: &[u8]) -> Result<(Place, &[u8]), EngineError> {
+pub fn decode(mut record: &[u8]) -> Result<(ValueLocation, &[u8]), EngineError> {
     let mut take_place = || {
-        Ok(Place {
+        Ok(ValueLocation {
             file: record.try_get_u64()?,
             offset: record.try_get_u64()?,
             stored: record.try_get_u64()?,
@@ -76,7 +76,7 @@ pub fn decode(mut record: &[u8]) -> Result<(Place, &[u8]), EngineError> {
 }
 
 /// Gives a place to a key.
-pub fn link(batch: &mut rdb::WriteBatch, key: &[u8], place: Place) {
+pub fn link(batch: &mut rdb::WriteBatch, key: &[u8], place: ValueLocation) {
     let mut record = encode(place);
     batch.put(key, PLACEHOLDER);
     batch.put(place_key(key), &record);
@@ -86,7 +86,7 @@ pub fn link(batch: &mut rdb::WriteBatch, key: &[u8], place: Place) {
 }
 
 /// Takes a place from its key. The batch must also write that key.
-pub fn unlink(batch: &mut rdb::WriteBatch, key: &[u8], place: Place) {
+pub fn unlink(batch: &mut rdb::WriteBatch, key: &[u8], place: ValueLocation) {
     batch.delete(place_key(key));
     batch.delete(owner_key(place.file, place.offset));
 }
@@ -96,7 +96,7 @@ pub fn owners(
     db: &rdb::DB,
     mut options: rdb::ReadOptions,
     files: Range<u64>,
-) -> impl Iterator<Item = Result<(Place, RawKey), EngineError>> {
+) -> impl Iterator<Item = Result<(ValueLocation, RawKey), EngineError>> {
     options.fill_cache(false);
     options.set_iterate_upper_bound(&*owner_key(files.end, 0));
     let mut rows = db.raw_iterator_opt(options);
@@ -136,7 +136,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    pub fn find(&mut self, key: &[u8]) -> Result<Option<Place>, EngineError> {
+    pub fn find(&mut self, key: &[u8]) -> Result<Option<ValueLocation>, EngineError> {
         let is_behind = self.current().is_some_and(|(current, _)| current < key);
         if is_behind || !self.has_begun {
             self.has_begun = true;

@@ -1,7 +1,7 @@
 //! Keeps large values in files of their own, so that each is written once.
 //!
 //! In a table, each compaction would copy a large value. A history would copy it once more when it is replaced. Here,
-//! a table has only a [placeholder](index::PLACEHOLDER), and an index names the [place](Place) of the value. If a batch
+//! a table has only a [placeholder](index::PLACEHOLDER), and an index names the [place](ValueLocation) of the value. If a batch
 //! removes a value from one key and gives the same bytes to another, only the index changes.
 //!
 //! RocksDB's blob files cannot pass a value from one key to another. They also free their space only in the order of
@@ -42,7 +42,7 @@ use parking_lot::{Mutex, RwLock};
 use super::directory::{damaged, failed};
 use crate::engine::{EngineError, Slice};
 use file::Appender;
-pub(super) use file::{Place, ValueFile};
+pub(super) use file::{ValueFile, ValueLocation};
 pub(super) use retired::NoSpares;
 use retired::Retired;
 
@@ -75,12 +75,12 @@ impl Files {
     }
 
     /// Returns the file of a place.
-    pub fn of(&self, place: Place) -> Result<&ValueFile, EngineError> {
+    pub fn of(&self, place: ValueLocation) -> Result<&ValueFile, EngineError> {
         let missing = || damaged(Path::new(&file::name(place.file)), "it is missing");
         self.0.get(&place.file).map(Arc::as_ref).ok_or_else(missing)
     }
 
-    pub fn read(&self, place: Place) -> Result<Slice, EngineError> {
+    pub fn read(&self, place: ValueLocation) -> Result<Slice, EngineError> {
         self.of(place)?.read(place)
     }
 
@@ -174,9 +174,9 @@ impl Values {
     }
 
     /// Counts the values that have a key. Returns the first one of each file.
-    fn count(&self, db: &rdb::DB) -> Result<Vec<Place>, EngineError> {
+    fn count(&self, db: &rdb::DB) -> Result<Vec<ValueLocation>, EngineError> {
         let files = self.current();
-        let mut firsts: Vec<Place> = Vec::new();
+        let mut firsts: Vec<ValueLocation> = Vec::new();
         for owned in index::owners(db, rdb::ReadOptions::default(), 0..u64::MAX) {
             let (place, _) = owned?;
 

@@ -7,7 +7,7 @@ use foldhash::HashMap;
 
 use super::{
     Writer,
-    file::{Appender, Fingerprint, Place},
+    file::{Appender, Fingerprint, ValueLocation},
     index::{self, Cursor},
 };
 use crate::{
@@ -22,17 +22,17 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Change {
     batch: rdb::WriteBatch,
-    linked: Vec<Place>,
-    unlinked: Vec<Place>,
+    linked: Vec<ValueLocation>,
+    unlinked: Vec<ValueLocation>,
 }
 
 impl Change {
-    pub(super) fn link(&mut self, key: &[u8], place: Place) {
+    pub(super) fn link(&mut self, key: &[u8], place: ValueLocation) {
         index::link(&mut self.batch, key, place);
         self.linked.push(place);
     }
 
-    pub(super) fn unlink(&mut self, key: &[u8], place: Place) {
+    pub(super) fn unlink(&mut self, key: &[u8], place: ValueLocation) {
         index::unlink(&mut self.batch, key, place);
         self.unlinked.push(place);
     }
@@ -102,7 +102,7 @@ impl Handle {
     ) -> Result<Vec<NewValue>, EngineError> {
         let files = self.values.current();
         let unlinked = change.unlinked.iter();
-        let mut free: HashMap<Fingerprint, Place> =
+        let mut free: HashMap<Fingerprint, ValueLocation> =
             unlinked.map(|place| (place.fingerprint, *place)).collect();
 
         let mut new = Vec::new();

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use raftnoded_base::engine::EngineError;
 
 use super::scope::{self, KeyHash, Role, Scope};
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, Replaced, STOP};
+use crate::state_machine::derived::history::log::{
+    CONTINUE, Change, ChangePosition, Log, Replaced, STOP,
+};
 use crate::state_machine::layout::{entry, keys::Key};
 use crate::state_machine::range::KeyRange;
 
@@ -17,7 +19,7 @@ use crate::state_machine::range::KeyRange;
 #[derive(Clone, Default)]
 pub(super) struct LastStates {
     /// The place of each delete, and the role of that first change once it has passed.
-    deletes: BTreeMap<KeyHash, (Place, Role)>,
+    deletes: BTreeMap<KeyHash, (ChangePosition, Role)>,
 }
 
 impl LastStates {

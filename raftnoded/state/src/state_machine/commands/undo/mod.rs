@@ -43,7 +43,7 @@ use super::large_change::{self, postpone};
 use crate::state_machine::context::{Context, locks::require_unlocked};
 use crate::state_machine::derived::history::{
     limits,
-    log::{Log, Place},
+    log::{ChangePosition, Log},
     retention::{self, Shortage},
 };
 use crate::state_machine::layout::large_change::{Piece, Task};
@@ -89,7 +89,7 @@ pub(crate) fn revert(store: &mut Store<'_>, request: &Revert) -> Result<Outcome,
 #[derive(Default)]
 pub(crate) struct AppliedPiece {
     /// The changes whose entries are current again.
-    pub restored: Vec<Place>,
+    pub restored: Vec<ChangePosition>,
     /// The number of keys that have moved back.
     pub moved: u64,
     pub misses: Misses,

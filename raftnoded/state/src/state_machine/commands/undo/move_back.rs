@@ -14,7 +14,7 @@ use super::{
 };
 use crate::state_machine::commands::{large_change::postpone, moves};
 use crate::state_machine::context::{Context, lookup};
-use crate::state_machine::derived::history::log::{self, CONTINUE, Log, Old, Place, STOP};
+use crate::state_machine::derived::history::log::{self, CONTINUE, ChangePosition, Log, Old, STOP};
 use crate::state_machine::derived::{class::Class, quota::Quotas};
 use crate::state_machine::layout::entry::{self, Found};
 use crate::state_machine::layout::keys::Key;
@@ -45,7 +45,7 @@ pub(crate) struct Misses {
 }
 
 /// Returns the name that the change at a place has moved a key to.
-pub(super) fn destination(log: &Log<'_>, place: Place) -> Result<KeyName, EngineError> {
+pub(super) fn destination(log: &Log<'_>, place: ChangePosition) -> Result<KeyName, EngineError> {
     log::read_change(log.reader, log.space.id, place, |change| {
         trails::names(log.name, change).map(|(_, destination)| destination)
     })

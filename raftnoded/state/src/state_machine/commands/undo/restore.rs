@@ -11,7 +11,9 @@ use super::parts;
 use crate::state_machine::commands::{delete, large_change::postpone};
 use crate::state_machine::context::lookup;
 use crate::state_machine::derived::history::kept::Kept;
-use crate::state_machine::derived::history::log::{self, CONTINUE, Change, Log, Place, STOP};
+use crate::state_machine::derived::history::log::{
+    self, CONTINUE, Change, ChangePosition, Log, STOP,
+};
 use crate::state_machine::layout::entry;
 use crate::state_machine::layout::keys::{Key, NamespaceId};
 use crate::state_machine::layout::large_change::{Piece, Reversal, Span};
@@ -49,14 +51,14 @@ impl Pieces {
     }
 
     /// Adds the current change. Reverting it writes this many bytes.
-    pub(super) fn add(&mut self, place: Place, reversal: Reversal, bytes: u64) {
+    pub(super) fn add(&mut self, place: ChangePosition, reversal: Reversal, bytes: u64) {
         self.add_to_span(place, reversal, bytes, self.distance == 1);
     }
 
     /// The same, but the caller knows whether the change is the next one that the last span would count.
     pub(super) fn add_to_span(
         &mut self,
-        place: Place,
+        place: ChangePosition,
         reversal: Reversal,
         bytes: u64,
         is_next: bool,
@@ -91,7 +93,7 @@ impl Pieces {
 
 /// The change of one key.
 struct Step {
-    place: Place,
+    place: ChangePosition,
     revision: u64,
     key: Bytes,
     /// The entry to restore, or `None` to delete the key.
@@ -168,7 +170,7 @@ pub(super) fn apply(
     store: &mut Store<'_>,
     name: &str,
     piece: &Piece,
-) -> Result<Vec<Place>, StoreError> {
+) -> Result<Vec<ChangePosition>, StoreError> {
     let log = Log::open(&store.batch, name, store.index)?;
     let (id, steps) = (log.space.id, steps(&log, piece)?);
     let all_kept = log.history.kept;

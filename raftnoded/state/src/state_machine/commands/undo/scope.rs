@@ -14,7 +14,9 @@ use common::{
 use raftnoded_base::engine::EngineError;
 use siphasher::sip128::SipHasher13;
 
-use crate::state_machine::derived::history::log::{CONTINUE, Change, Log, Place, STOP, Visited};
+use crate::state_machine::derived::history::log::{
+    CONTINUE, Change, ChangePosition, Log, STOP, Visited,
+};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::reads::past::moment::revision_at;
 use crate::state_machine::refusal::StoreError;
@@ -30,7 +32,7 @@ pub(super) fn hash(key: &[u8]) -> KeyHash {
 #[derive(Clone, Copy)]
 pub(super) enum Scope {
     /// One change of a revision. The commands of a Redis pipeline share their revision.
-    Change(u64, Place),
+    Change(u64, ChangePosition),
     Revision(u64),
     After(u64),
 }

@@ -11,7 +11,7 @@ use siphasher::sip128::SipHasher13;
 
 use super::scope::{self, KeyHash, Scope};
 use crate::state_machine::derived::history::log::{
-    CONTINUE, Change, Link, Log, Place, Replaced, Stamp,
+    CONTINUE, Change, ChangePosition, Link, Log, Replaced, Stamp,
 };
 use crate::state_machine::layout::{keys::Key, record};
 use crate::state_machine::range::KeyRange;
@@ -19,9 +19,9 @@ use crate::state_machine::range::KeyRange;
 /// The moves of one key.
 pub(super) struct Trail {
     /// A change of its first move. That has its old name.
-    pub first: Place,
+    pub first: ChangePosition,
     /// A change of its last move. That has its current name.
-    pub last: Place,
+    pub last: ChangePosition,
     /// The entry that the last move has written.
     pub entry: Stamp,
     /// The current name.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     HistoryRecord, limits,
-    log::{self, Place},
+    log::{self, ChangePosition},
     recorder::{Recorder, Waiting},
     retention::{self, Item, Verdict},
 };
@@ -208,7 +208,7 @@ pub(crate) fn release(
     recorder: &mut Recorder,
     cx: &mut Context<'_>,
     large: &LargeChange,
-    reverted: &[Place],
+    reverted: &[ChangePosition],
 ) -> Result<(), EngineError> {
     change(recorder, cx, large.id, |cx, history| {
         for places in reverted.chunk_by(|a, b| a.0 == b.0) {

@@ -182,8 +182,8 @@ fn take_change(stored: &[u8]) -> Option<(StoredChange<'_>, &[u8])> {
     Some(((head, key, Some(link)), rest))
 }
 
-/// The place of a change: its chunk, and its number in that.
-pub(crate) type Place = (u64, u32);
+/// The position of a change in the log: the number of its chunk, and its number within that chunk.
+pub(crate) type ChangePosition = (u64, u32);
 
 /// The place of a replaced entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -198,7 +198,7 @@ pub(crate) struct Old {
 pub(crate) struct Change<'a> {
     pub head: Head,
     pub key: &'a [u8],
-    pub place: Place,
+    pub place: ChangePosition,
     pub old: Option<Old>,
     /// The other name, if the change is a side of a move.
     pub link: Option<Link<'a>>,
@@ -288,7 +288,7 @@ pub(crate) fn visit(
 pub(crate) fn read_change<T>(
     reader: &dyn Reader,
     id: NamespaceId,
-    (chunk, number): Place,
+    (chunk, number): ChangePosition,
     read: impl FnOnce(&Change<'_>) -> Option<T>,
 ) -> Result<T, EngineError> {
     let key = Key::Changes(id, chunk);

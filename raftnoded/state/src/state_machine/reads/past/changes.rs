@@ -22,7 +22,7 @@ use crate::state_machine::context::locks::require_unlocked;
 use crate::state_machine::derived::events::Event;
 use crate::state_machine::derived::history::{
     self,
-    log::{CONTINUE, Change, Head, Log, Old, Place, STOP},
+    log::{CONTINUE, Change, ChangePosition, Head, Log, Old, STOP},
 };
 use crate::state_machine::layout::{
     entry::Found,
@@ -46,7 +46,7 @@ pub(crate) const UNSENT_FACTOR: usize = 16;
 struct Picked {
     head: Head,
     key: Vec<u8>,
-    place: Place,
+    place: ChangePosition,
     old: Option<Old>,
     /// The entry that the change wrote, unless it is current.
     new: Option<Old>,
@@ -362,13 +362,13 @@ pub fn list_changes(
     Ok(page)
 }
 
-fn encode_token((chunk, number): Place) -> Bytes {
+fn encode_token((chunk, number): ChangePosition) -> Bytes {
     [&chunk.to_be_bytes()[..], &number.to_be_bytes()]
         .concat()
         .into()
 }
 
-fn decode_token(token: &[u8]) -> Result<Place, Rejection> {
+fn decode_token(token: &[u8]) -> Result<ChangePosition, Rejection> {
     let (chunk, number) = token.split_first_chunk().ok_or(Rejection::InvalidPage)?;
     let number = number.try_into().map_err(|_| Rejection::InvalidPage)?;
     Ok((u64::from_be_bytes(*chunk), u32::from_be_bytes(number)))
