@@ -5,7 +5,7 @@
 
 use std::path::{self, Path, PathBuf};
 
-use raftnoded_base::{process::failure::Failure, tls};
+use raftnoded_base::process::{failure::Failure, private_file};
 
 use super::Options;
 
@@ -80,7 +80,7 @@ pub(crate) fn replace(data_dir: &Path, now: &Options) -> Result<Vec<String>, Fai
     let table =
         |options: &Options| toml::Table::try_from(options).map_err(|error| Failure::new(1, error));
     let (last, now) = (table(&last.unwrap_or_default())?, table(now)?);
-    tls::write(&data_dir.join(FILE), &format!("{HEADER}{now}"))?;
+    private_file::replace(&data_dir.join(FILE), &format!("{HEADER}{now}"))?;
     let dropped = last.keys().filter(|name| !now.contains_key(*name));
     Ok(dropped.map(|name| format!("--{name}")).collect())
 }

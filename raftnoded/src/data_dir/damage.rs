@@ -17,7 +17,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raftnoded_base::{process::failure::Failure, tls};
+use raftnoded_base::process::{failure::Failure, private_file};
 use raftnoded_raft::{log::seal::SealFile, types::MemberId};
 
 use super::identity::Store;
@@ -54,7 +54,7 @@ impl DamageFiles {
 
     /// Begins a repair. Each start continues it, and does not open the state.
     pub(crate) fn begin(&self, damage: &str) -> Result<(), Failure> {
-        tls::write(&self.mark(), damage).map_err(|error| {
+        private_file::replace(&self.mark(), damage).map_err(|error| {
             let message = format!("{damage}. The repair cannot begin: {error}");
             Failure::new(error.exit_code, message).for_lack_of_space(error.lacks_space())
         })

@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use raftnoded_base::{
     engine::{EngineError, Reader},
-    tls::{self, Keys},
+    process::private_file,
+    tls::Keys,
 };
 use raftnoded_state::state_machine;
 
@@ -39,7 +40,7 @@ pub(super) fn dead(
     if !has_new_ca {
         ids.retain(|id| recorded.contains(&**id));
     } else if !ids.is_empty()
-        && let Err(error) = tls::write(&path, &format!("{ca}\n{}", ids.join("\n")))
+        && let Err(error) = private_file::replace(&path, &format!("{ca}\n{}", ids.join("\n")))
     {
         tracing::warn!(
             "remove the dead tokens in `raftctl token ls` before a restart forgets them: {error}"

@@ -14,7 +14,7 @@ use clap::Args;
 use raftnoded_base::{
     process::{
         failure::{Failure, REJECTED, SETTINGS},
-        shell,
+        private_file, shell,
     },
     tls::{self, ca::AuthorityFile},
 };
@@ -144,7 +144,7 @@ pub(super) fn write_authority(path: &Path) -> Result<(), Failure> {
         return Err(Failure::new(SETTINGS, message));
     }
     let authority = AuthorityFile::generate().map_err(|error| Failure::new(1, error))?;
-    tls::write(path, &authority.0)
+    private_file::replace(path, &authority.0)
 }
 
 /// Runs `raftnoded ca new`.

@@ -16,6 +16,7 @@ pub mod open_files;
 pub mod overlap;
 pub mod page_cache;
 pub mod patience;
+pub mod private_file;
 pub mod release;
 pub mod shell;
 pub mod simulated;

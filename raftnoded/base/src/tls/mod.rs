@@ -39,7 +39,10 @@ use rustls::{
     sign::{CertifiedKey, SigningKey},
 };
 
-use crate::process::failure::{DATA, Failure, SETTINGS};
+use crate::process::{
+    failure::{DATA, Failure, SETTINGS},
+    private_file,
+};
 use ca::{Authority, AuthorityFile, Validity, pem};
 
 pub use endorsement::Endorsement;
@@ -103,7 +106,7 @@ impl Keys {
             Some(pem) => ca::read_key(&pem).map_err(|error| damaged(&path, &error))?,
             None => {
                 let key = ca::new_key().map_err(broken)?;
-                write(&path, &key.serialize_pem())?;
+                private_file::replace(&path, &key.serialize_pem())?;
                 key
             }
         };
@@ -162,7 +165,7 @@ impl Keys {
     pub fn store_authority(data_dir: &Path, file: &AuthorityFile) -> Result<(), Failure> {
         let directory = data_dir.join("tls");
         fs::create_dir_all(&directory).map_err(Failure::io("create", &directory))?;
-        write(&directory.join("ca.key"), &file.0)
+        private_file::replace(&directory.join("ca.key"), &file.0)
     }
 
     /// Stores the CA of the cluster, and uses a certificate of it from now on.
@@ -173,7 +176,7 @@ impl Keys {
         let chain = authority.certify(&self.member, &self.names);
         let chain = chain.map_err(damaged)?;
         if read(&path)?.as_ref() != Some(&file.0) {
-            write(&path, &file.0)?;
+            private_file::replace(&path, &file.0)?;
         }
         self.publish(&authority.certificates())?;
         self.certificate.replace(chain);
@@ -191,7 +194,7 @@ impl Keys {
         let path = self.directory.join("ca.pem");
         let found = pem::read_file(&path).unwrap_or_default();
         if found != certificates {
-            write(&path, certificates)?;
+            private_file::replace(&path, certificates)?;
         }
         if pem::has_key(&found) {
             tracing::warn!(
@@ -353,7 +356,7 @@ fn read(path: &Path) -> Result<Option<String>, Failure> {
 
 /// Stores the local token. A full disk must not prevent a start, so it then takes the place of the old one.
 fn write_local_token(path: &Path, text: &str) -> Result<(), Failure> {
-    match write(path, text) {
+    match private_file::replace(path, text) {
         Err(failure) if failure.lacks_space() => {
             let overwritten = fs::File::options()
                 .write(true)
@@ -369,20 +372,4 @@ fn write_local_token(path: &Path, text: &str) -> Result<(), Failure> {
         }
         written => written,
     }
-}
-
-/// Replaces a file atomically. Only the owner can read it.
-pub fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    let replace = || -> io::Result<()> {
-        let directory = match path.parent() {
-            Some(parent) if parent != Path::new("") => parent,
-            _ => Path::new("."),
-        };
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path).map_err(|error| error.error)?;
-        fs::File::open(directory)?.sync_all()
-    };
-    replace().map_err(Failure::io("write", path))
 }

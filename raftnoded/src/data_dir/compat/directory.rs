@@ -16,9 +16,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use raftnoded_base::{
-    process::failure::{DATA, Failure},
-    tls,
+use raftnoded_base::process::{
+    failure::{DATA, Failure},
+    private_file,
 };
 
 use super::{
@@ -115,7 +115,7 @@ impl<'a> Migration<'a> {
         (self.after_step)();
         self.build(identity, &new, segment_bytes)?;
         let text = fs::read_to_string(self.data_dir.join(identity::FILE))?;
-        tls::write(&self.data_dir.join(WORK).join(identity::FILE), &text)?;
+        private_file::replace(&self.data_dir.join(WORK).join(identity::FILE), &text)?;
         Ok(self.sync([new.as_path(), self.data_dir])?)
     }
 

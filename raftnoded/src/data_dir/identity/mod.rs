@@ -31,8 +31,10 @@ use clap::ValueEnum;
 use common::{token::KeyHash, types::FeatureLevel};
 use parking_lot::Mutex;
 use raftnoded_base::{
-    process::failure::{DATA, Failure},
-    tls,
+    process::{
+        failure::{DATA, Failure},
+        private_file,
+    },
     wal::REPLACE,
 };
 use raftnoded_raft::{
@@ -441,7 +443,7 @@ impl DataDirectory {
         identity.format = identity.format.max(format_of(level));
         let path = self.path.join("identity.toml");
         let body = toml::to_string(&identity).map_err(|error| Failure::new(1, error))?;
-        tls::write(&path, &format!("{}\n{body}", checksum(&body)))
+        private_file::replace(&path, &format!("{}\n{body}", checksum(&body)))
     }
 }
 
