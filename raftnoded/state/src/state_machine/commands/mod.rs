@@ -117,7 +117,10 @@ pub(crate) fn run(store: &mut Store<'_>, command: &Command) -> Result<Outcome, S
     })
 }
 
-/// Applies a command. A refusal is its reply.
+/// Applies a command.
+///
+/// The result has two levels. A refusal is the same on all members, so it is a [`Reply`] like any other. A fault of the
+/// engine concerns only this member, so it is the outer error.
 pub(crate) fn execute(store: &mut Store<'_>, command: &Command) -> Result<Reply, EngineError> {
     match store.checked(|store| run(store, command)) {
         Ok(outcome) => {

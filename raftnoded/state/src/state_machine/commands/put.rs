@@ -1,6 +1,7 @@
 //! Commands that write one entry: put, touch, increment.
 //!
-//! All checks come before the first write.
+//! They only decide on the value and its [`Content`]. [`write::put`] does the rest, and makes all checks before its first
+//! write.
 
 use bytes::Bytes;
 use common::{
@@ -20,6 +21,7 @@ use crate::state_machine::refusal::StoreError;
 use crate::state_machine::store::Store;
 use crate::state_machine::store::write::{self, Content, Fate, ONLY_PLAIN};
 
+/// Stores a value without a type.
 pub(crate) fn put(store: &mut Store<'_>, put: &Put) -> Result<PutReply, StoreError> {
     write::put(store, put, Content::Value(None), None)
 }

@@ -1,4 +1,10 @@
 //! The state of a batch, and its savepoints.
+//!
+//! One [`Store`] serves a run of log entries. [`Store::end_entry`] follows each entry, and [`Store::finish`] returns the
+//! writes and events of all of them. Nothing reaches the engine or a watcher before that.
+//!
+//! Within an entry, [`Store::atomically`] sets a savepoint in the batch and in the derived parts. If the third put of a
+//! transaction is refused, the first two thus leave no record, no change in a history, and no event.
 
 use std::ops::{Deref, DerefMut};
 
@@ -75,10 +81,13 @@ impl<'a> Store<'a> {
 
     /// Returns the effect of all log entries.
     pub fn finish(mut self) -> Applied {
+        // Write the records that change with nearly every entry. They are stored only once for each batch.
         self.recorder.flush(&mut self.cx.batch);
         self.store_clock();
+
         let mut applied = self.events.finish();
-        (applied.writes, applied.access) = (self.cx.batch.into_writes(), self.cx.access);
+        applied.writes = self.cx.batch.into_writes();
+        applied.access = self.cx.access;
         applied
     }
 
@@ -112,10 +121,14 @@ impl<'a> Store<'a> {
         change: impl FnOnce(&mut Self) -> T,
         keeps: impl FnOnce(&T) -> bool,
     ) -> T {
-        let (recorded, events) = (self.recorder.savepoint(), self.events.savepoint());
-        let (notifications, quotas) = (self.notifications.len(), self.quotas);
+        let recorded = self.recorder.savepoint();
+        let events = self.events.savepoint();
+        let notifications = self.notifications.len();
+        let quotas = self.quotas;
         self.batch.set_savepoint();
+
         let result = change(self);
+
         if keeps(&result) {
             self.batch.release_savepoint();
         } else {
@@ -123,7 +136,9 @@ impl<'a> Store<'a> {
             self.recorder.roll_back(recorded);
             self.events.roll_back(events);
             self.notifications.truncate(notifications);
-            (self.quotas, self.decoded) = (quotas, Decoded::default());
+            self.quotas = quotas;
+            // Forget the decoded records, because they may come from the writes that were just undone.
+            self.decoded = Decoded::default();
         }
         result
     }
@@ -165,11 +180,13 @@ impl<'a> Store<'a> {
         {
             return Ok(Some(record.clone()));
         }
+
         let found = namespace::find(&self.batch, name)?;
         self.decoded.namespace = found.clone().map(|record| (name.to_owned(), record));
         Ok(found)
     }
 
+    /// Writes the record of a namespace, and keeps its decoded copy up to date.
     pub fn store_namespace(&mut self, name: &str, record: &NamespaceRecord) {
         namespace::store(&mut self.batch, name, record);
         if let Some((known, decoded)) = &mut self.decoded.namespace

@@ -1,4 +1,22 @@
-//! Writes, touches and removes entries. Each function makes all checks before its first write.
+//! Writes, touches and removes entries.
+//!
+//! Each function makes all checks before its first write. So a refusal changes nothing, and needs no rollback.
+//!
+//! # Example
+//!
+//! The key `a` has a TTL, and a client puts a new value with another TTL. [`put`] then does this:
+//!
+//! | step | effect |
+//! | --- | --- |
+//! | find | Reads the namespace and the old entry. |
+//! | check | Tests the condition of the put, and the quotas. |
+//! | index | Moves `a` in the index of deadlines, and adjusts the counts of the namespace. |
+//! | write | Stores the entry with the next version, and the namespace if its record has changed. |
+//! | announce | Gives the old entry to the history, and both entries to watchers. |
+//!
+//! An entry that has expired may still be stored. To the command, it does not exist: conditions ignore it, and the
+//! version starts at 1 again. But the counts and the indexes still have it, and watchers have not seen it expire. So the
+//! code distinguishes the entry that is `found` from the one that is `live`.
 
 use bytes::Bytes;
 use common::{
@@ -55,6 +73,71 @@ pub enum Content<'a> {
     },
 }
 
+impl Content<'_> {
+    /// Returns whether an undo takes the content from a history.
+    #[inline]
+    fn is_restored(&self) -> bool {
+        matches!(self, Self::Restored(_) | Self::RestoredParts { .. })
+    }
+
+    /// Returns whether an etcd namespace may have an entry with this content and life.
+    #[inline]
+    fn suits_etcd(&self, life: Life) -> bool {
+        let is_plain_value = matches!(
+            (self, life),
+            (Self::Value(_), Life::Forever | Life::EtcdLease { .. })
+        );
+        is_plain_value || self.is_restored()
+    }
+
+    /// Returns the size of the parts, if the entry stands for any.
+    #[inline]
+    fn parts_size(&self) -> Option<u64> {
+        match *self {
+            Self::Parts { size, .. } | Self::RestoredParts { size, .. } => Some(size),
+            Self::Value(_) | Self::Restored(_) | Self::HyperLogLog => None,
+        }
+    }
+
+    /// Returns the size to which the quota on one value applies.
+    #[inline]
+    fn largest_value(&self, put: &Put) -> u64 {
+        match *self {
+            Self::Parts { largest, .. } => largest,
+            Self::RestoredParts { .. } => 0,
+            Self::Value(_) | Self::Restored(_) | Self::HyperLogLog => put.value.len() as u64,
+        }
+    }
+
+    #[inline]
+    fn value_type(&self) -> Option<ValueType> {
+        match *self {
+            Self::Value(value_type) | Self::Restored(value_type) => value_type,
+            Self::HyperLogLog | Self::Parts { .. } | Self::RestoredParts { .. } => None,
+        }
+    }
+
+    /// Returns the class of the write, which decides how far it may exceed a quota.
+    #[inline]
+    fn class(&self, put: &Put) -> Class {
+        match *self {
+            Self::Parts { class, .. } => class.max(Class::of(put)),
+            Self::Value(_) | Self::Restored(_) | Self::HyperLogLog | Self::RestoredParts { .. } => {
+                Class::of(put)
+            }
+        }
+    }
+
+    /// Returns what happens to the parts of the replaced entry.
+    #[inline]
+    fn fate_of_former_parts(&self) -> Fate {
+        match *self {
+            Self::Parts { former, .. } | Self::RestoredParts { former, .. } => former,
+            Self::Value(_) | Self::Restored(_) | Self::HyperLogLog => Fate::Kept,
+        }
+    }
+}
+
 /// The ways to dispose of the parts of a removed or replaced entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
@@ -78,6 +161,9 @@ pub(crate) fn put(
     life: Option<Life>,
 ) -> Result<PutReply, StoreError> {
     let (name, key) = (&put.namespace, &put.key);
+    let clock = store.clock;
+
+    // Find the namespace. A new one stays a draft until all checks have passed.
     let existing = store.namespace(name)?;
     let namespace_created = existing.is_none();
     let mut space = match existing {
@@ -87,109 +173,73 @@ pub(crate) fn put(
         }
         None => return Err(namespace::not_found(name)),
     };
-    let usage = (space.keys, space.bytes);
+    let (keys_before, bytes_before) = (space.keys, space.bytes);
+
+    // Find the old entry, and check the condition. An expired entry counts as absent.
     let place = Key::Entry(space.id, key);
     let encoded = place.encode();
     let found = lookup::find_at(store, place, &encoded)?;
-    let clock = store.clock;
     let live = found.as_ref().filter(|found| found.is_live(clock));
     entry::check(put.condition, name, key, live)?;
-    let before = live.map(|found| found.head.life);
+
+    // Decide when the new entry expires.
+    let life_before = live.map(|found| found.head.life);
     let life = match life {
         Some(life) => life,
-        None => self::life(store, put.lifetime, before, &space.settings)?,
+        None => self::life(store, put.lifetime, life_before, &space.settings)?,
     };
-    let keeps_expiry = matches!(
-        (content, life),
-        (Content::Value(_), Life::Until(_) | Life::Date(_))
-    ) && !matches!(put.lifetime, Lifetime::Ttl(_))
-        && live.is_some_and(|found| found.head.life == life)
-        && store.has(Feature::TracedParts);
-    let is_plain = matches!(
-        (content, life),
-        (Content::Value(_), Life::Forever | Life::EtcdLease { .. })
-            | (Content::Restored(_) | Content::RestoredParts { .. }, _)
-    );
-    if !is_plain && !namespace_created {
+    let keeps_expiry =
+        has_kept_expiry(put, &content, live, life) && store.has(Feature::TracedParts);
+
+    // Check that the namespace accepts the entry. An undo has passed the quotas as a whole already.
+    if !content.suits_etcd(life) && !namespace_created {
         store.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
     }
-    let length = put.value.len() as u64;
-    let (sketch, parts_id, largest) = match content {
-        Content::Parts {
-            id, size, largest, ..
-        } => (Some(size), Some(id), largest),
-        Content::RestoredParts { id, size, .. } => (Some(size), Some(id), 0),
-        Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => (None, None, length),
-    };
-    let value_type = match content {
-        Content::Value(it) | Content::Restored(it) => it.filter(|_| store.has(Feature::ValueTypes)),
-        Content::HyperLogLog | Content::Parts { .. } | Content::RestoredParts { .. } => None,
-    };
-    let size = sketch.unwrap_or(length);
-    let class = || match content {
-        Content::Parts { class, .. } => class.max(Class::of(put)),
-        Content::Value(_)
-        | Content::Restored(_)
-        | Content::HyperLogLog
-        | Content::RestoredParts { .. } => Class::of(put),
-    };
-    if !matches!(
-        content,
-        Content::Restored(_) | Content::RestoredParts { .. }
-    ) {
-        let (quotas, found) = (&store.quotas, found.as_ref());
-        quotas.check(store, put, (size, largest), &space, found, class)?;
+    let size = content.parts_size().unwrap_or(put.value.len() as u64);
+    if !content.is_restored() {
+        let sizes = (size, content.largest_value(put));
+        let class = || content.class(put);
+        let quotas = &store.quotas;
+        quotas.check(store, put, sizes, &space, found.as_ref(), class)?;
     }
+
+    // Read the previous value if the client wants it. This is the last step that can refuse the put.
     let mut previous = None;
-    if let Some(found) = live.filter(|_| put.previous) {
-        previous = Some(bits::returned(&store.batch, found, (name, key), clock)?);
+    if put.previous
+        && let Some(live) = live
+    {
+        previous = Some(bits::returned(&store.batch, live, (name, key), clock)?);
     }
-    let (created, former) = match content {
-        Content::RestoredParts {
-            create_revision,
-            former,
-            ..
-        } => (create_revision, former),
-        Content::Parts { former, .. } => (store.index, former),
-        Content::Value(_) | Content::Restored(_) | Content::HyperLogLog => {
-            (store.index, Fate::Kept)
-        }
-    };
-    let head = EntryHead {
-        create_revision: live.map_or(created, |found| found.head.create_revision),
-        revision: store.index,
-        version: live.map_or(0, |found| found.head.version) + 1,
-        life,
-        sketch,
-        value_type,
-    };
+
+    // Write the entry, after the indexes and the parts that depend on the old one.
+    let head = next_head(store, &content, live, life);
     if namespace_created {
         start_namespace(store, name, &space);
     }
     let stored = record::encode_entry(&head, &put.value);
     update_indexes(store, &mut space, key, found.as_ref(), Some((&head, size)))?;
-    let mut patch = None;
-    if let Some(found) = found.as_ref().filter(|it| it.parts_id().is_some()) {
-        if let Content::Parts {
-            overwritten,
-            value_size,
-            ..
-        } = content
-            && found.parts_id() == parts_id
-        {
-            patch = patch_for(store, space.id, found, overwritten, value_size.is_some())?;
-        } else {
-            patch = patch_for(store, space.id, found, &[], false)?;
-            dispose(store, (space.id, key), found, former)?;
+    let patch = match &found {
+        Some(old) if old.parts_id().is_some() => {
+            replace_parts(store, (space.id, key), old, &content)?
         }
-    }
+        Some(_) | None => None,
+    };
     store.put_value(encoded.clone(), Slice::clone(&stored));
-    if usage != (space.keys, space.bytes) || space.cache.is_some() {
-        if space.bytes > usage.1 {
-            store.quotas.count_growth(class());
+    debug_assert_eq!(
+        space.keys,
+        keys_before + u64::from(found.is_none()),
+        "a namespace counts each stored entry once, even an expired one"
+    );
+
+    // Write the namespace only if its record may have changed. A value of the same size changes no count.
+    if space.keys != keys_before || space.bytes != bytes_before || space.cache.is_some() {
+        if space.bytes > bytes_before {
+            store.quotas.count_growth(content.class(put));
         }
         store.store_namespace(name, &space);
     }
+
+    // An expired entry gets its own event first, so that watchers see the put create the key.
     let owner = (&name[..], space.id);
     let replaced = match found {
         Some(found) if found.is_live(clock) => patch.or(Some(found.stored)),
@@ -200,41 +250,134 @@ pub(crate) fn put(
         }
         None => None,
     };
-    let (kind, new, old) = match content {
-        Content::Value(_) | Content::Restored(_) => (EventKind::Put, stored, replaced),
-        Content::HyperLogLog => {
-            // The earlier states of a bitmap need its last patch.
-            let old = match replaced {
-                Some(old) if record::patched_size(&old).is_none() => {
-                    Some(record::brief(place, &old)?)
-                }
-                other => other,
-            };
-            (EventKind::Change, record::brief(place, &stored)?, old)
-        }
-        Content::Parts {
-            value_size: Some(size),
-            ..
-        } if store.has(Feature::BitmapValues) => (
-            EventKind::Put,
-            record::patch(&head, size, false, &[]),
-            replaced,
-        ),
-        Content::Parts { .. } | Content::RestoredParts { .. } => {
-            (EventKind::Change, stored, replaced)
-        }
-    };
-    let recorded = store.recorder.lengths();
-    announce(store, owner, kind, encoded, [Some(new), old])?;
+
+    // Announce the put itself.
+    let (kind, records) = event_of_put(store, &content, place, &head, stored, replaced)?;
+    let recorded_before = store.recorder.lengths();
+    announce(store, owner, kind, encoded, records)?;
     if keeps_expiry {
-        store.recorder.note_kept_expiry(recorded);
+        store.recorder.note_kept_expiry(recorded_before);
     }
+
     Ok(PutReply {
         revision: store.index,
         version: head.version,
         namespace_created,
         previous,
     })
+}
+
+/// Returns whether the put of a value leaves the deadline of a live key as it is. The history notes that.
+///
+/// A new TTL never counts, even if it happens to end at the same moment.
+#[inline]
+fn has_kept_expiry(put: &Put, content: &Content<'_>, live: Option<&Found>, life: Life) -> bool {
+    let is_expiring_value = matches!(
+        (content, life),
+        (Content::Value(_), Life::Until(_) | Life::Date(_))
+    );
+    is_expiring_value
+        && !matches!(put.lifetime, Lifetime::Ttl(_))
+        && live.is_some_and(|old| old.head.life == life)
+}
+
+/// Returns the head of the entry that follows the `live` one, or that creates the key.
+#[inline]
+fn next_head(
+    cx: &Context<'_>,
+    content: &Content<'_>,
+    live: Option<&Found>,
+    life: Life,
+) -> EntryHead {
+    let (create_revision, version) = if let Some(old) = live {
+        (old.head.create_revision, old.head.version + 1)
+    } else if let Content::RestoredParts {
+        create_revision, ..
+    } = *content
+    {
+        (create_revision, 1)
+    } else {
+        (cx.index, 1)
+    };
+
+    EntryHead {
+        create_revision,
+        revision: cx.index,
+        version,
+        life,
+        sketch: content.parts_size(),
+        value_type: content.value_type().filter(|_| cx.has(Feature::ValueTypes)),
+    }
+}
+
+/// Disposes of the parts of a replaced entry, unless the new entry has the same ones. Returns the result of
+/// [`patch_for`].
+#[inline]
+fn replace_parts(
+    store: &mut Store<'_>,
+    (id, key): (NamespaceId, &[u8]),
+    old: &Found,
+    content: &Content<'_>,
+) -> Result<Option<Slice>, EngineError> {
+    debug_assert!(old.parts_id().is_some(), "the old entry has parts");
+
+    // A change of some elements rewrites the entry, but its parts stay in use.
+    if let Content::Parts {
+        id: new_parts,
+        overwritten,
+        value_size,
+        ..
+    } = *content
+        && old.parts_id() == Some(new_parts)
+    {
+        return patch_for(store, id, old, overwritten, value_size.is_some());
+    }
+
+    // Take the patch first, because it reads the blocks that the disposal may delete.
+    let patch = patch_for(store, id, old, &[], false)?;
+    dispose(store, (id, key), old, content.fate_of_former_parts())?;
+    Ok(patch)
+}
+
+/// Returns the kind of the event of a put, and the records that it shows after and before the change.
+#[inline]
+fn event_of_put(
+    cx: &Context<'_>,
+    content: &Content<'_>,
+    place: Key<'_>,
+    head: &EntryHead,
+    stored: Slice,
+    replaced: Option<Slice>,
+) -> Result<(EventKind, [Option<Slice>; 2]), EngineError> {
+    let (kind, new, old) = match *content {
+        Content::Value(_) | Content::Restored(_) => (EventKind::Put, stored, replaced),
+
+        // Drop both values, because a HyperLogLog changes too often to copy them. But keep the patch of a replaced
+        // bitmap, because its earlier states are computed from that patch.
+        Content::HyperLogLog => {
+            let old = match replaced {
+                Some(old) if record::patched_size(&old).is_none() => {
+                    Some(record::brief(place, &old)?)
+                }
+                patch_or_none => patch_or_none,
+            };
+            (EventKind::Change, record::brief(place, &stored)?, old)
+        }
+
+        // A short bitmap looks like a value. An empty patch stands for it, and a watch fills in the bytes.
+        Content::Parts {
+            value_size: Some(size),
+            ..
+        } if cx.has(Feature::BitmapValues) => {
+            let empty_patch = record::patch(head, size, false, &[]);
+            (EventKind::Put, empty_patch, replaced)
+        }
+
+        Content::Parts { .. } | Content::RestoredParts { .. } => {
+            (EventKind::Change, stored, replaced)
+        }
+    };
+    Ok((kind, [Some(new), old]))
 }
 
 /// Gives the parts of a removed or replaced entry to the history, or drops them.
@@ -244,7 +387,7 @@ fn dispose(
     found: &Found,
     fate: Fate,
 ) -> Result<(), EngineError> {
-    // The history has a patch of a short bitmap, and no undo reverts an expiry.
+    // Keep only the parts that an undo may need. The history has a short bitmap as a patch, and no undo reverts an expiry.
     let is_wanted = !found.is_restorable() && !found.has_ended(store.clock);
     let kept = match fate {
         Fate::Spared => return Ok(()),
@@ -282,15 +425,20 @@ fn patch_for(
     let Some(&bitmap) = found.short_bitmap() else {
         return Ok(None);
     };
+
     let is_recorded = store.recorder.is_recording(&store.cx, id)?;
     if !is_recorded && !store.has(Feature::BitmapValues) {
         return Ok(None);
     }
+
+    // If the blocks stay, the overwritten bytes are enough to compute the former value.
     if stays {
         let size = bitmap.counters.added;
         return Ok(Some(record::patch(&found.head, size, false, overwritten)));
     }
-    // The room for events differs between members, so a patch that only they need adds no cost.
+
+    // Otherwise the patch needs the whole bitmap. Charge for it only if the history needs it: the room for events
+    // differs between members, but the cost must not.
     if is_recorded {
         store.cost.add(bitmap.bytes);
     } else if !store.events.has_room(bitmap.bytes) {
@@ -308,6 +456,7 @@ pub(crate) fn life(
 ) -> Result<Life, StoreError> {
     let until = |ttl| Life::Until(time::after(store.clock, ttl));
     let default = || settings.default_ttl.map_or(Life::Forever, until);
+
     Ok(match lifetime {
         Lifetime::Default => default(),
         Lifetime::Keep => before.unwrap_or_else(default),
@@ -316,6 +465,7 @@ pub(crate) fn life(
         Lifetime::Initial(ttl) => before.unwrap_or_else(|| until(ttl)),
         Lifetime::Lease(id) => {
             let lease = lease::live(&store.batch, store.author, id, store.clock)?;
+            // To a native put, the leases of etcd clients do not exist.
             if lease.etcd.is_some() {
                 return Err(Rejection::LeaseNotFound { id }.into());
             }
@@ -336,6 +486,8 @@ pub(crate) fn touch(
     if space.cache.is_some() {
         store.store_namespace(name, &space);
     }
+
+    // Tell guards and subscribers of the new expiry. Watchers get no event for it.
     if life != found.head.life {
         let place = Key::Entry(space.id, key).encode();
         store.events.touch(&store.cx, name, place);
@@ -425,9 +577,11 @@ pub(crate) fn remove(
 ) -> Result<(), EngineError> {
     let patch = patch_for(store, space.id, found, &[], false)?;
     dispose(store, (space.id, key), found, fate)?;
+
     update_indexes(store, space, key, Some(found), None)?;
     let place = Key::Entry(space.id, key).encode();
     store.batch.delete(place.clone());
+
     let kind = if found.has_ended(store.clock) {
         EventKind::Expire
     } else {
@@ -458,20 +612,31 @@ fn update_indexes(
     old: Option<&Found>,
     new: Option<(&EntryHead, u64)>,
 ) -> Result<(), EngineError> {
-    let entries = [old.map(|old| (&old.head, old.size())), new];
+    debug_assert!(
+        old.is_some() || new.is_some(),
+        "a change has an entry before or after it"
+    );
     let cx = &mut store.cx;
-    store.caches.reindex(cx, space, key, entries)?;
+
+    let old_with_size = old.map(|old| (&old.head, old.size()));
+    store.caches.reindex(cx, space, key, [old_with_size, new])?;
+
+    // Subtract the old entry. A removal then only has to leave the index of expiry.
     if let Some(old) = old {
         quota::subtract_usage(space, key, old)?;
     }
-    let before = old.map_or(Life::Forever, |old| old.head.life);
+    let life_before = old.map_or(Life::Forever, |old| old.head.life);
     let Some((&EntryHead { life, .. }, size)) = new else {
-        return expiry::untrack(cx, space.id, key, before);
+        return expiry::untrack(cx, space.id, key, life_before);
     };
+
+    // Add the new entry.
     space.keys += 1;
     space.bytes += key.len() as u64 + size;
-    if before != life {
-        expiry::untrack(cx, space.id, key, before)?;
+
+    // Move the key to its new deadline or lease. Track it even if that is unchanged, because the index has its size.
+    if life_before != life {
+        expiry::untrack(cx, space.id, key, life_before)?;
         if let Some(lease) = life.lease() {
             expiry::recount(cx, lease, 1)?;
         }
@@ -488,13 +653,21 @@ fn announce(
     place: RawKey,
     [new, old]: [Option<Slice>; 2],
 ) -> Result<(), EngineError> {
+    debug_assert_eq!(
+        new.is_some(),
+        matches!(kind, EventKind::Put | EventKind::Change),
+        "exactly the events that leave the key in place have a new record"
+    );
     let (cx, notifications) = (&store.cx, &mut store.notifications);
+
     store.recorder.record(cx, id, kind, &place, old.as_ref())?;
     notifications.notify_of(kind, name, &place, new.as_ref());
-    // Watchers get no earlier state of a sketch or a collection. But the earlier puts of a bitmap need its patch.
-    let is_needed =
+
+    // Watchers get no earlier state of a sketch or a collection, so drop the old record of such a change. But keep the
+    // patch of a bitmap, because the values of its earlier events are computed from that patch.
+    let is_needed_patch =
         |old: &Slice| record::patched_size(old).is_some() && cx.has(Feature::BitmapValues);
-    let old = old.filter(|old| kind != EventKind::Change || is_needed(old));
+    let old = old.filter(|old| kind != EventKind::Change || is_needed_patch(old));
     store.events.emit(cx, kind, name, place, [new, old]);
     Ok(())
 }
@@ -508,6 +681,7 @@ pub(crate) fn draft_namespace(
     if id == NamespaceId::MAX {
         return Err(Rejection::NamespacesExhausted.into());
     }
+
     Ok(NamespaceRecord {
         id,
         create_revision: store.index,
