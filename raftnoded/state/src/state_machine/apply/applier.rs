@@ -1,4 +1,17 @@
-//! The stages of a log entry.
+//! Takes each log entry through its stages, and collects the results in one batch.
+//!
+//! The Raft layer uses an [`Applier`] like this:
+//!
+//! ```text
+//! applier = Applier::new(engine)
+//! reply   = applier.apply(7, put)       sees the engine
+//! reply   = applier.apply(8, delete)    sees the engine, and the put
+//! applied = applier.finish(position of entry 8)
+//! engine.write(applied.writes)          data, replies and the applied position, atomically
+//! hub.publish(8, applied.events)
+//! ```
+//!
+//! The applier itself never writes to the engine. So dropping it undoes all of its entries.
 
 use std::borrow::Borrow;
 
@@ -74,6 +87,7 @@ impl<'a> Applier<'a> {
             let Action::Write { command, .. } = &proposal.action else {
                 return None;
             };
+
             if let Command::Put(put) = command {
                 Some((&*put.namespace, &*put.key))
             } else if let Command::Etcd(write) = command
@@ -85,6 +99,7 @@ impl<'a> Applier<'a> {
                 None
             }
         });
+
         lookup::prefetch(self.store.batch.base(), count, keys, &mut |_, _| {});
     }
 
@@ -99,19 +114,31 @@ impl<'a> Applier<'a> {
     ) -> Result<Reply, EngineError> {
         debug_assert!(index >= self.store.index, "entries are applied in order");
         self.store.index = index;
+
         let reply = self.perform(proposal.borrow())?;
-        debug_assert!(!self.store.batch.has_savepoint());
+        debug_assert!(
+            !self.store.batch.has_savepoint(),
+            "each savepoint ends within its log entry"
+        );
+
+        // Evict only after the command, so that no key vanishes within a transaction.
         eviction::evict_grown(&mut self.store, reply.is_err())?;
         self.store.end_entry()?;
         Ok(reply)
     }
 
+    /// Sets the time of an entry, and runs its command or its step of upkeep.
     fn perform(&mut self, proposal: &Proposal) -> Result<Reply, EngineError> {
         let Self { store, sessions } = self;
+
+        // Every entry advances the time, even one that is refused.
         date::set_time(store, proposal.now, proposal.date)?;
+
+        // A rehearsed proposal was computed from the state before one index. It must have no effect at any other.
         if proposal.index.is_some_and(|index| index != store.index) {
             return Ok(Err(Refusal::Misplaced));
         }
+
         let (tag, fingerprint, policy, command) = match proposal.action {
             Action::Write {
                 tag,
@@ -123,17 +150,24 @@ impl<'a> Applier<'a> {
                 return upkeep::run(store, sessions, step).map(|()| Ok(Outcome::Done));
             }
         };
+
+        // Refuse the command if any rights have changed since the leader checked them. This precedes the handling of the
+        // tag, so the refusal is not kept, and a retry with the same tag is applied.
         let author = proposal.author;
-        // Before the tag, so that a retry with the same tag is applied.
         if author.user != 0 && author.access != access_revision(store)? {
             return Ok(Err(Rejection::AccessChanged.into()));
         }
+
         store.begin(policy, author);
         store.recorder.begin(author.user, policy.room);
-        // This precedes each savepoint, because it writes earlier changes.
+
+        // The recorder holds the changes of earlier entries in memory, so write them for a command that reads histories.
+        // This must precede each savepoint, or a rollback would lose them.
         if reads_history(command) {
             store.recorder.flush(&mut store.cx.batch);
         }
+
+        // The tag decides where the reply is kept for a retry.
         #[cfg(feature = "failpoints")]
         let tag = tag.filter(|_| !failpoint::is_on(Switch::NoSessions));
         let mut answer = |store: &mut Store<'_>| match tag {
@@ -148,16 +182,21 @@ impl<'a> Applier<'a> {
                 session::apply(store, sessions, session, numbers, fingerprint, command)
             }
         };
+
+        // Usually no large change is running, and the command needs no savepoint.
         if store.locks.holders().is_empty() {
             return answer(store);
         }
-        // A command that meets a lock is undone and refused.
+
+        // Otherwise the command may meet a locked key after its first writes, so run it under a savepoint.
         store.cx.locks.enforce(&mut store.cx.batch);
         let reply = store.tentatively(answer, Result::is_ok);
         store.batch.set_locks(Vec::new());
         let Err(EngineError::Locked { revision }) = reply else {
             return reply;
         };
+
+        // The command was undone, and has left no reply. So the client can retry it with the same tag.
         sessions.roll_back();
         Ok(Err(Error::Locked { revision }.into()))
     }
@@ -197,6 +236,8 @@ impl<'a> Applier<'a> {
     /// Returns the changes, with the position of the last entry.
     pub fn finish(mut self, last: Option<Position>) -> Applied {
         self.flush_sessions();
+
+        // The position is written with the data. So after a crash, the replay starts exactly where the data ends.
         if let Some(last) = last {
             record::put(&mut self.store.batch, Key::Applied, &last);
         }
@@ -223,6 +264,7 @@ fn reads_history(command: &Command) -> bool {
     ) || matches!(command, Command::Etcd(write) if etcd::needs_history(write))
 }
 
+/// Returns the revision of the last change of rights. The context caches it, because each command of a user needs it.
 fn access_revision(cx: &mut Context<'_>) -> Result<u64, EngineError> {
     let revision = match cx.access {
         Some(revision) => revision,

@@ -9,9 +9,10 @@
 //! The reply to a single command is kept for [`ONCE_RETENTION`](common::types::ONCE_RETENTION), and never removed
 //! early.
 //!
-//! With [`Feature::CompactReplies`], [`recent`] has the replies to single commands.
+//! With [`Feature::CompactReplies`], [`recent`] has the replies to single commands. Without it, [`compat`] has them.
 //!
-//! Without it, [`compat`] has them.
+//! Each reply is stored with the *fingerprint* of its command. So a client that reuses a tag for another command is
+//! refused, instead of getting a reply that belongs to the first one.
 
 pub(crate) mod blank;
 pub(crate) mod compat;
@@ -46,15 +47,20 @@ fn decode_reply(
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
-    let (first, mut reply): (u64, StoredReply) = record::decode(key, stored)?;
+    let (stored_fingerprint, mut reply): (u64, StoredReply) = record::decode(key, stored)?;
+    let is_same_command = stored_fingerprint == fingerprint;
+    let is_blank = stored_fingerprint == fingerprint ^ blank::BLANK;
+
+    // A retry must not reveal erased values. The reply has lost them already if it is blank, but may still have them
+    // otherwise. In both cases, the client learns only the revision of its command.
     if let Ok(outcome) = &mut reply
-        && (first == fingerprint ^ blank::BLANK
-            || (first == fingerprint && has_erased(&store.batch, command, outcome)?))
+        && (is_blank || (is_same_command && has_erased(&store.batch, command, outcome)?))
     {
         let revision = values::Values::of(outcome).revision;
         return Ok(Err(Error::ReplyErased { revision }.into()));
     }
-    Ok(match first == fingerprint {
+
+    Ok(match is_same_command {
         true => refusal::from_stored(reply),
         false => Err(Rejection::TagReused.into()),
     })
@@ -89,8 +95,9 @@ pub(crate) fn is_answered(cx: &Context<'_>, tag: Tag) -> Result<bool, EngineErro
         }
         Tag::Session { session, seq, .. } => {
             let stored = cx.batch.get(&Key::Session(session).encode())?;
-            stored.map_or(Ok(false), |it| {
-                Ok(session::is_saved(&session::decode(session, &it)?.0, seq))
+            stored.map_or(Ok(false), |stored| {
+                let (record, _) = session::decode(session, &stored)?;
+                Ok(session::is_saved(&record, seq))
             })
         }
     }
@@ -104,6 +111,8 @@ pub(crate) fn once(
     command: &Command,
 ) -> Result<Reply, EngineError> {
     bug!(NoIdempotency, return commands::execute(store, command));
+
+    // The first attempt may precede an upgrade. So use the format of level 0 until its last reply has expired.
     let all: compat::Outcomes = record::find(&store.batch, Key::Outcomes)?.unwrap_or_default();
     if store.has(Feature::CompactReplies) && all.bytes == 0 {
         return once_recent(store, id, fingerprint, command);
@@ -111,18 +120,23 @@ pub(crate) fn once(
     compat::once(store, all, id, fingerprint, command)
 }
 
+/// Does the work of [`once`] with the tables of [`recent`].
 fn once_recent(
     store: &mut Store<'_>,
     id: u128,
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
+    // A retry gets the first reply, and changes nothing.
     if let Some((key, stored)) = recent::find(store, id)? {
         return decode_reply(store, key, &stored, fingerprint, command);
     }
+
+    // Check for room before the command runs. Without its reply, a retry would apply it again.
     if !recent::has_room(store)? {
         return Ok(Err(Rejection::SessionRequired.into()));
     }
+
     let reply = commands::execute(store, command)?;
     recent::store(store, id, &encode_reply(fingerprint, command, &reply))?;
     Ok(reply)

@@ -41,8 +41,12 @@ const EVERYONE: u64 = u64::MAX;
 struct Usage([u64; KEPT]);
 
 impl Usage {
+    /// Returns the usage of a user as of the current minute.
     fn read(cx: &Context<'_>, user: u64) -> Result<Self, EngineError> {
         let mut usage = Self::default();
+
+        // The latest table knows the sizes of the earlier ones, so read only that. Shift the sizes by its age, which
+        // drops the tables that have expired since.
         for (age, minute) in kept_minutes(cx.clock).enumerate() {
             let key = Key::Recent(minute, user, Slot::Usage);
             if let Some(stored) = cx.batch.get(&key.encode())? {
@@ -76,17 +80,22 @@ pub(crate) fn find(
     let user = cx.author.user;
     let Usage(sizes) = Usage::read(cx, user)?;
     let tables = kept_minutes(cx.clock).zip(sizes);
+
+    // The minute of the first attempt is unknown, so look into each table that has any replies.
     for (minute, _) in tables.filter(|(_, size)| *size > 0) {
         let key = Key::Recent(minute, user, bucket_of(id));
         let Some(bucket) = cx.batch.get(&key.encode())? else {
             continue;
         };
+
         match find_in(key, &bucket, id)? {
+            // A bucket with room has all of its ids, so this table lacks the reply.
             None if bucket.len() < FULL_BUCKET => {}
+            // The bucket is full, or the reply is large. So the reply may have its own records.
             None | Some([]) => {
-                let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
-                if let Some(reply) = pieces::get(&cx.batch, key)? {
-                    return Ok(Some((key(0), reply)));
+                let piece_key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
+                if let Some(reply) = pieces::get(&cx.batch, piece_key)? {
+                    return Ok(Some((piece_key(0), reply)));
                 }
             }
             Some(reply) => return Ok(Some((key, reply.into()))),
@@ -122,7 +131,9 @@ fn find_in<'a>(key: Key<'_>, bucket: &'a [u8], id: u128) -> Result<Option<&'a [u
     Ok(None)
 }
 
-/// Whether the current author may store another reply.
+/// Returns whether the current author may store another reply.
+///
+/// Each user has a guaranteed minimum and a maximum. Between them, the user shares the room with all others.
 pub(crate) fn has_room(cx: &Context<'_>) -> Result<bool, EngineError> {
     Ok(match Usage::read(cx, cx.author.user)?.total() {
         ..MIN_KEPT_PER_USER => true,
@@ -135,33 +146,39 @@ pub(crate) fn has_room(cx: &Context<'_>) -> Result<bool, EngineError> {
 pub(crate) fn store(cx: &mut Context<'_>, id: u128, reply: &[u8]) -> Result<(), EngineError> {
     debug_assert!(!reply.is_empty(), "an empty reply stands for pieces");
     let (minute, user) = (cx.clock / REPLY_TABLE_MS, cx.author.user);
+
+    // Find the bucket in the table of the current minute. A new bucket costs a record.
     let place = Key::Recent(minute, user, bucket_of(id)).encode();
     let bucket = cx.batch.get(&place)?;
-    let mut size = if bucket.is_none() {
+    let mut added_bytes = if bucket.is_none() {
         REPLY_RECORD_BYTES
     } else {
         0
     };
     let bucket = bucket.as_deref().unwrap_or_default();
-    let (is_full, is_small) = (
-        bucket.len() >= FULL_BUCKET,
-        reply.len() <= SMALL_BUCKET_REPLY,
-    );
+    let is_full = bucket.len() >= FULL_BUCKET;
+    let is_small = reply.len() <= SMALL_BUCKET_REPLY;
+
+    // Append the id to the bucket. A large reply stays outside, because each later append copies the whole bucket.
     if !is_full {
         let inside = if is_small { reply } else { &[] };
         let length = (inside.len() as u16).to_be_bytes();
         let longer = join(&[bucket, &id.to_be_bytes(), &length, inside]);
-        size += (longer.len() - bucket.len()) as u64;
+        added_bytes += (longer.len() - bucket.len()) as u64;
         cx.batch.put(place, longer);
     }
+
+    // A reply that is not in the bucket gets its own records.
     if is_full || !is_small {
-        size += REPLY_RECORD_BYTES + reply.len() as u64 * LARGE_REPLY_WEIGHT;
-        let key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
-        pieces::put(&mut cx.batch, key, reply);
+        added_bytes += REPLY_RECORD_BYTES + reply.len() as u64 * LARGE_REPLY_WEIGHT;
+        let piece_key = |piece| Key::Recent(minute, user, Slot::Reply(id, piece));
+        pieces::put(&mut cx.batch, piece_key, reply);
     }
+
+    // Count the bytes for the user and for all users. `has_room` needs both sums.
     for user in [user, EVERYONE] {
         let mut usage = Usage::read(cx, user)?;
-        usage.0[0] = usage.0[0].saturating_add(size);
+        usage.0[0] = usage.0[0].saturating_add(added_bytes);
         let key = Key::Recent(minute, user, Slot::Usage);
         record::put(&mut cx.batch, key, &usage);
     }

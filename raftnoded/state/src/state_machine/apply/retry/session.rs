@@ -1,5 +1,16 @@
 //! Sessions: the replies to the numbered commands of a client.
 //!
+//! A client numbers its commands, and sends the lowest number that it still waits for with each one. The session keeps the
+//! replies in a *window* that starts at this number, `low`:
+//!
+//! | number | first without a reply | result | kept replies |
+//! | --- | --- | --- | --- |
+//! | 1 | 1 | It is applied. | 1 |
+//! | 2 | 1 | It is applied. | 1, 2 |
+//! | 1 | 1 | The retry gets the kept reply. | 1, 2 |
+//! | 3 | 3 | It is applied, and the window moves. | 3 |
+//! | 2 | 1 | The late copy is rejected. | 3 |
+//!
 //! # Invariants
 //!
 //! - A session has replies only for the numbers from `low` to `low + SESSION_WINDOW - 1`. `low` never
@@ -94,38 +105,51 @@ impl Open {
 
     /// Moves the start of the window, and drops the small replies before it.
     fn advance(&mut self, low: u64) {
+        debug_assert!(low >= self.record.low, "a window never moves back");
         let count = low - self.record.low;
         if count == 0 {
             return;
         }
+
+        // Count the small replies among the numbers that leave the window.
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        let mut doomed = (self.present & !u64::MAX.unbounded_shl(count)).count_ones();
+        let leaving = !u64::MAX.unbounded_shl(count);
+        let mut left_to_drop = (self.present & leaving).count_ones();
+
+        // Remove them in place: move each reply that stays to the front, and then close the gap. The replies are in the
+        // order of their arrival, so the loop usually ends after the first few.
         let (mut read, mut kept) = (0, 0);
-        // They are usually the first ones.
-        while doomed > 0
+        while left_to_drop > 0
             && let Some(&[low_byte, length]) = self.small.get(read..read + 2)
         {
             let reply = read..read + 2 + usize::from(length);
             read = reply.end;
-            if u32::from(low_byte.wrapping_sub(self.record.low as u8)) < count {
-                doomed -= 1;
+
+            let ahead = low_byte.wrapping_sub(self.record.low as u8);
+            if u32::from(ahead) < count {
+                left_to_drop -= 1;
             } else {
                 self.small.copy_within(reply.clone(), kept);
                 kept += reply.len();
             }
         }
         self.small.drain(kept..read);
-        for numbers in [&mut self.record.saved, &mut self.present] {
-            *numbers = numbers.unbounded_shr(count);
-        }
+
+        // Shift both sets of numbers, so that bit 0 stands for the new start.
+        self.record.saved = self.record.saved.unbounded_shr(count);
+        self.present = self.present.unbounded_shr(count);
         self.record.low = low;
     }
 
-    /// Notes that a number has a reply, and keeps that if it is small.
+    /// Notes that a number has a reply, and keeps the reply here if it is small.
     fn save(&mut self, seq: u64, small: Option<&[u8]>) {
-        let bit = 1 << seq.wrapping_sub(self.record.low);
+        let ahead = seq.wrapping_sub(self.record.low);
+        debug_assert!(ahead < SESSION_WINDOW, "the number is in the window");
+        let bit = 1 << ahead;
         self.record.saved |= bit;
+
         if let Some(reply) = small {
+            debug_assert!(reply.len() <= SMALL_SESSION_REPLY, "its length fits a byte");
             self.present |= bit;
             self.small.extend([seq as u8, reply.len() as u8]);
             self.small.extend_from_slice(reply);
@@ -144,6 +168,7 @@ pub(crate) struct Sessions {
 }
 
 impl Sessions {
+    /// Returns a session, if it exists. Its first use in the batch decodes it.
     fn open(&mut self, batch: &Batch<'_>, id: u64) -> Result<Option<&mut Open>, EngineError> {
         let new = match self.open.entry(id) {
             btree_map::Entry::Occupied(known) => return Ok(Some(known.into_mut())),
@@ -152,6 +177,8 @@ impl Sessions {
         let Some(stored) = batch.get(&Key::Session(id).encode())? else {
             return Ok(None);
         };
+
+        // Reserve room for one more reply, because the caller is about to add it.
         let (record, small) = decode(id, &stored)?;
         let mut bytes = Vec::with_capacity(small.bytes.len() + 2 + SMALL_SESSION_REPLY);
         bytes.extend_from_slice(small.bytes);
@@ -165,7 +192,10 @@ impl Sessions {
 
     /// Writes all sessions to the batch, so that they can be read or changed there. No savepoint may be set.
     pub(crate) fn flush(&mut self, batch: &mut Batch<'_>) {
-        debug_assert!(!batch.has_savepoint());
+        debug_assert!(
+            !batch.has_savepoint(),
+            "a rollback would lose the replies of earlier entries"
+        );
         for (id, open) in mem::take(&mut self.open) {
             if open.is_changed {
                 save(batch, id, &open.record, &open.small);
@@ -191,6 +221,8 @@ pub(crate) fn decode(
         low: session.low,
         present: 0,
     };
+
+    // Find out which numbers have a small reply.
     let mut length = 0;
     for (seq, reply) in small.iter() {
         let ahead = seq.wrapping_sub(session.low);
@@ -199,6 +231,8 @@ pub(crate) fn decode(
             length += 2 + reply.len();
         }
     }
+
+    // In a sound record, these replies take all the bytes, and each of them is marked as saved.
     match length == bytes.len() && small.present & !session.saved == 0 {
         true => Ok((session, small)),
         false => Err(record::corrupt(key, "its replies are invalid")),
@@ -245,9 +279,13 @@ fn remove_replies(
 ) -> Result<u64, EngineError> {
     let before = session_bytes(store, sessions, session.owner)?;
     let mut bytes = before;
+
+    let with_own_records = session.saved & !small;
     for ahead in 0..count.min(SESSION_WINDOW) {
-        if session.saved & !small & 1 << ahead != 0 {
+        if with_own_records & (1 << ahead) != 0 {
             let seq = session.low.wrapping_add(ahead);
+
+            // A large reply has pieces, and a record with its size. Look for that only if the user has any large replies.
             let key = Key::LargeReply(id, seq);
             if bytes > 0
                 && let Some(size) = store.batch.get(&key.encode())?
@@ -255,14 +293,16 @@ fn remove_replies(
                 let size = record::decode(key, &size)?;
                 let left = bytes.checked_sub(size);
                 bytes = left.ok_or_else(|| record::corrupt(key, "it exceeds the total"))?;
-                let piece = |piece| Key::ReplyPiece(id, seq, piece);
-                pieces::delete(&mut store.batch, piece, size);
+
+                let piece_key = |piece| Key::ReplyPiece(id, seq, piece);
+                pieces::delete(&mut store.batch, piece_key, size);
                 store.batch.delete(key.encode());
             } else {
                 store.batch.delete(Key::Reply(id, seq).encode());
             }
         }
     }
+
     if bytes != before {
         set_session_bytes(store, sessions, session.owner, bytes);
     }
@@ -301,33 +341,32 @@ pub fn apply(
     fingerprint: u64,
     command: &Command,
 ) -> Result<Reply, EngineError> {
+    // Find the session. A missing one, an expired one and that of another user all look the same to the client.
     let expired = || Ok(Err(Rejection::SessionExpired { session: id }.into()));
     let Some(open) = sessions.open(&store.batch, id)? else {
         return expired();
     };
-    let (session, small) = (open.record, open.present);
+    let (session, small_numbers) = (open.record, open.present);
     let has_expired = time::after(session.used, session.ttl) <= store.clock;
     if has_expired || session.owner != store.author.user {
         return expired();
     }
+
+    // Reject a number outside of the window. An earlier number may have been applied, but its reply is gone.
     let low = session.low.max(first_unacked);
     if seq.wrapping_sub(low) >= SESSION_WINDOW {
         return Ok(Err(Rejection::TagOutOfWindow { seq, low }.into()));
     }
-    let key = Key::Reply(id, seq);
+
+    // A retry gets the first reply, and changes nothing.
     if is_saved(&session, seq) {
-        let found = open.small().iter().find(|(other, _)| *other == seq);
-        if let Some(saved) = found.map(|(_, saved)| saved.to_vec()) {
-            return decode_reply(store, key, &saved, fingerprint, command);
-        }
-        let saved = match store.batch.get(&key.encode())? {
-            None => pieces::get(&store.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
-            whole => whole,
-        };
-        let saved = saved.ok_or_else(|| record::missing(key))?;
-        return decode_reply(store, key, &saved, fingerprint, command);
+        return first_reply(store, open, (id, seq), fingerprint, command);
     }
-    let bytes = remove_replies(store, sessions, id, &session, small, low - session.low)?;
+
+    // Remove the replies that the client has received, and run the command. If the large replies of the user still
+    // fill their room, a write stands only if its reply is not large.
+    let acknowledged = low - session.low;
+    let bytes = remove_replies(store, sessions, id, &session, small_numbers, acknowledged)?;
     let (reply, is_applied) = match bytes < MAX_SESSION_BYTES || command.only_reads() {
         true => (commands::execute(store, command)?, true),
         false => match execute_if_small(store, fingerprint, command)? {
@@ -335,37 +374,78 @@ pub fn apply(
             None => (Err(Rejection::SessionRequired.into()), false),
         },
     };
+
+    // Keep the reply, unless a retry can safely run the command again. Its size decides where it goes: into the record of
+    // the session, into a separate record, or into pieces. Level 0 has only separate records.
     let is_compact = store.has(Feature::CompactReplies);
     let is_kept = is_applied && (!is_compact || !command.only_reads());
-    let (mut buffer, mut small) = ([0; SMALL_SESSION_REPLY], None);
+    let mut buffer = [0; SMALL_SESSION_REPLY];
+    let mut small_reply = None;
     if is_kept {
         let kept = kept_reply(fingerprint, command, &reply);
-        small = record::encode_into(&kept, &mut buffer).filter(|_| is_compact);
-        if small.is_none() {
+        small_reply = record::encode_into(&kept, &mut buffer).filter(|_| is_compact);
+
+        if small_reply.is_none() {
             let saved = record::encode(&kept);
             if is_compact && saved.len() > LARGE_SESSION_REPLY {
-                let (batch, size) = (&mut store.batch, saved.len() as u64);
-                record::put(batch, Key::LargeReply(id, seq), &size);
-                pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), &saved);
+                let size = put_large_reply(&mut store.batch, (id, seq), &saved);
                 set_session_bytes(store, sessions, session.owner, bytes + size);
             } else {
-                store.batch.put(key.encode(), saved);
+                store.batch.put(Key::Reply(id, seq).encode(), saved);
             }
         }
     }
+
+    // Change the session last. No rollback covers it, so it must stay as it was if the command meets a lock.
     let open = sessions.open(&store.batch, id)?;
     let open = open.ok_or_else(|| record::missing(Key::Session(id)))?;
     open.advance(low);
-    (open.record.used, open.is_changed) = (store.clock, true);
+    open.record.used = store.clock;
+    open.is_changed = true;
     if is_kept {
-        open.save(seq, small);
+        open.save(seq, small_reply);
     }
     Ok(reply)
 }
 
+/// Returns the reply that a session has kept for a number.
+fn first_reply(
+    store: &Store<'_>,
+    open: &Open,
+    (id, seq): (u64, u64),
+    fingerprint: u64,
+    command: &Command,
+) -> Result<Reply, EngineError> {
+    debug_assert!(is_saved(&open.record, seq), "the number has a reply");
+    let key = Key::Reply(id, seq);
+
+    // A small reply is part of the session.
+    let small = open.small().iter().find(|(number, _)| *number == seq);
+    if let Some((_, saved)) = small {
+        return decode_reply(store, key, saved, fingerprint, command);
+    }
+
+    // Any other reply has a separate record, or pieces.
+    let saved = match store.batch.get(&key.encode())? {
+        None => pieces::get(&store.batch, |piece| Key::ReplyPiece(id, seq, piece))?,
+        whole => whole,
+    };
+    let saved = saved.ok_or_else(|| record::missing(key))?;
+    decode_reply(store, key, &saved, fingerprint, command)
+}
+
+/// Writes a large reply in pieces, with a record of its size. Returns that size.
+fn put_large_reply(batch: &mut Batch<'_>, (id, seq): (u64, u64), saved: &[u8]) -> u64 {
+    let size = saved.len() as u64;
+    record::put(batch, Key::LargeReply(id, seq), &size);
+    pieces::put(batch, |piece| Key::ReplyPiece(id, seq, piece), saved);
+    size
+}
+
+/// Returns whether a session has the reply for a number.
 pub(super) fn is_saved(session: &SessionRecord, seq: u64) -> bool {
     let ahead = seq.wrapping_sub(session.low);
-    ahead < SESSION_WINDOW && session.saved & 1 << ahead != 0
+    ahead < SESSION_WINDOW && session.saved & (1 << ahead) != 0
 }
 
 /// Applies a command, and undoes it if its reply is large.
