@@ -134,25 +134,33 @@ impl Today {
 
 /// Takes over the clock and the date of a log entry.
 pub(crate) fn set_time(cx: &mut Context<'_>, now: u64, date: u64) -> Result<(), EngineError> {
-    let before = cx.clock;
-    (cx.clock, cx.date) = (before.max(now), date);
+    // The clock never goes back, even if the entry has an earlier time.
+    let clock_before = cx.clock;
+    cx.clock = clock_before.max(now);
+    cx.date = date;
     if !cx.has(Feature::Dates) {
         return Ok(());
     }
+
+    // Usually the date has advanced with the clock, so the epoch stays.
     let expected = cx.epoch.date(cx.clock);
     if (expected..=expected.saturating_add(DATE_JITTER_MS)).contains(&date) {
         return Ok(());
     }
-    let reached = cx.epoch.date(before);
+
+    // An earlier date would revive the keys that have expired but are still stored. So it must wait for their removal.
+    let reached = cx.epoch.date(clock_before);
     let must_wait =
         date < reached && deadlines::first_date(&cx.batch)?.is_some_and(|first| first <= reached);
-    // The first entry with this feature has no earlier date to compare with.
+
+    // Note a large difference, except in the first entry with this feature, which has no earlier date to compare with.
     if are_apart(date, expected) && cx.epoch != Epoch::default() {
         match date.checked_sub(expected) {
             Some(millis) => note_gap(cx, millis)?,
             None => note_jump(cx, expected)?,
         }
     }
+
     let date = if must_wait { reached } else { date };
     cx.epoch = Epoch(date.wrapping_sub(cx.clock).cast_signed());
     record::put(&mut cx.batch, Key::Epoch, &cx.epoch);

@@ -19,6 +19,8 @@ pub fn respecting_locks<T, E: From<EngineError>>(
     if locks.0.is_empty() {
         return read(state);
     }
+
+    // Only a batch can enforce locks, so read through an empty one.
     let mut locked = Batch::new(state);
     locks.enforce(&mut locked);
     read(&locked)
@@ -49,9 +51,11 @@ impl Locks {
 
     /// Returns the large change that has locked an entry.
     pub fn holder_of(&self, place: &[u8]) -> Option<&LargeChange> {
-        self.0.iter().find(
-            |large| matches!(Key::decode(place), Ok(Key::Entry(id, key)) if large.has_key(id, key)),
-        )
+        // Decode the key inside the loop, because there is usually no large change, and so nothing to decode.
+        self.0.iter().find(|large| {
+            let decoded = Key::decode(place);
+            matches!(decoded, Ok(Key::Entry(id, key)) if large.has_key(id, key))
+        })
     }
 
     /// Fails if a namespace has a large change.

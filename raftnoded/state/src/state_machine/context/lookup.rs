@@ -25,12 +25,16 @@ pub(crate) fn prepare<'k>(
     let Some(Some((name, first))) = rest.next() else {
         return;
     };
+
+    // Continues the fold below only while the keys ascend within one namespace.
+    let ascend = |last: &'k [u8], next: Option<(&'k str, &'k [u8])>| {
+        let (namespace, key) = next?;
+        (last < key && namespace == name).then_some(key)
+    };
+
+    // An error can be ignored here, because the lookups themselves will report it.
     if keys.len() >= MIN_KEYS
-        && let Some(last) = rest.try_fold(first, |last, next| {
-            let (namespace, key) = next?;
-            (last < key && namespace == name).then_some(key)
-        })
-        // The lookups themselves report an error.
+        && let Some(last) = rest.try_fold(first, ascend)
         && let Ok(Some(space)) = namespace::find(batch, name)
     {
         batch.probe(Key::Entry(space.id, first).encode()..=Key::Entry(space.id, last).encode());
@@ -68,7 +72,7 @@ pub fn find(cx: &Context<'_>, key: Key<'_>) -> Result<Option<Found>, EngineError
     find_at(cx, key, &key.encode())
 }
 
-/// The same, for a key that is already encoded.
+/// Like [`find`], for a key whose encoding `place` is at hand. It charges the size of the entry to the command.
 pub(crate) fn find_at(
     cx: &Context<'_>,
     key: Key<'_>,

@@ -64,7 +64,7 @@ pub(crate) const USES: u8 = 8;
 
 /// Returns the section and the time of an entry that was not used since its revision, unless it is never evicted.
 pub(crate) fn rank(cache: &CacheRecord, head: &EntryHead) -> Option<(usize, u64)> {
-    match (cache.lru.map(|it| it.policy), head.life) {
+    match (cache.lru.map(|lru| lru.policy), head.life) {
         (None, Life::Until(end)) => Some((BY_END, end)),
         (None, Life::Date(date)) => Some((BY_DATE, date)),
         (Some(EvictionPolicy::Volatile), Life::Forever | Life::Lease(_)) => None,
@@ -152,6 +152,8 @@ fn update(
     key: &[u8],
     [old, new]: [Option<Measured<'_>>; 2],
 ) -> Result<(), EngineError> {
+    // Find the place of the key in the index before and after the change. A key that is never evicted has none, and is
+    // only counted.
     let [mut from, mut to] = [(old, -1), (new, 1)].map(|(entry, sign)| {
         let (head, size) = entry?;
         let rank = rank(cache, head);
@@ -160,6 +162,8 @@ fn update(
         }
         rank
     });
+
+    // The old entry is indexed under its last use, if that is later than its revision.
     let used = Key::Element(cache.index, USES, key);
     if let Some((_, time)) = &mut from
         && let Some(later) = last_use(cache, &cx.batch, key)?
@@ -167,6 +171,8 @@ fn update(
         *time = later;
         cx.batch.delete(used.encode());
     }
+
+    // The new entry is used now. After a read or a touch, its revision does not tell that, so store the time.
     if let Some((_, time)) = &mut to
         && cache.lru.is_some()
         && *time != cx.index
@@ -174,6 +180,7 @@ fn update(
         *time = cx.index;
         record::put(&mut cx.batch, used, time);
     }
+
     if from != to {
         if let Some(from) = from {
             cx.batch.delete(place(cache, from, key));
@@ -245,6 +252,8 @@ impl Caches {
         let Some(cache) = &mut space.cache else {
             return Ok(());
         };
+
+        // Only a write can fill the cache. It evicts at the end of the log entry.
         if new.is_some() {
             self.0.insert(space.id);
         }
@@ -297,7 +306,7 @@ pub(crate) fn fill_index(
     for (rank, size, key) in entries {
         match rank {
             None => count_kept(cache, &key, size, 1),
-            // Its use has added it.
+            // Skip a key that was used since the indexing began, because that use has added it to the index.
             Some(_) if last_use(cache, &cx.batch, &key)?.is_some() => {}
             Some(rank) => add(cache, &mut cx.batch, rank, &key),
         }

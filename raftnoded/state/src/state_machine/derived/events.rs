@@ -3,6 +3,10 @@
 //! An event shares the records of the engine, so creating one copies nothing. [`Event::read`] decodes
 //! them for a watcher.
 //!
+//! The store [emits](Events::emit) an event for each change, and a rollback takes it back. At the end of the batch, the
+//! events leave the state machine in an [`Applied`]. The Raft layer first writes the changes to the engine, and then
+//! passes the events to the [hub](crate::hub). So a watcher that reads a key after its event sees the change.
+//!
 //! # Invariants
 //!
 //! - Every member creates the same events in the same order, so a position among them means the same
@@ -56,7 +60,7 @@ impl Event {
 
     /// Returns the memory that the event needs if it shares nothing, in bytes.
     pub fn size(&self) -> usize {
-        // Each slice has two reference counts.
+        // Add 16 bytes for the two reference counts of a slice, and round up as the allocator does.
         let allocated = |slice: &Slice| (slice.len() + 16).next_multiple_of(16);
         let slices = [
             self.place.allocation(),
@@ -85,7 +89,7 @@ impl Event {
     /// for the former one.
     pub fn unjoined_size(&self) -> usize {
         let records = self.new.iter().chain(&self.old);
-        let sizes = records.filter_map(|it| record::patched_size(it));
+        let sizes = records.filter_map(|stored| record::patched_size(stored));
         sizes.sum::<u64>() as usize
     }
 
@@ -123,12 +127,15 @@ impl Event {
     /// # Errors
     /// If a record is damaged.
     pub fn read(&self, previous: bool, keys_only: bool) -> Result<types::Event, EngineError> {
-        let value = |stored: &Slice, head: &EntryHead, length: usize| match keys_only
-            || head.sketch.is_some()
-        {
-            true => Bytes::new(),
-            false => Bytes::from_owner(Slice::clone(stored)).slice(stored.len() - length..),
+        // A value is the last `length` bytes of its record, and shares their memory. A sketch shows no value.
+        let value_in = |stored: &Slice, head: &EntryHead, length: usize| {
+            if keys_only || head.sketch.is_some() {
+                return Bytes::new();
+            }
+            Bytes::from_owner(Slice::clone(stored)).slice(stored.len() - length..)
         };
+
+        // Start with the event of a removal, which has no new entry.
         let mut event = types::Event {
             kind: self.kind,
             key: Bytes::copy_from_slice(self.key()),
@@ -140,17 +147,19 @@ impl Event {
             create_revision: 0,
             previous: None,
         };
+
         if let Some(new) = &self.new {
-            let (head, found) = record::decode_entry(Key::decode(&self.place)?, new)?;
-            event.size = head.size(found);
-            event.value = value(new, &head, found.len());
+            let (head, value) = record::decode_entry(Key::decode(&self.place)?, new)?;
+            event.size = head.size(value);
+            event.value = value_in(new, &head, value.len());
             event.version = head.version;
             event.create_revision = head.create_revision;
         }
-        if let Some(old) = self.previous().filter(|_| previous) {
-            let (head, found) = record::decode_entry(Key::decode(&self.place)?, old)?;
+
+        if previous && let Some(old) = self.previous() {
+            let (head, value) = record::decode_entry(Key::decode(&self.place)?, old)?;
             event.previous = Some(PreviousValue {
-                value: value(old, &head, found.len()),
+                value: value_in(old, &head, value.len()),
                 revision: head.revision,
                 version: head.version,
             });
@@ -263,7 +272,12 @@ pub(crate) struct Events {
 
 /// The numbers of events, touched keys and messages, and the size of the events.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Savepoint(usize, usize, usize, usize);
+pub(crate) struct Savepoint {
+    events: usize,
+    touched: usize,
+    messages: usize,
+    bytes: usize,
+}
 
 impl Events {
     pub fn new() -> Self {
@@ -295,6 +309,8 @@ impl Events {
         [new, old]: [Option<Slice>; 2],
     ) {
         let namespace = self.names.shared(namespace);
+
+        // The pieces of a large change span many log entries, but all their events have the revision of its start.
         let large = cx.locks.holder_of(&place);
         let (revision, date) =
             large.map_or((cx.index, cx.date), |large| (large.revision, large.date));
@@ -307,9 +323,12 @@ impl Events {
             new,
             old,
         };
+
         if large.is_some() {
             return self.applied.large_changes.events.push(event);
         }
+
+        // Count the event even if there is no room for it. That tells `end_entry` that the entry has lost events.
         self.bytes = self.bytes.saturating_add(event.size());
         if self.bytes <= self.max_bytes {
             self.applied.events.push(event);
@@ -409,21 +428,27 @@ impl Events {
     }
 
     pub fn savepoint(&self) -> Savepoint {
-        let applied = &self.applied;
-        let (events, touched) = (applied.events.len(), applied.touched.len());
-        Savepoint(events, touched, applied.messages.len(), self.bytes)
+        Savepoint {
+            events: self.applied.events.len(),
+            touched: self.applied.touched.len(),
+            messages: self.applied.messages.len(),
+            bytes: self.bytes,
+        }
     }
 
-    pub fn roll_back(&mut self, Savepoint(events, touched, messages, bytes): Savepoint) {
-        self.applied.events.truncate(events);
-        self.applied.touched.truncate(touched);
-        self.applied.messages.truncate(messages);
-        self.bytes = bytes;
+    pub fn roll_back(&mut self, to: Savepoint) {
+        self.applied.events.truncate(to.events);
+        self.applied.touched.truncate(to.touched);
+        self.applied.messages.truncate(to.messages);
+        self.bytes = to.bytes;
     }
 
     /// Ends a log entry. If it has too many events, all events so far are dropped.
+    ///
+    /// The events of earlier entries go, too, because the hub keeps only those after its last gap.
     pub fn end_entry(&mut self, index: u64) {
-        if std::mem::take(&mut self.bytes) > self.max_bytes {
+        let entry_bytes = std::mem::take(&mut self.bytes);
+        if entry_bytes > self.max_bytes {
             self.applied.events.clear();
             self.applied.skipped = Some(index);
         }

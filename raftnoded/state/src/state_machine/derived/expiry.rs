@@ -28,7 +28,9 @@ pub(crate) fn track(
     if let Some(place) = place(id, key, life) {
         cx.batch.put(place, record::encode(&size));
     }
-    // Unlike the end of a TTL, a date can be in the past.
+
+    // Unlike the end of a TTL, a date can be in the past. Move the start of the sweep back to it, or the key would never
+    // be removed.
     if let Life::Date(date) = life
         && record::find(&cx.batch, Key::SweptDates)?.is_none_or(|swept: u64| date < swept)
     {
@@ -47,10 +49,13 @@ pub(crate) fn untrack(
     if let Some(place) = place(id, key, life) {
         cx.batch.delete(place);
     }
-    let lease = life.lease();
-    lease.map_or(Ok(()), |lease| recount(cx, lease, -1))
+    if let Some(lease) = life.lease() {
+        recount(cx, lease, -1)?;
+    }
+    Ok(())
 }
 
+/// Returns the key of an entry's record in its index, unless the entry never expires.
 fn place(id: NamespaceId, key: &[u8], life: Life) -> Option<RawKey> {
     match life {
         Life::Forever => None,

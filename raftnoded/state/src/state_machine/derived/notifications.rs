@@ -124,11 +124,14 @@ impl Notifications {
         if !self.is_wanted {
             return;
         }
+
+        // Redis announces a new key before the command that has created it.
         let key = place.get(Key::ENTRY_PREFIX..).unwrap_or_default();
         let head = new.and_then(|new| record::decode_entry(Key::Entry(0, key), new).ok());
         if head.is_some_and(|(head, _)| head.version == 1) {
             self.notify(namespace, key, NEW);
         }
+
         let name = match kind {
             EventKind::Put | EventKind::Change => SET,
             EventKind::Delete => DEL,

@@ -73,15 +73,19 @@ pub(crate) fn check_usage(
     space: &NamespaceRecord,
     wanted: Wanted,
 ) -> Result<(), StoreError> {
+    // A quota applies only if it is set, and if the change increases its usage.
     let check_one = |quota, used: Option<u64>, hidden: u64, limit: Option<u64>, least: u64| {
         let (Some(used), Some(limit)) = (used, limit) else {
             return Ok(());
         };
-        let overdraft = wanted.class.overdraft(least.max(limit / OVERDRAFT_DIVISOR));
-        match used.saturating_sub(hidden) {
-            used if used > limit.saturating_add(overdraft) => Err((quota, used, limit)),
-            _ => Ok(()),
+
+        let whole_overdraft = least.max(limit / OVERDRAFT_DIVISOR);
+        let allowed = limit.saturating_add(wanted.class.overdraft(whole_overdraft));
+        let used = used.saturating_sub(hidden);
+        if used > allowed {
+            return Err((quota, used, limit));
         }
+        Ok(())
     };
     let check_both = |hidden: Hidden| {
         let (limit, least) = (space.settings.max_keys, MIN_QUOTA_OVERDRAFT_KEYS);
@@ -89,10 +93,13 @@ pub(crate) fn check_usage(
         let (limit, least) = (space.settings.max_bytes, MIN_QUOTA_OVERDRAFT_BYTES);
         check_one(Quota::Bytes, wanted.bytes, hidden.bytes, limit, least)
     };
-    // Most writes are within the quota even if expired entries count.
+
+    // Most writes are within the quota even if expired entries count, so try that first. It needs no lookups.
     if check_both(Hidden::default()).is_ok() || cache::evicts_all(space) {
         return Ok(());
     }
+
+    // Check again without the entries that do not count: those that a cache may evict, or else the expired ones.
     let Amount { keys, bytes } = Amount::evictable(space);
     let hidden = match space.cache {
         Some(_) => Hidden {
@@ -300,34 +307,38 @@ impl Quotas {
             return Ok(());
         }
         let (name, key) = (&put.namespace, &put.key);
-        check_value(name, space, largest)?;
-        if space.cache.is_some() && found.is_none_or(|found| length > found.size()) {
-            let is_collection = found.is_some_and(|it| it.collection().is_some());
-            let leaves_room = is_collection && class() == Class::Data;
-            check_fits(
-                name,
-                &space.settings,
-                key.len() as u64 + length,
-                leaves_room,
-            )?;
-        }
         let settings = &space.settings;
-        // It must fit beside the keys that stay, or its own write would evict it.
-        let is_evictable = space
-            .cache
-            .as_ref()
-            .zip(found)
-            .is_some_and(|(cache, found)| cache::rank(cache, &found.head).is_some());
-        if (self.is_deferred && !is_evictable) || settings.max_keys.or(settings.max_bytes).is_none()
-        {
+        let new_size = key.len() as u64 + length;
+
+        check_value(name, space, largest)?;
+
+        // A cache makes room by evicting other keys. That cannot help an entry that exceeds the quotas alone.
+        if space.cache.is_some() && found.is_none_or(|old| length > old.size()) {
+            let is_collection = found.is_some_and(|old| old.collection().is_some());
+            let leaves_room = is_collection && class() == Class::Data;
+            check_fits(name, settings, new_size, leaves_room)?;
+        }
+
+        // A step of a whole leaves the check to the end of that whole. An evictable entry is checked at once: it must fit
+        // beside the keys that stay, or its own write would evict it.
+        let is_evictable = match (&space.cache, found) {
+            (Some(cache), Some(old)) => cache::rank(cache, &old.head).is_some(),
+            _ => false,
+        };
+        let is_checked_later = self.is_deferred && !is_evictable;
+        let is_unlimited = settings.max_keys.is_none() && settings.max_bytes.is_none();
+        if is_checked_later || is_unlimited {
             return Ok(());
         }
-        let live = found.filter(|found| found.is_live(cx.clock));
-        let old = live.map_or(0, |found| size(key, found));
-        let new = key.len() as u64 + length;
+
+        // Compute the usage after the write. `check_usage` subtracts all expired or evictable entries, so the old entry
+        // must not be subtracted here if it is one of them.
+        let live = found.filter(|old| old.is_live(cx.clock));
+        let old_size = live.map_or(0, |old| size(key, old));
+        let freed = if is_evictable { 0 } else { old_size };
         let wanted = Wanted {
             keys: live.is_none().then(|| space.keys + 1),
-            bytes: (new > old).then(|| space.bytes + new - if is_evictable { 0 } else { old }),
+            bytes: (new_size > old_size).then(|| space.bytes + new_size - freed),
             class: if cx.has(Feature::NetEffects) {
                 class()
             } else {

@@ -2,6 +2,16 @@
 //!
 //! The changes of a log entry wait until it is complete, because a transaction may roll back. The last chunk of
 //! each history stays in memory until the end of the batch, so many writes share its two records.
+//!
+//! The change of a put takes three steps:
+//!
+//! | when | function | where the change is then |
+//! | --- | --- | --- |
+//! | during the command | [`Recorder::record`] | in a list that a rollback can cut |
+//! | at the end of the log entry | [`Recorder::append_changes`] | in the last chunk, in memory |
+//! | at the end of the batch | [`Recorder::flush`] | in the batch |
+//!
+//! A chunk that is complete goes into the batch at once.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -73,7 +83,7 @@ impl Waiting {
 
 /// Returns the memory that recording a change takes, given the record that it replaces.
 pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
-    CHANGE_BYTES + place.len() as u64 + old.map_or(0, |it| entry::kept_size(it))
+    CHANGE_BYTES + place.len() as u64 + old.map_or(0, |old| entry::kept_size(old))
 }
 
 /// A history that the batch uses.
@@ -117,8 +127,13 @@ pub(crate) struct Savepoint {
 impl Recorder {
     /// Starts a log entry.
     pub fn begin(&mut self, user: u64, room: Option<u64>) {
-        debug_assert!(self.waiting.is_empty() && self.gaps.is_empty());
-        (self.user, self.room, self.bytes) = (user, room.unwrap_or(DEFAULT_ROOM), 0);
+        debug_assert!(
+            self.waiting.is_empty() && self.gaps.is_empty(),
+            "the previous log entry has appended its changes"
+        );
+        self.user = user;
+        self.room = room.unwrap_or(DEFAULT_ROOM);
+        self.bytes = 0;
     }
 
     /// Returns the memory that an undo may take.
@@ -160,9 +175,11 @@ impl Recorder {
         self.handovers.truncate(to.handovers);
         self.gaps.truncate(to.gaps);
         self.bytes = to.bytes;
-        // The id of a namespace that was just created is free again.
+
+        // Forget the histories that were only read. One may belong to a namespace whose creation was just undone, and
+        // whose id is free again.
         self.open
-            .retain(|_, open| open.as_ref().is_some_and(|it| it.is_changed));
+            .retain(|_, open| open.as_ref().is_some_and(|open| open.is_changed));
     }
 
     /// Notes that the history of a namespace misses changes of the current log entry.
@@ -172,6 +189,7 @@ impl Recorder {
         }
     }
 
+    /// Returns the history of a namespace, if it has one. Its first use in the batch decodes it.
     fn open(
         &mut self,
         batch: &Batch<'_>,
@@ -208,8 +226,10 @@ impl Recorder {
     pub fn flush(&mut self, batch: &mut Batch<'_>) {
         for (id, open) in std::mem::take(&mut self.open) {
             if let Some(mut open) = open.filter(|open| open.is_changed) {
-                // A rollback would lose the changes of earlier entries.
-                debug_assert!(!batch.has_savepoint());
+                debug_assert!(
+                    !batch.has_savepoint(),
+                    "a rollback would lose the changes of earlier entries"
+                );
                 open.write_chunk(batch, id);
                 batch.put(Key::History(id).encode(), open.history.encode());
             }
@@ -263,6 +283,7 @@ impl Recorder {
             return Ok(());
         };
 
+        // Ask whether the changes of this log entry still fit into memory with this one.
         let bytes = earlier + memory_of(place, old);
         let verdict = retention::decide(&open.history, Item::NewChanges { bytes }, space);
         self.bytes = bytes;
@@ -276,12 +297,14 @@ impl Recorder {
             keeps_expiry: false,
             link: None,
         };
+
         if cx.locks.holder_of(place).is_some() {
             self.locked.push(change);
         } else if verdict != Verdict::Dropped {
             self.waiting.push(change);
         } else {
-            // A gap would clear the history that a large change needs. A command can wait for that, but expiry cannot.
+            // The change does not fit, so it leaves a gap, which clears the history. But a running large change needs
+            // the history. In that case, a command is refused until later. An expiry cannot wait, so it is recorded.
             match cx.locks.require_none(id) {
                 Ok(()) => self.skip(id),
                 Err(_) if kind == EventKind::Expire => self.waiting.push(change),
@@ -337,42 +360,40 @@ impl Recorder {
     /// Appends the changes of the current log entry.
     pub(crate) fn append_changes(&mut self, cx: &mut Context<'_>) -> Result<(), EngineError> {
         large::append_changes(self, cx)?;
+
+        // A history must have every change above its floor. So clear each one that misses a change of this log entry.
         for id in std::mem::take(&mut self.gaps) {
             limits::clear(self, cx, id)?;
             limits::note_cut(cx, id)?;
         }
+
         let mut waiting = std::mem::take(&mut self.waiting);
         let user = self.user;
         let is_short = self.is_short();
         for change in waiting.drain(..) {
+            // Skip the change if this log entry has removed or cleared its history.
             let open = self.open(&cx.batch, change.id)?;
             let Some(open) = open.filter(|open| open.history.floor < cx.index) else {
                 continue;
             };
+
             let head = change.head(cx.index, cx.date, user)?;
             let completed = open.append(cx, &change, head)?;
-            // Writes could fill the memory before the leader trims.
+
+            // Trim at once if memory is short, because writes could fill it before the leader trims.
             if is_short && open.history.spared().next().is_none() {
-                let most = if cx.has(Feature::LastingHistories) {
-                    completed
-                } else {
-                    u64::MAX
-                };
-                let floor = open.history.floor;
-                open.trim(cx, change.id, |history, removed| {
-                    removed < most && history.bytes > RESERVED_HISTORY_BYTES
-                })?;
-                if open.history.floor > floor {
-                    open.history.note_cut(cx);
-                }
+                open.trim_in_shortage(cx, change.id, completed)?;
             }
         }
+
+        // Put the empty vector back, so that the next log entry reuses its memory.
         self.waiting = waiting;
         kept::settle(self, cx)
     }
 }
 
 impl Open {
+    /// Moves the last chunk from memory into the batch, if it is in memory.
     fn write_chunk(&mut self, batch: &mut Batch<'_>, id: NamespaceId) {
         if !self.changes.is_empty() {
             let chunk = self.history.end - 1;
@@ -391,53 +412,50 @@ impl Open {
         head: Head,
     ) -> Result<u64, EngineError> {
         let has_value_files = cx.has(Feature::ValueFiles);
-        let (batch, id, before) = (&mut cx.batch, change.id, self.history.bytes);
+        let (batch, id) = (&mut cx.batch, change.id);
+        let bytes_before = self.history.bytes;
+
+        // Reserve a whole chunk at the first use, because growing would copy the buffers several times.
         if self.replaced.capacity() == 0 {
-            // Growing would copy them several times.
             self.replaced.reserve(CHUNK_BYTES + CHUNK_BYTES / 4);
             self.changes.reserve(CHUNK_BYTES / 4);
         }
+
+        // A large replaced entry gets a chunk for itself. The chunk then has the same bytes as the entry, so RocksDB can
+        // leave them where they are.
+        let is_large = |old: &&Slice| has_value_files && old.len() >= LARGE_VALUE_BYTES;
+        let large_entry = change.old.as_ref().filter(is_large);
+
+        // Start a new chunk, or continue the last one. Only whole chunks are trimmed, so each covers a limited time.
         let span = (self.history.max_age / CHUNKS_PER_AGE).as_millis();
         let is_recent = |first: u64| u128::from(head.date.abs_diff(first)) <= span;
-
-        // A chunk that has only a large entry has the same bytes as that entry. RocksDB then keeps them where they are.
-        let is_large = |old: &&Slice| has_value_files && old.len() >= LARGE_VALUE_BYTES;
-        let alone = change.old.as_ref().filter(is_large);
-        if alone.is_some() || !self.history.open_ms.is_some_and(is_recent) {
-            self.write_chunk(batch, id);
-            self.history.open_ms = Some(head.date);
-            self.history.end += 1;
-            self.history.bytes += CHUNK_OVERHEAD;
+        if large_entry.is_some() || !self.history.open_ms.is_some_and(is_recent) {
+            self.start_chunk(batch, id, head.date);
         } else if self.changes.is_empty() {
-            let chunk = self.history.end.saturating_sub(1);
-            self.changes
-                .extend_from_slice(&record::require(batch, Key::Changes(id, chunk))?);
-            self.replaced
-                .extend_from_slice(&record::require(batch, Key::Replaced(id, chunk))?);
+            self.load_last_chunk(batch, id)?;
         }
 
-        let size = |open: &Self| open.changes.len() + open.replaced.len();
-        let filled = size(self);
+        // Add the change to the first record of the chunk, and count it together with its replaced entry.
+        let changes_before = self.changes.len();
         head.append(change.key(), change.link(), &mut self.changes);
-        self.history.bytes += (size(self) - filled + head.old_length) as u64;
-        (self.history.newest_ms, self.is_changed) = (head.date, true);
+        self.history.bytes += (self.changes.len() - changes_before + head.old_length) as u64;
+        self.history.newest_ms = head.date;
+        self.is_changed = true;
 
+        // Add the replaced entry to the second record, and write the chunk if that completes it.
         let mut completed = 0;
-        if let Some(large) = alone {
+        if let Some(large) = large_entry {
             completed = (self.changes.len() + large.len()) as u64;
-            log::write(
-                batch,
-                id,
-                self.history.end - 1,
-                &self.changes,
-                Slice::clone(large),
-            );
+            let chunk = self.history.end - 1;
+            log::write(batch, id, chunk, &self.changes, Slice::clone(large));
             self.changes.clear();
         } else {
-            self.replaced
-                .extend_from_slice(change.old.as_deref().unwrap_or_default());
-            if size(self) >= CHUNK_BYTES && !(has_value_files && self.is_busy()) {
-                completed = size(self) as u64;
+            let replaced = change.old.as_deref().unwrap_or_default();
+            self.replaced.extend_from_slice(replaced);
+
+            let chunk_bytes = self.changes.len() + self.replaced.len();
+            if chunk_bytes >= CHUNK_BYTES && !(has_value_files && self.is_busy()) {
+                completed = chunk_bytes as u64;
                 self.write_chunk(batch, id);
             }
         }
@@ -445,10 +463,11 @@ impl Open {
             self.history.open_ms = None;
         }
 
-        let added = self.history.bytes - before;
+        let added = self.history.bytes - bytes_before;
         self.count(head.revision, added);
 
-        // A write enforces only the size. The leader removes what is too old, or below the floor.
+        // Trim the history if it is too large. Removing up to twice the added bytes lets it shrink, and keeps each write
+        // cheap. A write enforces only the size. The leader removes what is too old, or below the floor.
         let recorded = Item::Changes {
             revision: u64::MAX,
             is_too_old: false,
@@ -458,6 +477,52 @@ impl Open {
                 && retention::decide(history, recorded, Space::AMPLE) == Verdict::Dropped
         })?;
         Ok(completed)
+    }
+
+    /// Ends the last chunk, and starts an empty one whose first change has this date.
+    fn start_chunk(&mut self, batch: &mut Batch<'_>, id: NamespaceId, date: u64) {
+        self.write_chunk(batch, id);
+        self.history.open_ms = Some(date);
+        self.history.end += 1;
+        self.history.bytes += CHUNK_OVERHEAD;
+    }
+
+    /// Reads the last chunk into memory, to append to it.
+    fn load_last_chunk(&mut self, batch: &Batch<'_>, id: NamespaceId) -> Result<(), EngineError> {
+        debug_assert!(self.changes.is_empty(), "no chunk is in memory yet");
+        let chunk = self.history.end.saturating_sub(1);
+
+        let changes = record::require(batch, Key::Changes(id, chunk))?;
+        self.changes.extend_from_slice(&changes);
+
+        let replaced = record::require(batch, Key::Replaced(id, chunk))?;
+        self.replaced.extend_from_slice(&replaced);
+        Ok(())
+    }
+
+    /// Removes the oldest chunks while memory is short, down to [`RESERVED_HISTORY_BYTES`].
+    ///
+    /// With [`Feature::LastingHistories`], it only makes up for the `completed` bytes, so the history just stops growing.
+    fn trim_in_shortage(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: NamespaceId,
+        completed: u64,
+    ) -> Result<(), EngineError> {
+        let max_removed = if cx.has(Feature::LastingHistories) {
+            completed
+        } else {
+            u64::MAX
+        };
+
+        let floor_before = self.history.floor;
+        self.trim(cx, id, |history, removed| {
+            removed < max_removed && history.bytes > RESERVED_HISTORY_BYTES
+        })?;
+        if self.history.floor > floor_before {
+            self.history.note_cut(cx);
+        }
+        Ok(())
     }
 
     /// Returns whether the last chunk has filled so quickly that it takes more than [`CHUNK_BYTES`].
@@ -482,7 +547,8 @@ impl Open {
         is_due: impl Fn(&HistoryRecord, u64) -> bool,
     ) -> Result<(), EngineError> {
         let (history, mut removed) = (&mut self.history, 0);
-        // The last chunk may not be in the batch yet.
+
+        // Never remove the last chunk, because it may not be in the batch yet.
         let end = history.unpinned().end.min(history.end - 1);
         while is_due(history, removed)
             && let Some(first) = log::first_chunk(&cx.batch, id, history.first..end)?
@@ -492,15 +558,19 @@ impl Open {
         Ok(())
     }
 
-    /// Adds to the size of the last revision.
+    /// Adds to the size of the last revision, and notes that revision in the history if it has become large.
     fn count(&mut self, revision: u64, added: u64) {
-        let earlier = if self.added.0 == revision {
-            self.added.1
+        let (last_revision, last_bytes) = self.added;
+        let earlier = if last_revision == revision {
+            last_bytes
         } else {
             0
         };
-        let (history, bytes) = (&mut self.history, earlier + added);
+        let bytes = earlier + added;
         self.added = (revision, bytes);
+
+        // The list has only the revisions that are larger than all later ones, so drop those that this one has reached.
+        let history = &mut self.history;
         if retention::is_large(history, bytes) && revision > history.floor {
             history.largest.retain(|(_, other)| *other > bytes);
             history.largest.push((revision, bytes));
