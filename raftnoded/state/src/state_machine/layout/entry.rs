@@ -1,4 +1,10 @@
 //! Entries as the engine stores them, and as users see them.
+//!
+//! A [`Found`] is a stored record with its decoded head. It may have expired, because the leader removes expired entries
+//! only a little later. So a reader asks [`Found::is_live`] before it turns the record into an [`Entry`] for a user.
+//!
+//! The record of a Bloom filter or collection has no value. It has the id of its *parts*: the records with its blocks or
+//! elements.
 
 use std::time::Duration;
 
@@ -70,13 +76,19 @@ pub(crate) fn parts_id(key: Key<'_>, stored: &[u8]) -> Result<Option<u64>, Engin
 /// Returns about the size that an entry takes in a history when it is removed.
 #[inline]
 pub(crate) fn kept_size(stored: &[u8]) -> u64 {
+    // The key appears only in errors, and those are ignored here.
     let key = Key::Entry(0, &[]);
-    let decode = |stored| Record::decode(key, record::decode_entry(key, stored).ok()?.1).ok()?;
-    let record = Some(stored)
-        .filter(|it| record::is_sketch(it))
-        .and_then(decode)
-        .filter(|it| it.value_size().is_some());
-    stored.len() as u64 + record.map_or(0, |it| it.bytes)
+    let decode_collection = |stored| {
+        let (_, value) = record::decode_entry(key, stored).ok()?;
+        Record::decode(key, value).ok()?
+    };
+
+    // The history copies the blocks of a short bitmap, so they count, too.
+    let short_bitmap = Some(stored)
+        .filter(|stored| record::is_sketch(stored))
+        .and_then(decode_collection)
+        .filter(|collection| collection.value_size().is_some());
+    stored.len() as u64 + short_bitmap.map_or(0, |bitmap| bitmap.bytes)
 }
 
 impl Found {
@@ -89,6 +101,7 @@ impl Found {
         Ok(Some(Self::read(reader, key, stored)?))
     }
 
+    /// Decodes the record of an entry. It looks up the lease or the epoch, if the end of the entry depends on one.
     pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {
         let (head, value) = record::decode_entry(key, &stored)?;
         Ok(Self {
@@ -100,7 +113,7 @@ impl Found {
         })
     }
 
-    /// Returns when the entry is hidden. That of an etcd lease is visible until it is removed.
+    /// Returns when reads start to hide the entry. An entry of an etcd lease stays visible until it is removed.
     pub fn expires(&self) -> Option<u64> {
         let is_hidden = !matches!(self.head.life, Life::EtcdLease { .. });
         self.end.filter(|_| is_hidden)
@@ -119,8 +132,9 @@ impl Found {
         }
     }
 
+    /// Returns whether reads and commands see the entry at this time.
     pub(crate) fn is_live(&self, clock: u64) -> bool {
-        self.expires().is_none_or(|at| clock < at)
+        self.expires().is_none_or(|end| clock < end)
     }
 
     /// Returns the value, or the record of a Bloom filter or collection.
@@ -221,8 +235,9 @@ impl Found {
     /// Returns the entry as users see it, with its TTL from `now` on. The value shares the memory of
     /// the engine.
     pub fn entry(&self, key: Bytes, keys_only: bool, now: u64) -> Entry {
+        // A collection shows a summary instead of a value, and a Bloom filter shows nothing.
         let value = match self.collection() {
-            Some(it) => Collection::new(it.kind, it.length).to_value(self.size()),
+            Some(record) => Collection::new(record.kind, record.length).to_value(self.size()),
             None if keys_only || self.parts.is_some() => Bytes::new(),
             None => {
                 let mut record = Bytes::from_owner(Slice::clone(&self.stored));
@@ -230,6 +245,8 @@ impl Found {
                 record
             }
         };
+        let time_left = |end: u64| Duration::from_millis(end.saturating_sub(now));
+
         Entry {
             key,
             value,
@@ -237,11 +254,11 @@ impl Found {
             create_revision: self.head.create_revision,
             revision: self.head.revision,
             version: self.head.version,
-            ttl: self
-                .end
-                .map(|at| Duration::from_millis(at.saturating_sub(now))),
+            ttl: self.end.map(time_left),
             lease: self.head.life.lease(),
-            bloom: self.as_filter().map(|it| Box::new(it.filter.clone())),
+            bloom: self
+                .as_filter()
+                .map(|record| Box::new(record.filter.clone())),
         }
     }
 }
@@ -271,6 +288,8 @@ pub fn check(
     if holds {
         return Ok(());
     }
+
+    // Tell the client the current version and revision, so that it can try again without a read.
     Err(Rejection::ConditionFailed {
         namespace: namespace.to_owned(),
         key: key.clone(),
@@ -330,8 +349,8 @@ pub(crate) fn end_of(reader: &dyn Reader, life: Life) -> Result<Option<u64>, Eng
         Life::Forever => Ok(None),
         Life::Until(end) => Ok(Some(end)),
         Life::Date(date) => Ok(Some(Epoch::of(reader)?.clock(date))),
-        Life::Lease(lease) | Life::EtcdLease { lease, .. } => {
-            Ok(Some(lease::find(reader, lease)?.map_or(0, |it| it.ends)))
-        }
+        Life::Lease(lease) | Life::EtcdLease { lease, .. } => Ok(Some(
+            lease::find(reader, lease)?.map_or(0, |record| record.ends),
+        )),
     }
 }

@@ -1,4 +1,15 @@
 //! Reads of entries: get, list, count.
+//!
+//! A get takes two lookups: the name of the namespace gives its id, and the id with the key gives the entry. An entry
+//! that can expire also needs the clock of the cluster, because it stays stored for a while after its end.
+//!
+//! | function | reads from | purpose |
+//! | --- | --- | --- |
+//! | [`get_live`] | the engine, while writes continue | A single get, without the cost of a view. |
+//! | [`get`] | a view | The same, also for the values that take several records. |
+//! | [`get_many`] | a view | Several gets, whose lookups are prefetched together. |
+//!
+//! Whether an entry has expired depends only on the stored clock. The argument `now` is used only for the TTL in the reply.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -35,31 +46,36 @@ pub fn get(reader: &dyn Reader, get: &Get, now: u64) -> Result<Option<Entry>, St
     let Some(found) = find(reader, get)? else {
         return Ok(None);
     };
-    // Most keys never expire, and need no look at the clock.
+
+    // Look up the clock only if the key can expire. Most keys cannot.
     match found.expires() {
         Some(end) if end <= clock(reader)? => Ok(None),
         _ => with_value(reader, &found, get, now).map(Some),
     }
 }
 
-/// Does the same while writes are applied, except for a large hash or a bitmap.
-///
-/// It looks up entry, lease and clock one after the other. If they show an expired entry, its TTL may
-/// have changed in between, and only a snapshot can tell.
+/// Like [`get`], but without a view, so writes may be applied between its lookups.
 ///
 /// # Errors
-/// [`Rejection::NamespaceNotFound`]
+/// [`Rejection::NamespaceNotFound`]. A large hash or a bitmap gives [`Rejection::NoValue`], because reading its several
+/// records needs a view.
 pub fn get_live(engine: &dyn Engine, get: &Get, now: u64) -> Result<Option<Entry>, StoreError> {
-    // A large change that starts after this check is later than the revision of the read, like any concurrent write.
+    // One check of the locks is enough. A large change that starts after it is later than the revision of the read, like
+    // any concurrent write.
     require_unlocked(engine, &get.namespace, KeyRange::of_key(&get.key))?;
+
     let Some(found) = find(engine, get)? else {
         return Ok(None);
     };
+
     match found.expires() {
+        // The entry looks expired, but a write may have renewed it between the lookups of the entry and the clock. So
+        // read it again from a view, in which both are from the same moment.
         Some(end) if end <= clock(engine)? => {
             respecting_locks(&*engine.snapshot(), |state| self::get(state, get, now))
         }
         _ => {
+            // Refuse an entry that has parts instead of a value.
             found.value(&get.namespace, &get.key)?;
             Ok(Some(found.entry(get.key.clone(), false, now)))
         }
@@ -88,13 +104,14 @@ pub fn get_many(
     let reader = &batch;
     let mut entries = Vec::with_capacity(keys.len().min(MAX_PAGE));
     let mut bytes = 0;
-    let mut space: Option<(&str, Option<NamespaceId>)> = None;
+    let mut last_namespace: Option<(&str, Option<NamespaceId>)> = None;
     for (get, stored) in keys.iter().zip(prefetched) {
-        let id = match space {
+        // Consecutive keys are usually in the same namespace, so look it up only when it changes.
+        let id = match last_namespace {
             Some((name, id)) if name == get.namespace => id,
             _ => namespace::find(reader, &get.namespace)?.map(|space| space.id),
         };
-        space = Some((&get.namespace, id));
+        last_namespace = Some((&get.namespace, id));
 
         let found = match (id.map(|id| Key::Entry(id, &get.key)), stored) {
             (Some(key), Some(stored)) => Some(Found::read(reader, key, stored)?),
@@ -106,6 +123,7 @@ pub fn get_many(
             _ => None,
         };
 
+        // Stop before the reply gets too large. The first entry always fits, so that the client makes progress.
         bytes += entry.as_ref().map_or(0, content_size) as u64;
         if bytes > max_bytes && !entries.is_empty() {
             break;
@@ -123,6 +141,7 @@ pub fn has_key(reader: &dyn Reader, namespace: &str, key: &[u8]) -> Result<bool,
     }
 }
 
+/// Returns the entry of a get, even if it has expired.
 fn find(reader: &dyn Reader, get: &Get) -> Result<Option<Found>, StoreError> {
     let id = namespace::require(reader, &get.namespace)?.id;
     Ok(Found::get(reader, Key::Entry(id, &get.key))?)
@@ -300,24 +319,38 @@ pub(crate) fn with_value(
     get: &Get,
     now: u64,
 ) -> Result<Entry, StoreError> {
+    // The value of a bitmap is joined from its blocks.
     if let Some(bitmap) = bits::entry(reader, found, &get.key, now)? {
         return Ok(bitmap);
     }
+
+    // An ordinary value is in the record. Bloom filters and collections other than hashes have none, and are refused.
     let entry = found.entry(get.key.clone(), false, now);
     if !entry::is_large_hash(found) {
         found.value(&get.namespace, &get.key)?;
         return Ok(entry);
     }
-    check_reply(found.size())?;
-    let meter = Meter::default();
-    let hash = State::new(reader, 0, &meter).elements(Some(found), CollectionKind::Hash)?;
-    let fields = hash.collect(hash.all(End::Front))?.into_iter();
-    let fields =
-        fields.filter_map(|it| Some((it.name().to_vec(), collection::value_of(it)?.into())));
-    let value = Bytes::from(Fields(fields.collect()).to_json());
+
+    let value = json_of_hash(reader, found)?;
     Ok(Entry {
         size: value.len() as u64,
         value,
         ..entry
     })
+}
+
+/// Returns the fields of a large hash as a JSON object.
+fn json_of_hash(reader: &dyn Reader, found: &Found) -> Result<Bytes, StoreError> {
+    check_reply(found.size())?;
+
+    let meter = Meter::default();
+    let hash = State::new(reader, 0, &meter).elements(Some(found), CollectionKind::Hash)?;
+    let elements = hash.collect(hash.all(End::Front))?;
+
+    let fields = elements.into_iter().filter_map(|element| {
+        let name = element.name().to_vec();
+        let value = collection::value_of(element)?;
+        Some((name, value.into()))
+    });
+    Ok(Bytes::from(Fields(fields.collect()).to_json()))
 }

@@ -1,4 +1,14 @@
 //! The format of the engine's values: one byte for the form, then the fields in postcard.
+//!
+//! An entry ends with its value, which needs no length. So a read can return a part of the record without a copy. This
+//! is the value `hi`, which revision 5 has created and revision 9 has written as version 2:
+//!
+//! ```text
+//! 00     05                09         02        68 69
+//! form   create_revision   revision   version   value
+//! ```
+//!
+//! Other forms add fields before the value, such as the [`Life`] of an entry that can expire.
 
 use std::time::Duration;
 
@@ -288,12 +298,16 @@ pub(crate) fn read_all<T>(
 /// Encodes an entry: its head, then its value.
 pub fn encode_entry(head: &EntryHead, value: &[u8]) -> Slice {
     let numbers = (head.create_revision, head.revision, head.version);
-    let bits = TYPE_BITS.iter().find(|it| Some(it.1) == head.value_type);
-    let bits = bits.map_or(0, |it| it.0);
+    let type_bits = TYPE_BITS
+        .iter()
+        .find(|(_, value_type)| Some(*value_type) == head.value_type)
+        .map_or(0, |(bits, _)| *bits);
+
+    // Use the shortest form that has all the fields.
     match (head.sketch, head.life) {
         (Some(size), life) => with_tail(FORM_SKETCH, &(numbers, life, size), value),
-        (None, Life::Forever) => with_tail(FORM | bits, &numbers, value),
-        (None, life) => with_tail(FORM_EXPIRING | bits, &(numbers, life), value),
+        (None, Life::Forever) => with_tail(FORM | type_bits, &numbers, value),
+        (None, life) => with_tail(FORM_EXPIRING | type_bits, &(numbers, life), value),
     }
 }
 
@@ -305,8 +319,16 @@ pub fn decode_entry<'a>(
     let Some((&first, body)) = bytes.split_first() else {
         return Err(corrupt(key, "it is empty"));
     };
-    let typed = TYPE_BITS.iter().find(|it| it.0 == first & !FORM_EXPIRING);
-    let (form, value_type) = typed.map_or((first, None), |&(bits, it)| (first ^ bits, Some(it)));
+
+    // Split the first byte into the form and the type. Only the two forms with a value can have a type.
+    let typed = TYPE_BITS
+        .iter()
+        .find(|(bits, _)| *bits == first & !FORM_EXPIRING);
+    let (form, value_type) = match typed {
+        Some(&(bits, value_type)) => (first ^ bits, Some(value_type)),
+        None => (first, None),
+    };
+
     let mut sketch = None;
     let ((numbers, life), value) = match form {
         FORM => take(key, body).map(|(numbers, value)| ((numbers, Life::Forever), value))?,
@@ -314,13 +336,14 @@ pub fn decode_entry<'a>(
         FORM_SKETCH | FORM_REFERENCE | FORM_PATCH => {
             let ((numbers, life, size), rest) = take(key, body)?;
             sketch = Some(size);
-            (
-                (numbers, life),
-                if form == FORM_SKETCH { rest } else { &[] },
-            )
+
+            // The rest of a reference or a patch is no value. `referred` and `as_patch` decode it.
+            let value = if form == FORM_SKETCH { rest } else { &[] };
+            ((numbers, life), value)
         }
         _ => return Err(corrupt(key, format!("form {form} is unknown"))),
     };
+
     let (create_revision, revision, version) = numbers;
     let head = EntryHead {
         create_revision,
@@ -408,13 +431,15 @@ pub fn corrupt(key: Key<'_>, reason: impl Into<String>) -> EngineError {
     }
 }
 
+/// Joins the form, the fields of a record, and the bytes that follow them.
 fn with_tail<T: Serialize>(form: u8, record: &T, tail: &[u8]) -> Slice {
-    // Enough for all records without keys and replies.
+    // Try a buffer on the stack first. It is large enough for all records without keys and replies.
     let mut short = [0; 96];
     if let Ok(record) = postcard::to_slice(record, &mut short) {
         return join(&[&[form], record, tail]);
     }
-    // A reply can have megabytes, so the vector must not grow.
+
+    // A reply can have megabytes, so compute the size first. A growing vector would copy them several times.
     let mut long = Vec::with_capacity(size(record) + tail.len());
     long.push(form);
     let mut long = postcard::to_extend(record, long)
