@@ -1,4 +1,16 @@
 //! The latest events, limited in bytes.
+//!
+//! This is a queue in memory, for all namespaces. It is not the stored history of a namespace.
+//!
+//! Events leave the queue in whole revisions, and the *floor* rises to the last revision that has left. With a floor of 6:
+//!
+//! ```text
+//! number     40   41   42   43
+//! revision    7    7    8   11
+//! ```
+//!
+//! A watch can start here at revision 7 or later. A [`Search`] finds its start by revision. It releases the lock between
+//! its steps, and then continues by number, which stays valid while older events leave.
 
 use std::collections::VecDeque;
 
@@ -24,9 +36,11 @@ pub(super) struct History {
 
 /// The result of one step of a search.
 pub(super) enum Progress {
+    /// The step has used up its piece, and more events follow.
     More,
-    /// The limits are reached.
+    /// The search must return its events: it has reached its limits, or cannot continue.
     Full,
+    /// The search has seen all events.
     End,
     /// The next events belong to a running large change.
     Blocked,
@@ -66,25 +80,35 @@ impl History {
 
     /// Returns the number of kept events from a revision on.
     pub(super) fn count_from(&self, revision: u64) -> usize {
-        self.events.len() - self.events.partition_point(|it| it.revision < revision)
+        self.events.len() - self.index_of(revision)
     }
 
+    /// Returns the index of the first event that has this revision or a later one.
+    fn index_of(&self, revision: u64) -> usize {
+        self.events
+            .partition_point(|event| event.revision < revision)
+    }
+
+    /// Appends events, and drops the oldest revisions that exceed the budget.
     pub(super) fn push(&mut self, events: Vec<Event>) {
-        // About as many events are dropped as are added.
+        // About as many events are dropped as are added. Prefetch their reference counts, which the drop must change.
         let oldest = self.events.iter().take(events.len());
-        prefetch::counts(oldest.flat_map(|it| it.new.iter().chain(&it.old)));
+        prefetch::counts(oldest.flat_map(|event| event.new.iter().chain(&event.old)));
+
         for event in events {
+            // A revision that exceeds the whole budget has raised the floor to itself. Drop its remaining events, too.
             if event.revision <= self.floor {
-                // The revision is larger than the history.
                 self.first += 1;
                 continue;
             }
+
             self.bytes += event.size();
             self.events.push_back(event);
             while self.bytes > self.budget {
                 self.drop_oldest();
             }
         }
+
         self.large.forget(self.floor);
     }
 
@@ -93,9 +117,9 @@ impl History {
         let Some(mut events) = self.large.complete(revision) else {
             return;
         };
-        let start = self
-            .events
-            .partition_point(|event| event.revision < revision);
+
+        // Take the later events out, and push them again behind those of the large change.
+        let start = self.index_of(revision);
         for later in self.events.drain(start..) {
             self.bytes -= later.size();
             events.push(later);
@@ -104,11 +128,13 @@ impl History {
         self.push(events);
     }
 
-    /// Drops a whole revision. The rest of it would look complete.
+    /// Drops the oldest revision. It must go as a whole, because a watcher would take a part of it for all of it.
     fn drop_oldest(&mut self) {
+        debug_assert!(!self.events.is_empty(), "only kept events take bytes");
         if let Some(oldest) = self.events.front() {
             self.floor = oldest.revision;
         }
+
         while let Some(oldest) = self.events.front()
             && oldest.revision <= self.floor
         {
@@ -142,20 +168,24 @@ impl History {
         search: &mut Search<'_>,
         piece: usize,
     ) -> Result<Progress, Compacted> {
-        if std::mem::replace(&mut search.insertions, self.insertions) != self.insertions
-            && search.at.take().is_some()
-        {
+        // The insertion of a large change renumbers the events, so a search cannot continue by its number. Let it return
+        // what it has found, or else start its current revision again.
+        let is_renumbered = search.insertions != self.insertions;
+        search.insertions = self.insertions;
+        if is_renumbered && search.at.take().is_some() {
             if search.has_events() {
                 return Ok(Progress::Full);
             }
             search.current = Cursor::at(search.current.revision);
         }
-        let lost = match search.at {
+
+        // The next event may have been dropped. The events found so far have no gap, so return them first. The next poll
+        // then gets `Compacted`.
+        let is_lost = match search.at {
             Some(at) => at < self.first,
             None => search.current.revision <= self.floor,
         };
-        if lost {
-            // The events found so far are complete. The next poll gets `Compacted`.
+        if is_lost {
             if search.has_events() {
                 return Ok(Progress::Full);
             }
@@ -163,37 +193,42 @@ impl History {
                 oldest: self.floor + 1,
             });
         }
+
+        // Select the events from the position of the search up to the first large change that has some of its keys.
         let start = match search.at {
             Some(at) => usize::try_from(at - self.first).unwrap_or(usize::MAX),
-            None => {
-                let revision = search.current.revision;
-                self.events
-                    .partition_point(|event| event.revision < revision)
-            }
+            None => self.index_of(search.current.revision),
         };
-        let rest = self.events.range(start.min(self.events.len())..);
         let barrier = self
             .large
             .barrier(search.selection, search.current.revision);
-        let rest = rest.take_while(|event| barrier.is_none_or(|it| event.revision < it.revision));
-        for (looked, event) in rest.enumerate() {
+        let rest = self.events.range(start.min(self.events.len())..);
+        let reachable = rest
+            .take_while(|event| barrier.is_none_or(|barrier| event.revision < barrier.revision));
+
+        for (looked, event) in reachable.enumerate() {
             if looked == piece {
                 search.at = Some(self.first + (start + looked) as u64);
                 return Ok(Progress::More);
             }
+
             search.take(event);
             if search.is_full() {
                 return Ok(Progress::Full);
             }
         }
+
+        // The search has reached the last event, or the barrier.
         search.at = None;
         let Some(barrier) = barrier else {
             return Ok(Progress::End);
         };
         search.skip_to(barrier.revision);
+
+        // Wait only for a running change. A complete one is a barrier because its events were too many to keep, so nothing
+        // would wake the watcher.
         match (barrier.is_running, search.has_events()) {
             (true, _) => Ok(Progress::Blocked),
-            // Nothing would wake a watcher that waits here.
             (false, true) => Ok(Progress::Full),
             (false, false) => Err(Compacted {
                 oldest: barrier.revision + 1,
@@ -231,6 +266,7 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Moves the search past an event, and keeps the event if the watcher needs it.
     fn take(&mut self, event: &Event) {
         if event.revision > self.current.revision {
             self.current = Cursor::at(event.revision);
@@ -238,8 +274,9 @@ impl<'a> Search<'a> {
         if !self.selection.includes(event) {
             return;
         }
+
+        // A search starts at the beginning of its revision. Skip the events that an earlier poll has returned from it.
         self.current.seen += 1;
-        // An earlier poll may have returned some events of this revision.
         if self.current > self.from {
             self.bytes += event.size();
             self.events.push(event.clone());
@@ -259,12 +296,14 @@ impl<'a> Search<'a> {
         self.skip_to(published + 1);
     }
 
+    /// Notes that the revisions before this one have no further events for the search. It never moves back.
     pub(super) fn skip_to(&mut self, revision: u64) {
         if revision > self.current.revision {
             self.current = Cursor::at(revision);
         }
     }
 
+    /// Ends the search. The cursor for the next poll is never before the one that this poll has got.
     pub(super) fn found(self) -> Found {
         Found {
             next: self.current.max(self.from),

@@ -27,7 +27,7 @@ struct Pending {
 #[derive(Clone, Copy)]
 pub(super) struct Barrier {
     pub revision: u64,
-    /// If the large change is complete, its events were too many.
+    /// Whether the large change still runs. If not, it is a barrier because its events were too many to keep.
     pub is_running: bool,
 }
 
@@ -49,6 +49,7 @@ impl LargeChanges {
         if let Some(large) = self.0.get_mut(&event.revision)
             && let Some(events) = &mut large.events
         {
+            // A part of the events is of no use, so drop all of them. Watchers of these keys then get `Compacted`.
             if total + event.size() > budget {
                 (large.events, large.bytes) = (None, 0);
             } else {
@@ -62,6 +63,8 @@ impl LargeChanges {
     pub(super) fn complete(&mut self, revision: u64) -> Option<Vec<Event>> {
         let large = self.0.get_mut(&revision)?;
         large.is_running = false;
+
+        // A change that has lost its events stays here as a barrier, so that no watcher passes it unaware.
         let events = large.events.take()?;
         self.0.remove(&revision);
         Some(events)

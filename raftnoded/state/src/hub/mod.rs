@@ -5,6 +5,19 @@
 //! waits for one. Nothing is kept for a watcher between two polls. A task with many watchers uses
 //! [`Hub::search_or_park`] instead.
 //!
+//! # Example
+//!
+//! A watcher of the prefix `a/` has seen everything before revision 7:
+//!
+//! | step | what the hub does |
+//! | --- | --- |
+//! | The watcher polls from 7. | It finds no event, and registers the watcher under `a/`. |
+//! | Revision 7 puts `b/1`. | It keeps the event, and wakes nobody. |
+//! | Revision 8 puts `a/1`. | It keeps the event, and wakes the watcher. |
+//! | The poll continues at 8. | It returns the event, and a cursor at 9 for the next poll. |
+//!
+//! The end of the search and the registration happen under one lock. So no event can be published between them.
+//!
 //! # Invariants
 //!
 //! ```text
@@ -83,6 +96,7 @@ pub struct Bounds {
     pub bytes: usize,
 }
 
+/// The result of a poll.
 #[derive(Debug)]
 pub struct Found {
     pub events: Vec<Event>,
@@ -101,7 +115,13 @@ pub struct Parked {
 
 /// The history and the watchers.
 #[derive(Clone)]
-pub struct Hub(Arc<Mutex<State>>, Channels, Ledger, Erasures, Bookmarks);
+pub struct Hub {
+    state: Arc<Mutex<State>>,
+    channels: Channels,
+    ledger: Ledger,
+    erasures: Erasures,
+    bookmarks: Bookmarks,
+}
 
 struct State {
     history: History,
@@ -114,48 +134,52 @@ struct State {
 impl Hub {
     /// Keeps about `budget` bytes of events after the index `applied`.
     pub fn new(budget: usize, applied: u64) -> Self {
-        Self(
-            Arc::new(Mutex::new(State {
-                history: History::new(budget, applied),
-                waiters: Waiters::default(),
-                guards: Waiters::default(),
-                published: applied,
-            })),
-            Channels::new(budget),
-            Ledger::default(),
-            Erasures::default(),
-            Bookmarks::default(),
-        )
+        let state = State {
+            history: History::new(budget, applied),
+            waiters: Waiters::default(),
+            guards: Waiters::default(),
+            published: applied,
+        };
+        Self {
+            state: Arc::new(Mutex::new(state)),
+            channels: Channels::new(budget),
+            ledger: Ledger::default(),
+            erasures: Erasures::default(),
+            bookmarks: Bookmarks::default(),
+        }
     }
 
     /// Gives the messages of a new hub `max_bytes`, instead of as much as the events.
     #[must_use]
     pub fn with_messages(self, max_bytes: usize) -> Self {
-        Self(self.0, Channels::new(max_bytes), self.2, self.3, self.4)
+        Self {
+            channels: Channels::new(max_bytes),
+            ..self
+        }
     }
 
     /// Returns the subscribers. Their messages are apart from the events, and displace none.
     pub fn channels(&self) -> &Channels {
-        &self.1
+        &self.channels
     }
 
     /// Returns the credit of recently popped jobs.
     pub fn ledger(&self) -> &Ledger {
-        &self.2
+        &self.ledger
     }
 
     /// Returns when namespaces have erased values. The events of a poll still have them.
     pub fn erasures(&self) -> &Erasures {
-        &self.3
+        &self.erasures
     }
 
     /// Returns the positions of recent scans.
     pub fn bookmarks(&self) -> &Bookmarks {
-        &self.4
+        &self.bookmarks
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock()
+        self.state.lock()
     }
 
     /// Returns the size of the events that the history can hold.
@@ -177,11 +201,15 @@ impl Hub {
     /// Publishes the events up to the index `applied`, and the progress of large changes.
     pub fn publish(&self, applied: u64, events: Vec<Event>, large: LargeChangeEvents) {
         let mut state = self.state();
-        // This comes first, because a watcher that an event wakes skips all earlier revisions.
+
+        // When a large change starts or ends, all watchers must search again. Wake them before any event does, because a
+        // watcher that an event wakes skips all earlier revisions.
         if !large.started.is_empty() || !large.completed.is_empty() {
-            let next = state.published + 1;
-            state.waiters.wake_all(next);
+            let first_new = state.published + 1;
+            state.waiters.wake_all(first_new);
         }
+
+        // Hold the events of large changes back until they are complete. Guards need no order, so wake them now.
         for (revision, namespace, target) in large.started {
             state.history.large.start(revision, namespace, target);
         }
@@ -190,10 +218,13 @@ impl Hub {
         for event in large.events {
             state.history.large.add(event, budget);
         }
+
+        // Publish the ordinary events. A woken watcher needs the lock for its search, so it will find them.
         state.published = applied;
         state.waiters.wake_each(&events);
         state.guards.wake_each(&events);
         state.history.push(events);
+
         for revision in large.completed {
             state.history.complete_large(revision);
         }
@@ -207,11 +238,14 @@ impl Hub {
     /// Continues after the index `applied`, when the events up to it are unknown or too many.
     pub fn skip_to(&self, applied: u64) {
         let mut state = self.state();
-        let next = std::mem::replace(&mut state.published, applied) + 1;
+        let first_skipped = state.published + 1;
+        state.published = applied;
         bug!(SilentGap, return);
+
+        // Let everyone search again from the start of the gap. A watcher then gets `Compacted` instead of missing events.
         state.history.forget(applied);
-        state.waiters.wake_all(next);
-        state.guards.wake_all(next);
+        state.waiters.wake_all(first_skipped);
+        state.guards.wake_all(first_skipped);
     }
 
     /// Returns the oldest revision from which a watch can resume, and the bytes of the events.
@@ -231,17 +265,23 @@ impl Hub {
     ) -> Result<Found, Compacted> {
         let mut search = Search::new(selection, from, bounds);
         loop {
-            let wait = |search: &Search<'_>, waiters: &mut Waiters, is_blocked| {
-                (!search.has_events() && Instant::now() < until).then(|| Waiting {
+            // Search the kept events. If there are none and time is left, register the watcher under the same lock.
+            let register = |search: &Search<'_>, waiters: &mut Waiters, is_blocked| {
+                if search.has_events() || Instant::now() >= until {
+                    return None;
+                }
+                Some(Waiting {
                     hub: self,
                     selection,
                     ticket: waiters.enter(selection),
                     is_blocked,
                 })
             };
-            let Some(mut waiting) = self.search(&mut search, wait).await?.flatten() else {
+            let Some(mut waiting) = self.search(&mut search, register).await?.flatten() else {
                 return Ok(search.found());
             };
+
+            // Wait, and then search again. The revisions before the one that woke the watcher have nothing for it.
             match timeout_at(until.into(), waiting.woken()).await {
                 Ok(revision) => search.skip_to(revision),
                 Err(_) => return Ok(search.found()),
@@ -283,6 +323,7 @@ impl Hub {
         at_end: impl FnOnce(&Search<'s>, &mut Waiters, bool) -> T,
     ) -> Result<Option<T>, Compacted> {
         loop {
+            // Search one piece at a time. The block releases the lock before the await.
             {
                 let mut state = self.state();
                 match state.history.look(search, PIECE)? {
@@ -295,7 +336,8 @@ impl Hub {
                     }
                 }
             }
-            // Let writers continue.
+
+            // Yield between the pieces, so that a long search does not delay writers.
             tokio::task::yield_now().await;
         }
     }
@@ -314,6 +356,8 @@ impl Waiting<'_> {
     /// Returns a revision before which there is no matching event.
     async fn woken(&mut self) -> u64 {
         let revision = (&mut self.ticket.woken).await.unwrap_or(0);
+
+        // A blocked watcher must skip nothing, because the large change precedes the revision that woke it.
         if self.is_blocked { 0 } else { revision }
     }
 }

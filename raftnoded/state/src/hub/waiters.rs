@@ -1,5 +1,11 @@
 //! The waiting watchers, indexed by key and prefix.
 //!
+//! An event must find its watchers without a look at all others. So each namespace has a map of keys, a map of prefixes,
+//! and the lengths of those prefixes. With watchers of `a/` and `jobs/`, the lengths are 2 and 5. An event for `jobs/17`
+//! then looks up that key, and the prefixes `jo` and `jobs/`.
+//!
+//! Waking a watcher also removes it. It enters again if its next search finds nothing.
+//!
 //! A range of several keys waits under its prefix. If it has bounds, an event outside them may wake it, and its
 //! search then finds nothing.
 
@@ -36,9 +42,11 @@ pub struct Woken {
 #[derive(Default)]
 pub(super) struct Waiters {
     spaces: HashMap<String, Space>,
+    /// The id of the last ticket.
     last: u64,
 }
 
+/// The waiting watchers of one namespace.
 #[derive(Default)]
 struct Space {
     keys: HashMap<Bytes, Watchers>,
@@ -47,6 +55,7 @@ struct Space {
     lengths: BTreeMap<usize, usize>,
 }
 
+/// The registration of a watcher. It serves for one wake-up.
 pub(super) struct Ticket {
     pub(super) id: u64,
     /// Gets a revision before which there is no matching event.
@@ -90,6 +99,8 @@ impl Waiters {
             if selection.keys.as_key().is_some() {
                 return space.keys.entry(prefix).or_default();
             }
+
+            // Count the length of a new prefix, so that events look it up.
             if !space.prefixes.contains_key(&prefix) {
                 *space.lengths.entry(prefix.len()).or_default() += 1;
             }
@@ -97,6 +108,7 @@ impl Waiters {
         })
     }
 
+    /// Adds a watcher to the group that `find` chooses. Returns the id of its ticket.
     fn add(
         &mut self,
         namespace: &str,
@@ -114,6 +126,8 @@ impl Waiters {
         let Some(space) = self.spaces.get_mut(selection.namespace) else {
             return;
         };
+
+        // Remove each map that becomes empty, so that a watcher leaves no memory behind.
         let was_last = |watchers: &mut Watchers| {
             watchers.remove(&id);
             watchers.is_empty()
@@ -126,6 +140,7 @@ impl Waiters {
         } else if space.prefixes.get_mut(prefix).is_some_and(was_last) {
             space.take_prefix(prefix);
         }
+
         if space.is_empty() {
             self.spaces.remove(selection.namespace);
         }
@@ -138,19 +153,25 @@ impl Waiters {
         }
     }
 
+    /// Wakes and removes the watchers of one event.
     fn wake(&mut self, event: &Event) {
         let Some(space) = self.spaces.get_mut(&*event.namespace) else {
             return;
         };
+
+        // The deletion of a namespace concerns all of its watchers.
         if event.kind == EventKind::NamespaceDeleted {
             let space = self.spaces.remove(&*event.namespace).unwrap_or_default();
             space.wake_all(event.revision);
             return;
         }
+
         let key = event.key();
         if let Some(watchers) = space.keys.remove(key) {
             wake(watchers, event.revision);
         }
+
+        // Try each prefix of the key whose length is watched. Copy the lengths first, because the loop removes some.
         let lengths: Vec<usize> = space
             .lengths
             .range(..=key.len())
@@ -161,6 +182,7 @@ impl Waiters {
                 wake(watchers, event.revision);
             }
         }
+
         if space.is_empty() {
             self.spaces.remove(&*event.namespace);
         }
@@ -179,8 +201,14 @@ impl Space {
         self.keys.is_empty() && self.prefixes.is_empty()
     }
 
+    /// Removes and returns the watchers of a prefix.
     fn take_prefix(&mut self, prefix: &[u8]) -> Option<Watchers> {
         let watchers = self.prefixes.remove(prefix)?;
+        debug_assert!(
+            self.lengths.contains_key(&prefix.len()),
+            "the length of each watched prefix is counted"
+        );
+
         if let Some(count) = self.lengths.get_mut(&prefix.len()) {
             *count -= 1;
             if *count == 0 {
@@ -199,7 +227,7 @@ impl Space {
 
 fn wake(watchers: Watchers, revision: u64) {
     for (ticket, waker) in watchers {
-        // The watcher may be gone.
+        // Ignore a failed send. It only means that the watcher is gone.
         match waker {
             Waker::Own(own) => drop(own.send(revision)),
             Waker::Shared(queue, name) => drop(queue.send(Woken {

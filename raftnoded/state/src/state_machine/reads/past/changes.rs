@@ -1,7 +1,15 @@
 //! The changes in a history as events: newest first for users, and oldest first for watches.
 //!
 //! The log has no new values. That of a change is the entry that the next change of the key replaced, or the
-//! current entry.
+//! current entry. For example, three puts of one key leave this:
+//!
+//! | revision | put | the log has the replaced entry | so the new value comes from |
+//! | --- | --- | --- | --- |
+//! | 5 | `a` | none | the change at revision 7 |
+//! | 7 | `b` | `a` | the change at revision 9 |
+//! | 9 | `c` | `b` | the current entry |
+//!
+//! A watch uses [`events`] when it resumes at a revision that the [hub](crate::hub) no longer has.
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
@@ -87,24 +95,34 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
     let Some(first) = picked.first() else {
         return Ok(());
     };
+    let (first_chunk, _) = first.place;
+
     let mut written = vec![None; picked.len()];
-    let mut latest = HashMap::<&[u8], usize>::new();
+    // For each key, the number of the picked change that waits for the next change of that key.
+    let mut waiting = HashMap::<&[u8], usize>::new();
     let mut ahead = picked.iter().enumerate().peekable();
-    log.visit(first.place.0, false, |change| {
-        if let Some(number) = latest.remove(change.key) {
+
+    log.visit(first_chunk, false, |change| {
+        // This change has replaced the entry that the waiting one wrote.
+        if let Some(number) = waiting.remove(change.key) {
             written[number] = change.old;
         }
-        if let Some((number, own)) = ahead.next_if(|(_, it)| it.place == change.place)
+
+        // If this change was picked and has written an entry, it waits in turn.
+        if let Some((number, own)) = ahead.next_if(|(_, next)| next.place == change.place)
             && own.head.leaves_key()
         {
-            latest.insert(&own.key, number);
+            waiting.insert(&own.key, number);
         }
-        if latest.is_empty() && ahead.peek().is_none() {
+
+        if waiting.is_empty() && ahead.peek().is_none() {
             STOP
         } else {
             CONTINUE
         }
     })?;
+
+    // A change that still waits has written the current entry, and gets `None`.
     for (picked, new) in picked.iter_mut().zip(written) {
         picked.new = new;
     }
@@ -114,7 +132,8 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
 /// Returns the current record of a key, as the event of its put has it.
 fn last_written(reader: &dyn Reader, place: Key<'_>) -> Result<Slice, EngineError> {
     let found = Found::read(reader, place, record::require(reader, place)?)?;
-    Ok(match found.collection().and_then(|it| it.value_size()) {
+    let bitmap_size = found.collection().and_then(|record| record.value_size());
+    Ok(match bitmap_size {
         Some(size) => record::patch(&found.head, size, false, &[]),
         None => found.stored,
     })
@@ -129,11 +148,16 @@ fn events_of(
     joins: bool,
 ) -> Result<Vec<Event>, EngineError> {
     let (reader, id, namespace) = (log.reader, log.space.id, Arc::<str>::from(log.name));
+
+    // Prepare to read the entries before and after the changes from the log.
     let values = |side: fn(&Picked) -> Option<Old>| {
-        let all = picked.iter();
-        Values::new(log, all.filter_map(|it| Some((&it.key[..], side(it)?))))
+        let changes = picked.iter();
+        let wanted = changes.filter_map(|change| Some((&change.key[..], side(change)?)));
+        Values::new(log, wanted)
     };
-    let (mut olds, mut news) = (values(|it| it.old)?, values(|it| it.new)?);
+    let mut olds = values(|change| change.old)?;
+    let mut news = values(|change| change.new)?;
+
     let (mut events, mut bytes) = (Vec::new(), 0);
     for Picked {
         head,
@@ -143,12 +167,15 @@ fn events_of(
         ..
     } in picked
     {
+        // The event of a sketch or a collection shows no values: it has no old entry, and only the head of the new one.
         let place = Key::Entry(id, key);
         let has_values = head.kind != EventKind::Change;
         let old = old
             .filter(|_| has_values)
             .map(|old| olds.unjoined(key, old))
             .transpose()?;
+
+        // The new entry is in the log if a later change has replaced it. Otherwise it is the current one.
         let new = match (new, has_values) {
             (Some(new), true) => Some(news.unjoined(key, *new)?),
             (Some(new), false) => Some(news.brief(key, *new)?),
@@ -156,6 +183,7 @@ fn events_of(
             (None, true) => Some(last_written(reader, place)?),
             (None, false) => Some(record::brief(place, &record::require(reader, place)?)?),
         };
+
         let event = Event {
             revision: head.revision,
             date: head.date,
@@ -165,6 +193,7 @@ fn events_of(
             new,
             old,
         };
+
         bytes += event.size();
         if joins {
             bytes += event.unjoined_size();
@@ -174,9 +203,12 @@ fn events_of(
             break;
         }
     }
-    if joins && events.iter().any(|it| it.unjoined_size() > 0) {
+
+    // Give the bitmaps their values. Go newest first, because each value is computed from the next one.
+    if joins && events.iter().any(|event| event.unjoined_size() > 0) {
         let mut all = Vec::from_iter(events.iter_mut().zip(picked));
         all.sort_by_key(|(_, picked)| Reverse(picked.place));
+
         let mut rewinder = Rewinder::default();
         for (event, Picked { key, new, .. }) in all {
             rewinder.join(event, || match new {
@@ -191,45 +223,51 @@ fn events_of(
 /// Returns whether no key of a range has changed from a revision up to the floor, as far as that can be proved.
 fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, EngineError> {
     let (dropped, floor) = (log.history.dropped, log.history.floor);
-    if dropped.trimmed_after.is_none_or(|after| from <= after)
-        || (range.as_key().is_none() && dropped.last_removal >= from)
-    {
+    let is_one_key = range.as_key().is_some();
+
+    // The proof needs the summary of the trimmed changes, so that summary must reach back to `from`. It does not tell
+    // which keys were removed, so any removal may concern a range of several keys.
+    let is_before_summary = dropped.trimmed_after.is_none_or(|after| from <= after);
+    if is_before_summary || (!is_one_key && dropped.last_removal >= from) {
         return Ok(false);
     }
-    // The last write to a key that existed at the floor. Its entry is still current, or a later change has it.
-    let mut written = None;
-    let mut see = |revision| written = written.max(Some(revision).filter(|it| *it <= floor));
-    let mut last_removal = dropped.last_removal;
+
+    // Find the last write to a key that existed at the floor. A later change has replaced its entry, or the entry is
+    // still current.
+    let mut last_write = None;
+    let mut note_write = |revision: u64| {
+        if revision <= floor {
+            last_write = last_write.max(Some(revision));
+        }
+    };
     log.after(floor, |change| {
         if change.old.is_some() && range.contains(change.key) {
-            see(change.head.old_revision);
+            note_write(change.head.old_revision);
         }
         CONTINUE
     })?;
     for found in record::scan(log.reader, keys::entries(log.space.id, range), false) {
         let (place, stored) = found?;
-        see(record::decode_entry(Key::decode(&place)?, &stored)?
-            .0
-            .revision);
+        let (head, _) = record::decode_entry(Key::decode(&place)?, &stored)?;
+        note_write(head.revision);
     }
-    // A part of the revision of the floor may not be trimmed yet.
-    history::log::visit(
-        log.reader,
-        log.space.id,
-        log.history.first..log.history.end,
-        false,
-        |change| {
-            if change.head.revision > floor {
-                return STOP;
-            }
-            if !change.head.leaves_key() {
-                last_removal = last_removal.max(change.head.revision);
-            }
-            CONTINUE
-        },
-    )?;
-    let has_stayed = range.as_key().is_some() && written.is_some();
-    Ok(written < Some(from) && (has_stayed || last_removal < from))
+
+    // Find the last removal up to the floor. Some of those changes may not be trimmed yet, so the summary lacks them.
+    let mut last_removal = dropped.last_removal;
+    let chunks = log.history.first..log.history.end;
+    history::log::visit(log.reader, log.space.id, chunks, false, |change| {
+        if change.head.revision > floor {
+            return STOP;
+        }
+        if !change.head.leaves_key() {
+            last_removal = last_removal.max(change.head.revision);
+        }
+        CONTINUE
+    })?;
+
+    // A single key that existed at the floor was not removed since its last write, so removals do not concern it.
+    let has_stayed = is_one_key && last_write.is_some();
+    Ok(last_write < Some(from) && (has_stayed || last_removal < from))
 }
 
 /// Returns the events of a watch from a position on, and the position after them.
@@ -252,17 +290,26 @@ pub fn events(
     if let Some(sieve) = sieve {
         sieve.narrow(&mut log);
     }
+
+    // No watch may pass a recovery, because it may have seen changes that the recovery has lost.
     if let Some(last) = log.history.breaks.last()
         && from.revision <= last.resumed
     {
         return Err(log.interrupted(from.revision, last));
     }
+
+    // The changes up to the floor are gone. A watch may start there only if none of them was for its keys.
     if from.revision <= log.history.floor
         && !(sieve.is_some() && is_quiet(&log, range, from.revision)?)
     {
         return Err(log.unavailable(from.revision.into(), false));
     }
-    let (mut page, mut cursors, mut is_complete) = (Selection::default(), Vec::new(), true);
+
+    // Pick the changes after `from`. Count them within each revision as the hub does, so that a cursor is valid in both.
+    // The change that no longer fits gets a cursor, too, which shows below that more follow.
+    let mut page = Selection::default();
+    let mut cursors = Vec::new();
+    let mut is_complete = true;
     let mut current = Cursor::at(from.revision);
     log.after(from.revision - 1, |change| {
         if range.contains(change.key) {
@@ -275,8 +322,11 @@ pub fn events(
         }
         if is_complete { CONTINUE } else { STOP }
     })?;
+
     find_written(&log, &mut page.picked)?;
     let events = events_of(&log, &page.picked, max_bytes, true)?;
+
+    // If some changes did not fit, continue after the last event. Otherwise the watch has seen the whole history.
     let next = match events.len().checked_sub(1) {
         Some(last) if events.len() < cursors.len() => cursors[last],
         _ => from.max(Cursor::at(log.newest + 1)),
