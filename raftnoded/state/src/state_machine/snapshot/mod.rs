@@ -4,6 +4,14 @@
 //! The header contains the applied position, the membership and the layout version. The records are
 //! everything else. Equal states give equal streams on every engine.
 //!
+//! ```text
+//! view -> SnapshotWriter -> header, block, ..., block, trailer -> restore -> Engine::replace
+//! ```
+//!
+//! Both directions are streams. A [`SnapshotWriter`] encodes one block at a time, and [`restore`] passes each record to
+//! the engine as it arrives. The engine builds its new content beside the old one, and switches only after the last
+//! record. [`load_draft`] does the same, but leaves the switch to its caller.
+//!
 //! # Invariants
 //!
 //! - [`restore`] and [`restore_as`] change the engine only if the whole snapshot is valid.
@@ -55,11 +63,17 @@ pub fn records_of(header: &Header) -> Vec<Record> {
         .as_ref()
         .map(|bytes| (Key::Membership.encode(), bytes.as_ref().into()));
     let layout = (Key::Layout.encode(), record::encode(&header.layout));
-    applied
+
+    let records: Vec<Record> = applied
         .into_iter()
         .chain(membership)
         .chain([layout])
-        .collect()
+        .collect();
+    debug_assert!(
+        records.is_sorted_by(|(earlier, _), (later, _)| earlier < later),
+        "the records of the header are in key order"
+    );
+    records
 }
 
 /// Why a snapshot cannot be written or read.
@@ -183,12 +197,15 @@ pub fn restore(
     expected_cluster: Option<u128>,
 ) -> Result<(Header, Summary), SnapshotError> {
     let reader = read(stream)?;
+
+    // Check the cluster before the engine gets any record.
     let found = reader.header().cluster_id;
     if let Some(expected) = expected_cluster
         && expected != found
     {
         return Err(SnapshotError::ForeignCluster { expected, found });
     }
+
     let header = reader.header().clone();
     fill(reader, &header, Ok, |records| engine.replace(records))
 }
@@ -203,7 +220,11 @@ pub fn load_draft(
 ) -> Result<(Header, Summary), SnapshotError> {
     let reader = read(stream)?;
     let header = reader.header().clone();
-    let check = |record: Record| check_record(&record.0, &record.1).map(|()| record);
+
+    let check = |(key, value): Record| {
+        check_record(&key, &value)?;
+        Ok((key, value))
+    };
     fill(reader, &header, check, |records| draft.load(records))
 }
 
@@ -238,33 +259,39 @@ pub fn restore_as(
     engine: &dyn Engine,
     successor: &Successor,
 ) -> Result<Summary, SnapshotError> {
-    let change = |record| Ok(successor.adapt(record));
-    fill(read(stream)?, &successor.header, change, |records| {
+    let reader = read(stream)?;
+    let adapt = |record| Ok(successor.adapt(record));
+    let (_, summary) = fill(reader, &successor.header, adapt, |records| {
         engine.replace(records)
-    })
-    .map(|(_, summary)| summary)
+    })?;
+    Ok(summary)
 }
 
+/// Passes the records of `header` and then those of the stream to `load`. `change` may alter or reject each of the latter.
 fn fill(
     mut reader: SnapshotReader<impl Read>,
     header: &Header,
     change: impl Fn(Record) -> Result<Record, FormatError>,
     load: impl FnOnce(&mut dyn Iterator<Item = Result<Record, Aborted>>) -> Result<(), ReplaceError>,
 ) -> Result<(Header, Summary), SnapshotError> {
-    let mut invalid = None;
-    let mut records = records_of(header)
-        .into_iter()
-        .map(Ok)
-        .chain((&mut reader).map(|record| {
-            let record = record.and_then(|(key, value)| change((key[..].into(), value)));
-            record.map_err(|error| {
-                invalid = Some(error);
-                Aborted
-            })
-        }));
-    let replaced = load(&mut records);
+    // The engine knows nothing of the format. So it only learns that the source has aborted, and the reason stays here.
+    let mut format_error = None;
+    let from_stream = (&mut reader).map(|record| {
+        let record = record.and_then(|(key, value)| change((key[..].into(), value)));
+        record.map_err(|error| {
+            format_error = Some(error);
+            Aborted
+        })
+    });
+
+    // The keys of the header precede all others, so the engine gets all records in key order.
+    let from_header = records_of(header).into_iter().map(Ok);
+    let mut records = from_header.chain(from_stream);
+    let loaded = load(&mut records);
     drop(records);
-    match (replaced, invalid) {
+
+    // Prefer the error of the stream, because it is the cause of the abort.
+    match (loaded, format_error) {
         (_, Some(error)) => Err(error.into()),
         (Ok(()), None) => Ok(reader.finish()?),
         (Err(ReplaceError::Engine(error)), None) => Err(error.into()),
@@ -297,8 +324,10 @@ pub fn copy_as(
 ) -> Result<Summary, CopyError> {
     let format = |error: FormatError| CopyError::Source(error.into());
     let mut reader = read(stream).map_err(format)?;
+
     let (mut encoder, first) = SnapshotEncoder::new(&successor.header).map_err(format)?;
     output.write_all(&first)?;
+
     for record in &mut reader {
         let (key, value) = record.map_err(format)?;
         let (key, value) = successor.adapt((key[..].into(), value));
@@ -306,6 +335,8 @@ pub fn copy_as(
             output.write_all(&block)?;
         }
     }
+
+    // Write the trailer last, so that the copy of an invalid snapshot never looks complete.
     let (_, summary) = reader.finish().map_err(format)?;
     let ending = encoder.finish().map_err(format)?;
     output.write_all(&ending.block.unwrap_or_default())?;

@@ -1,4 +1,8 @@
 //! Writes a snapshot stream.
+//!
+//! The caller asks for one chunk at a time: the header, each block of records, and the trailer. Between two calls, the
+//! writer keeps its view and the last key, but no open scan. The view never changes, so the stream shows one moment,
+//! however long the receiver takes.
 
 use std::ops::Bound;
 
@@ -57,6 +61,7 @@ impl SnapshotWriter {
     /// # Errors
     /// [`SnapshotError`]. The stream is then useless.
     pub fn next_chunk(&mut self) -> Result<Option<Vec<u8>>, SnapshotError> {
+        // Each step names its successor. So the stream ends after a step that names none, or that fails.
         match std::mem::replace(&mut self.next, Next::Nothing) {
             Next::Header => {
                 let (encoder, chunk) = SnapshotEncoder::new(&self.header)?;
@@ -69,34 +74,40 @@ impl SnapshotWriter {
         }
     }
 
+    /// Encodes the records after a key until a block is full. Returns that block, or the trailer if no record is left.
     fn block(
         &mut self,
         mut encoder: SnapshotEncoder,
         after: Option<RawKey>,
     ) -> Result<Vec<u8>, SnapshotError> {
-        let rest = keys::resume(keys::data(), after);
+        let view = &*self.view;
         let revision = self.header.applied.map_or(0, |position| position.index);
-        let mut records = scan(&*self.view, rest, false);
+
+        let rest = keys::resume(keys::data(), after);
+        let mut records = scan(view, rest, false);
         while let Some((key, mut value)) = records.next().transpose()? {
             if let Some(filter) = &mut self.filter {
-                if let Some(after) = keys::after_chunks(&key) {
-                    records = scan(
-                        &*self.view,
-                        (Bound::Included(after), Bound::Unbounded),
-                        false,
-                    );
+                // A backup has no changes of histories. They may be many, so start a new scan behind them.
+                if let Some(behind_chunks) = keys::after_chunks(&key) {
+                    let rest = (Bound::Included(behind_chunks), Bound::Unbounded);
+                    records = scan(view, rest, false);
                     continue;
                 }
-                let Some(kept) = filter.pass(&*self.view, &key, value)? else {
+
+                // The filter omits or blanks the other records that may have deleted values.
+                let Some(kept) = filter.pass(view, &key, value)? else {
                     continue;
                 };
                 value = history::for_backup(&key, kept, revision)?;
             }
+
             if let Some(block) = encoder.push(&key, &value)? {
                 self.next = Next::Block(encoder, Some(key));
                 return Ok(block);
             }
         }
+
+        // All records are encoded. If some wait in a last, partial block, the trailer needs another call.
         let ending = encoder.finish()?;
         match ending.block {
             Some(block) => {
