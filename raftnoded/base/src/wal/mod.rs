@@ -325,22 +325,28 @@ impl Journal for Wal {
         records: &[RecordRef<'_>],
         done: Option<Done>,
     ) -> Result<Vec<RecordPosition>, RecordTooLarge> {
-        let segment_bytes = self.shared.space.segment_bytes;
+        // Check all records first, so that the queue gets all of them or none.
         let limit = MAX_PAYLOAD;
-        if let Some(record) = records.iter().find(|r| r.payload.len() > limit) {
+        if let Some(record) = records.iter().find(|record| record.payload.len() > limit) {
             let size = record.payload.len();
             return Err(RecordTooLarge { size, limit });
         }
+
+        // Queue the records and their callback under one lock, so that the writer takes them together.
+        let segment_bytes = self.shared.space.segment_bytes;
         let mut positions = Vec::with_capacity(records.len());
         let refused = {
             let queue = &mut *self.shared.lock();
-            let before = queue.batch.len();
+            let bytes_before = queue.batch.len();
             for record in records {
                 positions.push(queue.push(Role::Data, record, segment_bytes));
             }
-            let bytes = queue.batch.len() - before;
-            self.shared.enqueue(queue, done, bytes)
+
+            let added_bytes = queue.batch.len() - bytes_before;
+            self.shared.enqueue(queue, done, added_bytes)
         };
+
+        // A closed log refuses the callback. Call it without the lock, because it may use the log.
         if let Some(done) = refused {
             done(Err(io::Error::other("the log is closed")));
         }

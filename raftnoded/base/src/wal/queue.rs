@@ -2,6 +2,15 @@
 //!
 //! Callers copy their records into it under a short lock. It decides where a segment ends, and
 //! writes links.
+//!
+//! So each record has its position before the writer sees it. The records of a [`Batch`] are in one buffer, and a
+//! [`Run`] says where a part of that buffer belongs. Here, record `c` did not fit into segment 7:
+//!
+//! ```text
+//! bytes   | a | b | link | c | d |
+//! runs    |-------|--------------|
+//!         segment 7   segment 8, from the end of its header page
+//! ```
 
 use std::ops::Range;
 
@@ -21,6 +30,7 @@ pub(super) struct Run {
     pub bytes: Range<usize>,
 }
 
+/// Encoded records that are not in the files yet.
 #[derive(Default)]
 pub(super) struct Batch {
     pub bytes: Vec<u8>,
@@ -32,12 +42,16 @@ impl Batch {
     /// the end of a run.
     pub fn read(&self, position: RecordPosition, limit: usize) -> Option<Vec<u8>> {
         self.runs.iter().find_map(|run| {
-            let same = run.sequence == position.segment();
-            let skip = position.offset().checked_sub(run.offset).filter(|_| same)?;
-            let run = self.bytes.get(run.bytes.clone())?;
-            let rest = run.get(skip as usize..)?;
-            let first = record::Header::decode_trusted(rest).map_or(0, |h| h.size());
-            Some(rest[..limit.max(first).min(rest.len())].to_vec())
+            // Skip the run unless it has the position.
+            let is_same_segment = run.sequence == position.segment();
+            let offset_in_run = position.offset().checked_sub(run.offset);
+            let offset_in_run = offset_in_run.filter(|_| is_same_segment)?;
+            let records = self.bytes.get(run.bytes.clone())?;
+            let rest = records.get(offset_in_run as usize..)?;
+
+            let first_size = record::Header::decode_trusted(rest).map_or(0, |header| header.size());
+            let length = limit.max(first_size).min(rest.len());
+            Some(rest[..length].to_vec())
         })
     }
 
@@ -52,6 +66,7 @@ impl Batch {
     }
 }
 
+/// The work that waits for the writer.
 pub(super) struct Queue {
     pub batch: Batch,
     /// The position of the next record.
@@ -87,20 +102,27 @@ impl Queue {
         segment_bytes: u32,
     ) -> RecordPosition {
         let size = record::encoded_size(record.payload.len()) as u32;
+
+        // Every segment starts with a link. That of a new log has no previous segment to name.
         let is_empty = self.end.offset() == PAGE;
         if is_empty {
             self.link(0);
         }
+
+        // Continue in the next segment if the record does not fit, or if this one is retired.
         let is_full = !is_empty && self.end.offset() + size > segment_bytes;
         if is_full || self.end.segment() < self.retired_before {
-            let ended = u64::from(self.end.offset());
+            let previous_end = u64::from(self.end.offset());
             self.end = RecordPosition::new(self.end.segment() + 1, PAGE);
-            self.link(ended);
+            self.link(previous_end);
         }
+
         self.encode(role, record, size)
     }
 
+    /// Encodes the first record of a segment, which says where the previous segment ends.
     fn link(&mut self, previous_end: u64) {
+        debug_assert_eq!(self.end.offset(), PAGE, "a link starts its segment");
         let link = RecordRef {
             kind: 0,
             term: 0,
@@ -110,20 +132,30 @@ impl Queue {
         self.encode(Role::Link, &link, HEADER as u32);
     }
 
+    /// Appends a record that takes `size` bytes on disk, and returns its position.
     fn encode(&mut self, role: Role, record: &RecordRef<'_>, size: u32) -> RecordPosition {
-        let at = self.end;
+        let position = self.end;
         let Batch { bytes, runs } = &mut self.batch;
+
         let start = bytes.len();
         record::encode(bytes, role, record, record.payload.len() as u32);
+        debug_assert_eq!(
+            bytes.len() - start,
+            size as usize,
+            "a record takes as many bytes in the queue as in its file"
+        );
+
+        // Extend the last run, or start one for a new batch or segment.
         match runs.last_mut() {
-            Some(run) if run.sequence == at.segment() => run.bytes.end = bytes.len(),
+            Some(run) if run.sequence == position.segment() => run.bytes.end = bytes.len(),
             _ => runs.push(Run {
-                sequence: at.segment(),
-                offset: at.offset(),
+                sequence: position.segment(),
+                offset: position.offset(),
                 bytes: start..bytes.len(),
             }),
         }
-        self.end = RecordPosition::new(at.segment(), at.offset() + size);
-        at
+
+        self.end = RecordPosition::new(position.segment(), position.offset() + size);
+        position
     }
 }

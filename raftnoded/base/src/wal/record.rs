@@ -142,11 +142,14 @@ pub(super) fn stamp(run: &mut [u8], seed: u32, mut offset: u32, synced_upto: u32
     while rest.len() >= HEADER {
         let size = encoded_size(u32_at(rest, 8) as usize);
         let (record, behind) = rest.split_at_mut(size);
+
+        // The checksum of the header comes last, because it covers the two other fields.
         record[12..16].copy_from_slice(&synced_upto.to_le_bytes());
         let payload_crc = crc32c::crc32c(&record[HEADER..]);
         record[32..36].copy_from_slice(&payload_crc.to_le_bytes());
         let crc = header_crc(seed, offset, record);
         record[0..4].copy_from_slice(&crc.to_le_bytes());
+
         offset += size as u32;
         rest = behind;
     }

@@ -3,6 +3,16 @@
 //! It swaps the queue for empty buffers, completes the checksums, writes each contiguous range,
 //! syncs once, and calls the callbacks in order. Records stay readable in `flight` until they are
 //! in the file.
+//!
+//! Callers keep appending while the writer waits for the disk. So the slower a sync is, the more appends share the next:
+//!
+//! ```text
+//! callers   append a   append b   append c
+//! writer       write a, sync, answer a        write b and c, sync, answer b and c
+//! ```
+//!
+//! Each record says how much of its segment was durable before it was written. It is thus the *proof* of the syncs
+//! before it, with which recovery tells damage from a torn write.
 
 use std::collections::VecDeque;
 use std::io;
@@ -39,9 +49,11 @@ const DISK_FULL_PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Shared {
     pub queue: Mutex<Queue>,
     wake: Condvar,
+    /// The batch that the writer has taken from the queue.
     pub flight: RwLock<Batch>,
     pub space: Space,
     pub stats: Stats,
+    /// The size of the records in the queue and in the flight.
     pub queued_bytes: AtomicUsize,
     /// Packed positions: records before them are in the files, or durable.
     pub written: AtomicU64,
@@ -76,6 +88,8 @@ impl Shared {
         if queue.closing {
             return done;
         }
+
+        // A callback waits for a sync, so start one now. Without a callback, wake the writer only to limit the memory.
         let waiting = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if let Some(done) = done {
             queue.callbacks.push(done);
@@ -98,6 +112,7 @@ impl Shared {
         self.wake_writer(queue);
     }
 
+    /// Asks the writer for a sync. Only the first request of a batch needs to wake it.
     fn wake_writer(&self, queue: &mut Queue) {
         if !std::mem::replace(&mut queue.urgent, true) {
             self.wake.notify_one();
@@ -133,11 +148,13 @@ pub(super) struct Writer {
     active: Arc<Segment>,
     /// Everything before this offset, and in earlier segments, is durable. With 0, nothing is.
     synced_upto: u32,
+    /// Whether the active segment has writes that are not synced.
     dirty: bool,
     /// Whether no record has been written since the last callbacks. Damage to their records would look like a torn write.
     lacks_proof: bool,
     /// Makes room. Without it, the writer does.
     preallocator: Option<Thread>,
+    /// An empty vector for the queue, so that each turn reuses the memory of an earlier one.
     spare_callbacks: Vec<Done>,
 }
 
@@ -161,7 +178,8 @@ impl Writer {
         loop {
             let mut taken = self.take();
             let closing = taken.closing;
-            // After a panic in a callback, the others still get a result.
+
+            // Catch a panic, for example in a callback. The log then fails, and the other callbacks get that error.
             let turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut taken)));
             if turn.is_err() {
                 let error = io::Error::other("the log's writer thread panicked");
@@ -169,10 +187,13 @@ impl Writer {
                 self.release_batch();
                 self.answer(&mut taken);
             }
+
             if closing {
                 break;
             }
         }
+
+        // Wake the preallocator, so that it sees the close and ends, too.
         if let Some(preallocator) = &self.preallocator {
             preallocator.unpark();
         }
@@ -180,21 +201,27 @@ impl Writer {
 
     /// Waits for work and takes all of it.
     fn take(&mut self) -> Taken {
+        // Wait until someone needs a sync, or many records are queued. If the queued records would prove the last sync,
+        // wait only briefly.
+        let wake = &self.shared.wake;
         let mut queue = self.shared.lock();
         while !queue.urgent && queue.batch.len() < LAZY_BYTES {
             if !self.lacks_proof || queue.batch.len() == 0 {
-                self.shared.wake.wait(&mut queue);
-            } else if self
-                .shared
-                .wake
-                .wait_for(&mut queue, PROOF_DELAY)
-                .timed_out()
-            {
+                wake.wait(&mut queue);
+            } else if wake.wait_for(&mut queue, PROOF_DELAY).timed_out() {
                 break;
             }
         }
+        debug_assert!(
+            queue.urgent || queue.callbacks.is_empty(),
+            "each callback has asked for a sync"
+        );
+
+        // Swap the buffers under both locks, so that a reader finds each record in one of them.
         let mut flight = self.shared.flight.write();
+        debug_assert!(flight.runs.is_empty(), "each turn releases its batch");
         std::mem::swap(&mut queue.batch, &mut flight);
+
         let spare = std::mem::take(&mut self.spare_callbacks);
         Taken {
             callbacks: std::mem::replace(&mut queue.callbacks, spare).into(),
@@ -204,15 +231,20 @@ impl Writer {
         }
     }
 
+    /// Writes the batch in flight, and answers its callbacks.
     fn turn(&mut self, taken: &mut Taken) {
+        // Write nothing after a failure. A later sync could succeed although earlier records are lost.
         if self.shared.failure.get().is_none()
             && let Err(error) = self.persist(taken)
         {
             self.shared.fail(error);
         }
+
         self.release_batch();
         self.answer(taken);
         self.spare_callbacks = std::mem::take(&mut taken.callbacks).into();
+
+        // Look after the files last, so that no caller of this batch waits for it.
         if self.shared.failure.get().is_none() {
             if taken.release_before > 0 {
                 self.shared.space.release(taken.release_before);
@@ -229,6 +261,7 @@ impl Writer {
         self.shared.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
+    /// Calls the callbacks in order. Each is removed first, so that none is called twice after a panic.
     fn answer(&self, taken: &mut Taken) {
         while let Some(done) = taken.callbacks.pop_front() {
             done(self.shared.failure().map_or(Ok(()), Err));
@@ -246,7 +279,9 @@ impl Writer {
         }
     }
 
+    /// Writes all runs of the flight, and syncs if anyone has asked for that.
     fn persist(&mut self, taken: &Taken) -> io::Result<()> {
+        // Copy the list of runs, because each write locks the flight again.
         let runs = {
             let flight = self.shared.flight.read();
             flight.runs.clone()
@@ -254,9 +289,13 @@ impl Writer {
         for run in runs {
             self.write_run(run)?;
         }
+
         if taken.sync {
             self.sync()?;
         }
+
+        // The callbacks are about to acknowledge records, and only a later record can prove their sync. At a close, none
+        // will follow, so write a mark instead.
         self.lacks_proof |= !taken.callbacks.is_empty();
         if taken.closing && self.lacks_proof {
             self.mark_close()?;
@@ -264,37 +303,40 @@ impl Writer {
         Ok(())
     }
 
+    /// Writes the records of one segment.
     fn write_run(&mut self, run: Run) -> io::Result<()> {
         let Run {
             sequence,
             mut offset,
             mut bytes,
         } = run;
+
+        // Sync the old segment before the next one begins. Its link will claim that everything before it is durable.
         if sequence != self.active.sequence {
-            // The link says that everything before it is durable.
             self.sync()?;
             self.active = self.roll(sequence)?;
             self.synced_upto = if self.shared.space.fsync { PAGE } else { 0 };
         }
+
+        // Write and sync the link alone. Recovery takes any other record of the segment as proof that the link is durable.
         if offset == PAGE {
-            // Every other record says that the link is.
+            debug_assert!(bytes.len() >= HEADER, "a segment starts with its link");
             let link = bytes.start..bytes.start + HEADER;
             bytes.start = link.end;
             offset += HEADER as u32;
+
             self.write(link, PAGE)?;
             self.sync()?;
         }
+
         self.write(bytes, offset)
     }
 
     /// Opens the next segment, and waits while the disk has no room for it.
     fn roll(&self, sequence: u32) -> io::Result<Arc<Segment>> {
         loop {
-            match self
-                .shared
-                .stats
-                .calling(|| self.shared.space.roll(sequence))
-            {
+            let roll = || self.shared.space.roll(sequence);
+            match self.shared.stats.calling(roll) {
                 Err(error) => self.wait_for_space(is_disk_full(&error), error)?,
                 rolled => return rolled,
             }
@@ -317,11 +359,14 @@ impl Writer {
             return Ok(());
         }
         let end = offset + range.len() as u32;
+
+        // Add the checksums and `synced_upto`. They depend on the file and on the last sync, so the queue cannot know them.
         {
             let mut flight = self.shared.flight.write();
             let records = &mut flight.bytes[range.clone()];
             record::stamp(records, self.active.seed, offset, self.synced_upto);
         }
+
         failpoint!(WalWriteBefore);
         let write = || {
             let flight = self.shared.flight.read();
@@ -332,6 +377,8 @@ impl Writer {
             self.wait_for_space(may_get_space(&error), error)?;
         }
         failpoint!(WalWriteAfter);
+
+        // The new records prove the last sync, and readers can now find them in the file.
         self.lacks_proof = false;
         self.dirty = true;
         self.active.set_end(end);
@@ -342,15 +389,19 @@ impl Writer {
         Ok(())
     }
 
+    /// Makes all written records durable.
     fn sync(&mut self) -> io::Result<()> {
         if !self.dirty || !self.shared.space.fsync {
             return Ok(());
         }
+
         let began = Instant::now();
         failpoint!(WalSyncBefore);
         self.shared.stats.calling(|| self.active.sync())?;
         failpoint!(WalSyncAfter);
         self.shared.stats.synced(began.elapsed());
+
+        // Advance `synced_upto` only now, because later records will state it as a fact.
         self.dirty = false;
         self.synced_upto = self.active.end();
         let position = RecordPosition::new(self.active.sequence, self.synced_upto);
