@@ -3,6 +3,17 @@
 //! Several commands are applied as one write to the engine, and each must see the ones before it.
 //! So a batch merges its writes with the content of the engine.
 //!
+//! A savepoint lets a command take its writes back. Here, the engine has `a = 1`:
+//!
+//! | call | writes of the batch | `get(a)` |
+//! | --- | --- | --- |
+//! | `put(a, 2)` | `a = 2` | 2 |
+//! | `set_savepoint()` | `a = 2` | 2 |
+//! | `delete(a)` | `a` is deleted | none |
+//! | `roll_back()` | `a = 2` | 2 |
+//!
+//! The engine keeps `a = 1` until it gets the result of [`Batch::into_writes`].
+//!
 //! A batch also counts its work: the bytes that it reads and writes, and [`RECORD_WORK`] for each record. That
 //! is a measure of both its time and its memory.
 
@@ -75,7 +86,8 @@ impl Lock {
 pub struct Batch<'a> {
     base: &'a dyn Reader,
     writes: Writes,
-    /// For each savepoint, what `writes` had then for the keys that changed since.
+    /// For each savepoint, what `writes` had then for the keys that changed since: `None` for no write, and `Some(None)` for
+    /// a delete.
     savepoints: Vec<HashMap<RawKey, Option<Option<Slice>>>>,
     work: AtomicU64,
     max_work: u64,
@@ -137,10 +149,11 @@ impl<'a> Batch<'a> {
     /// # Errors
     /// [`EngineError::Interrupted`]
     pub fn spend(&self, work: u64) -> Result<(), EngineError> {
-        match self.work.fetch_add(work, Relaxed) + work > self.max_work {
-            true => Err(EngineError::Interrupted),
-            false => Ok(()),
+        let total = self.work.fetch_add(work, Relaxed) + work;
+        if total > self.max_work {
+            return Err(EngineError::Interrupted);
         }
+        Ok(())
     }
 
     pub fn put(&mut self, key: impl Into<RawKey>, value: impl Into<Slice>) {
@@ -151,11 +164,14 @@ impl<'a> Batch<'a> {
         self.set(key.into(), None);
     }
 
+    /// Puts a key, or deletes it for `None`. A write counts its work, but is never interrupted.
     fn set(&mut self, key: RawKey, value: Option<Slice>) {
         *self.work.get_mut() += key.len() as u64 + work_of(value.as_ref());
+
         match self.savepoints.last_mut() {
             None => drop(self.writes.0.insert(key, value)),
             Some(undo) => {
+                // Only the first write since the savepoint replaces the state that a rollback must restore.
                 let before = self.writes.0.insert(key.clone(), value);
                 undo.entry(key).or_insert(before);
             }
@@ -204,6 +220,9 @@ impl<'a> Batch<'a> {
     /// Removes the last savepoint and keeps the writes.
     pub fn release_savepoint(&mut self) {
         let released = self.savepoints.pop().unwrap_or_default();
+
+        // An outer savepoint must still be able to undo these writes, so it inherits their notes. Its own notes are older,
+        // and so take precedence.
         match self.savepoints.last_mut() {
             None => {}
             Some(undo) if undo.is_empty() => *undo = released,
@@ -228,12 +247,16 @@ impl<'a> Batch<'a> {
 impl Reader for Batch<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         self.check_locks(Bound::Included(key), Bound::Included(key))?;
+
+        // A write of the batch hides the record of the engine. A key in the vacant range is known to have no record.
         let raw = RawKey::from(key);
+        let is_vacant = |range: &RangeInclusive<RawKey>| range.contains(&raw);
         let found = match self.writes.0.get(&raw) {
             Some(written) => written.clone(),
-            None if self.vacant.as_ref().is_some_and(|it| it.contains(&raw)) => None,
+            None if self.vacant.as_ref().is_some_and(is_vacant) => None,
             None => self.base.get(key)?,
         };
+
         self.spend(work_of(found.as_ref()))?;
         Ok(found)
     }
@@ -245,7 +268,8 @@ impl Reader for Batch<'_> {
         if let Err(locked) = self.check_locks(start, end) {
             return Box::new(std::iter::once(Err(locked)));
         }
-        // Also counts the records that the batch hides.
+
+        // Count the work before the merge, so that it includes the records that the batch hides.
         let base = Box::new(self.base.scan(start, end, reverse).map(|found| {
             let (key, value) = found?;
             self.spend(work_of(Some(&value)))?;
@@ -259,6 +283,7 @@ impl Reader for Batch<'_> {
                 self.work.fetch_add(RECORD_WORK, Relaxed);
                 (key.clone(), value.clone())
             });
+
         if reverse {
             merge(base, written.rev(), true)
         } else {

@@ -54,6 +54,7 @@ fn index_of(key: &[u8]) -> usize {
 }
 
 impl Trees {
+    /// Returns the tree of a key, to change it. This first copies the array of trees if a view shares it.
     fn tree_for(&mut self, key: &[u8]) -> &mut Tree {
         Arc::make_mut(&mut self.0)[index_of(key)].get_or_insert_default()
     }
@@ -64,7 +65,7 @@ impl Trees {
             Bound::Unbounded => unbounded,
         };
         let trees = self.0[index(start, 0)..=index(end, 255)].iter().flatten();
-        let mut scans: Vec<_> = trees.map(|it| it.scan(start, end, reverse)).collect();
+        let mut scans: Vec<_> = trees.map(|tree| tree.scan(start, end, reverse)).collect();
         if reverse {
             scans.reverse();
         }
@@ -95,6 +96,7 @@ impl Content {
         let Some(released) = &self.released else {
             return Ok(());
         };
+
         let is_before = is_empty_range(Bound::Included(&[released.start]), end);
         let is_after = is_empty_range(start, Bound::Excluded(&[released.end]));
         match is_before || is_after {
@@ -113,23 +115,34 @@ fn size(key: usize, value: &[u8]) -> u64 {
     memory_for(1, (key + value.len()) as u64)
 }
 
-/// Returns the bytes that were added and removed, and the change in the number of records.
-fn apply(trees: &mut Trees, writes: Writes) -> (u64, u64, i64) {
-    let (mut added, mut removed, mut records) = (0, 0, 0);
+/// The effect of some writes on the size of the content.
+#[derive(Default)]
+struct Growth {
+    added_bytes: u64,
+    removed_bytes: u64,
+    /// The change in the number of records.
+    records: i64,
+}
+
+fn apply(trees: &mut Trees, writes: Writes) -> Growth {
+    let mut growth = Growth::default();
     for (key, value) in writes {
-        let length = key.len();
+        let key_length = key.len();
         let old = match value {
             Some(value) => {
-                added += size(length, &value);
-                records += 1;
+                growth.added_bytes += size(key_length, &value);
+                growth.records += 1;
                 trees.tree_for(&key).insert(&key, value)
             }
             None => trees.tree_for(&key).remove(&key),
         };
-        records -= i64::from(old.is_some());
-        removed += old.map_or(0, |old| size(length, &old));
+
+        if let Some(old) = old {
+            growth.removed_bytes += size(key_length, &old);
+            growth.records -= 1;
+        }
     }
-    (added, removed, records)
+    growth
 }
 
 impl Memory {
@@ -168,18 +181,22 @@ impl Engine for Memory {
     }
 
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
-        let (added, removed, change) = if writes.len() > LARGE_BATCH {
-            // Readers must not wait long. Small batches are cheaper in place.
+        // Readers wait while a batch is applied in place. So apply a large one to a clone, and lock only for the switch.
+        // There is one writer, so the content cannot change in between.
+        let growth = if writes.len() > LARGE_BATCH {
             let mut trees = self.content.read().trees.clone();
-            let changes = apply(&mut trees, writes);
+            let growth = apply(&mut trees, writes);
             self.set(trees, None);
-            changes
+            growth
         } else {
             apply(&mut self.content.write().trees, writes)
         };
-        self.bytes
-            .store(self.memory_bytes() + added - removed, Relaxed);
-        let records = self.records.load(Relaxed).saturating_add_signed(change);
+
+        let bytes = self.memory_bytes() + growth.added_bytes - growth.removed_bytes;
+        self.bytes.store(bytes, Relaxed);
+
+        let records = self.records.load(Relaxed);
+        let records = records.saturating_add_signed(growth.records);
         self.records.store(records, Relaxed);
         Ok(())
     }
@@ -196,6 +213,7 @@ impl Engine for Memory {
         &self,
         records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
     ) -> Result<(), ReplaceError> {
+        // Build the new trees beside the old ones, so that an abort changes nothing.
         let (mut trees, mut bytes, mut count) = (Trees::default(), 0, 0);
         for record in records {
             let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
@@ -203,6 +221,7 @@ impl Engine for Memory {
             count += 1;
             trees.tree_for(&key).insert(&key, value);
         }
+
         self.set(trees, None);
         self.bytes.store(bytes, Relaxed);
         self.records.store(count, Relaxed);
@@ -213,8 +232,11 @@ impl Engine for Memory {
         if self.memory_bytes() < MIN_RELEASED_BYTES {
             return;
         }
+
+        // Drop the trees of these bytes, and note their range. A read there must fail, and not report a missing key.
         let mut kept = self.content.read().trees.clone();
-        Arc::make_mut(&mut kept.0)[first_bytes.start.into()..first_bytes.end.into()].fill(None);
+        let indexes = usize::from(first_bytes.start)..usize::from(first_bytes.end);
+        Arc::make_mut(&mut kept.0)[indexes].fill(None);
         self.set(kept, Some(first_bytes));
     }
 

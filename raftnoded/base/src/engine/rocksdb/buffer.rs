@@ -51,7 +51,7 @@ fn large_size(value: &Slice) -> usize {
 }
 
 fn unless_deleted(stored: Slice) -> Option<Slice> {
-    Some(stored).filter(|it| !Arc::ptr_eq(it, &TOMBSTONE))
+    Some(stored).filter(|value| !Arc::ptr_eq(value, &TOMBSTONE))
 }
 
 /// The memory of a layer and its clones. It is part of the total until the last of them is dropped.
@@ -113,10 +113,12 @@ impl Layer {
     }
 
     fn add(&mut self, writes: &Writes) {
+        // Each view shares the charge of its layer. While there is one, a replaced write and its node stay in memory.
         let has_views = Arc::strong_count(&self.charge) > 1;
         if !has_views {
             self.replaced_bytes = 0;
         }
+
         for (key, value) in writes.iter() {
             let stored = value.unwrap_or(&TOMBSTONE);
             let old = self.tree.insert(key, stored.clone());
@@ -129,6 +131,7 @@ impl Layer {
                 self.replaced_bytes += replaced + NODE_BYTES;
             }
         }
+
         self.charge.set(self.memory());
     }
 
@@ -206,6 +209,7 @@ impl Buffer {
 
     /// Returns the last write of a key, if there is one. `Some(None)` is a delete.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Slice>> {
+        // Ask the newest layer first, because its write hides any earlier one.
         let stored = self.layers().rev().find_map(|layer| layer.tree.get(key))?;
         Some(unless_deleted(stored.clone()))
     }

@@ -158,6 +158,7 @@ impl Handle {
         epoch: Epoch,
         options: impl FnOnce() -> rdb::ReadOptions,
     ) -> Result<Option<Slice>, EngineError> {
+        // The filter of all keys answers most lookups of absent keys, which every put of a new key makes.
         if self.presence.excludes(key, epoch) {
             return Ok(None);
         }
@@ -171,21 +172,26 @@ impl Handle {
 
     /// Stores all writes or none. The buffer gets them if they fit in `limit` bytes. Calls must not overlap.
     pub fn store(&self, writes: &Writes, limit: usize) -> Result<(), EngineError> {
-        // The check would wait for a drain, so it runs only after new errors.
+        // Refuse the writes if RocksDB has stopped. That check would wait for a drain, so run it only after new errors.
         let errors = self.background_errors();
         if errors > self.overcome_errors.load(Ordering::Relaxed) {
             self.check_background()?;
             self.overcome_errors.store(errors, Ordering::Relaxed);
         }
+
         let bytes: usize = writes
             .iter()
             .map(|(key, value)| buffer::size(key, value))
             .sum();
-        // Once this is true, it stays true. Otherwise the drain empties the buffer, so a direct write keeps the order.
+
+        // Drain the buffer until the writes fit. They then keep fitting, because only this function adds to the buffer.
         let fits = || writes.len() <= LARGE_BATCH && self.buffer.read().memory() + bytes <= limit;
         if !fits() {
             self.drain_until(fits)?;
         }
+
+        // Writes that still do not fit go directly into RocksDB. The drain has then emptied the buffer, so they overtake
+        // no earlier write.
         self.recent.write(writes.iter(), || {
             if !fits() {
                 return self.write_records(writes.iter(), bytes);
@@ -213,8 +219,12 @@ impl Handle {
         self.check_background()
     }
 
+    /// Moves the layers of the buffer into RocksDB, oldest first, until `is_enough` returns true.
     fn drain_until(&self, is_enough: impl Fn() -> bool) -> Result<(), EngineError> {
         let _draining = self.draining.lock();
+
+        // Drain only the layers that exist now, or steady writes would keep the loop running. A layer stays in the buffer
+        // until RocksDB has it, so readers always find its writes.
         let layers = self.buffer.read().layer_count();
         for _ in (0..layers).take_while(|_| !is_enough()) {
             let layer = self.buffer.write().freeze();

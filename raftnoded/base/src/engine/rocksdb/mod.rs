@@ -1,5 +1,14 @@
 //! An engine on RocksDB, for state larger than memory. Only this folder uses the crate.
 //!
+//! # Writes and reads
+//!
+//! A write updates the cache of [`recent`] records, and goes into the [`buffer`]. Another thread later drains the buffer
+//! into RocksDB, and stores large values in the files of [`values`]. A lookup asks these in order, until one has the answer:
+//!
+//! ```text
+//! recent records -> buffer -> filter of all keys -> RocksDB -> file of values
+//! ```
+//!
 //! # Files
 //!
 //! ```text
@@ -247,6 +256,7 @@ impl Reader for RocksDb {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
         let handle = self.handle();
         let read = || {
+            // The buffer comes first, because its writes are newer than those in RocksDB.
             if let Some(written) = handle.buffer.read().get(key) {
                 return Ok(written);
             }
@@ -259,6 +269,8 @@ impl Reader for RocksDb {
                 stored => Ok(stored),
             }
         };
+
+        // The cache calls `read` only if it lacks the record.
         handle.recent.get(key, handle.recent.version(), read)
     }
 
@@ -285,8 +297,11 @@ impl Engine for RocksDb {
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
         let _writer = self.writer.lock();
         self.check()?;
+
         let (handle, limit) = (self.handle(), self.sizes.memtable);
         self.stop_on_error(handle.store(&writes, limit))?;
+
+        // Leave the slow work to other threads, so that no client waits for it.
         if handle.buffer.read().needs_drain(limit) {
             self.drainer.request(&handle);
         }

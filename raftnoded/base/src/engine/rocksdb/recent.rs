@@ -209,6 +209,8 @@ impl Recent {
             return Ok(value.clone());
         }
 
+        // Read without the lock. Then cache the value, unless a write was in progress at `version` or has begun since. Such
+        // a write may have made the value stale.
         let value = read()?;
         let mut shard = shard.lock();
         if version.is_multiple_of(2) && self.version() == version {
@@ -223,20 +225,23 @@ impl Recent {
         changes: impl Iterator<Item = (&'a [u8], Option<&'a Slice>)>,
         write: impl FnOnce() -> Result<(), EngineError>,
     ) -> Result<(), EngineError> {
+        // Make the version odd, so that readers add no records. The updated records count only from `end` on.
         let end = self.version.fetch_add(1, SeqCst) + 2;
         for (key, value) in changes {
             let shard = &self.shards[shard_of(self.hasher.hash_one(key))];
             shard.lock().update(key, value, end);
         }
+
         let written = write();
         if written.is_err() {
-            // The changed records must never count.
+            // Empty the cache, because the updated records were not stored, and must never count.
             for shard in &self.shards {
                 let mut shard = shard.lock();
                 shard.records.clear();
                 shard.bytes = 0;
             }
         }
+
         self.version.store(end, SeqCst);
         written
     }

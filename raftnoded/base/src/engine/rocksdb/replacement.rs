@@ -1,4 +1,8 @@
 //! Builds a new database beside the current one, and switches to it.
+//!
+//! [`Draft::load`] fills the directory `db-N+1` and flushes it, while `db-N` keeps serving reads and writes.
+//! [`Draft::commit`] then names the new directory in `CURRENT`. That rename is the one step that decides: a crash before it
+//! leaves the old content, and a crash after it the new one.
 
 use std::{
     mem,
@@ -35,8 +39,10 @@ impl<E: Deref<Target = RocksDb>> Replacement<E> {
             .loaded
             .take()
             .expect("a draft is loaded before its commit");
+
         match engine.directory.switch(generation) {
             Ok(()) => {}
+            // Nothing has changed, so keep the draft for another attempt.
             Err(error @ EngineError::Full { .. }) => {
                 self.loaded = Some((generation, fresh));
                 return Err(error);
@@ -44,8 +50,9 @@ impl<E: Deref<Target = RocksDb>> Replacement<E> {
             // The rename may be durable or not. So both directories stay, and nothing more is written.
             failed => return engine.stop_on_error(failed),
         }
+
         let old = mem::replace(&mut *engine.current.write(), Arc::new(fresh));
-        // The last view deletes the files.
+        // Open views may still read the old database, so only mark it. The last view deletes its files.
         old.make_obsolete();
         Ok(())
     }
@@ -58,17 +65,21 @@ impl<E: Deref<Target = RocksDb> + Send + Sync> Draft for Replacement<E> {
     ) -> Result<(), ReplaceError> {
         let engine = &*self.engine;
         engine.check()?;
+
+        // Start in an empty directory with a new number.
         let generation = engine.next_generation.fetch_add(1, Ordering::Relaxed);
         engine.directory.remove(generation)?;
         let options = options(&engine.cache, engine.sizes)?;
         let path = engine.directory.database(generation);
+
         let filled = Handle::open(&options, path, engine.sizes, engine.limits)
             .map_err(ReplaceError::from)
             .and_then(|handle| fill(&handle, records).map(|()| handle));
         if filled.is_err() {
-            // The next open deletes what is left.
+            // Ignore a failed removal, because the next open deletes what is left.
             let _ = engine.directory.remove(generation);
         }
+
         self.loaded = Some((generation, filled?));
         Ok(())
     }
@@ -88,6 +99,7 @@ impl<E> Drop for Replacement<E> {
     }
 }
 
+/// Writes all records into a new database, durably. They bypass the buffer, because nobody reads that database yet.
 fn fill(
     handle: &Handle,
     records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
@@ -101,7 +113,7 @@ fn fill(
     for record in records {
         let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
 
-        // The keys of a batch must ascend.
+        // Write the batch when it is full, or when this key is out of order. The keys of a batch must ascend.
         let ascends = batch.last().is_none_or(|(last, _): &Record| *last < key);
         if bytes >= LOAD_BATCH_BYTES || !ascends {
             write(&mut batch, mem::take(&mut bytes))?;

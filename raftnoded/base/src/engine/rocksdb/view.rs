@@ -197,6 +197,8 @@ impl Reader for Pinned {
             if let Some(written) = self.buffer.get(key) {
                 return Ok(written);
             }
+
+            // The lookup may wait for the disk. A quick view gives up after a few of those.
             let is_quick = self.usage == Usage::Quick;
             if is_quick && self.reads.fetch_add(1, Ordering::Relaxed) >= QUICK_READS {
                 return Err(EngineError::Interrupted);
@@ -205,6 +207,8 @@ impl Reader for Pinned {
             let stored = self.handle.look_up(key, self.epoch, || self.options())?;
             stored.map(|stored| self.resolve(key, stored)).transpose()
         };
+
+        // A view that reads everything once bypasses the cache, where it would displace the records of requests.
         match self.usage {
             Usage::Bulk | Usage::Salvage => read(),
             Usage::Ordinary | Usage::Quick => self.handle.recent.get(key, self.version, read),

@@ -3,6 +3,13 @@
 //! A search in a tree waits mostly for memory. So a node stores the common prefix of its keys once, and the next
 //! bytes of each key as a number: its *head*. Most searches compare only heads. The remaining bytes of all keys, their
 //! *tails*, share one allocation.
+//!
+//! The last byte of a head is the number of its other bytes, or 8 if a tail follows. For a node with these two keys:
+//!
+//! | key | prefix | head | tail |
+//! | --- | --- | --- | --- |
+//! | `user/ann` | `user/` | `ann`, four zeros, 3 | |
+//! | `user/benedicte` | `user/` | `benedic`, 8 | `te` |
 
 use std::{cmp::Ordering, hint::black_box, ops::Range};
 
@@ -31,12 +38,16 @@ pub(super) struct Keys {
 #[inline]
 fn split(rest: &[u8]) -> (u64, &[u8]) {
     match rest.first_chunk() {
+        // More than seven bytes follow the prefix. The mark of a tail replaces the eighth.
         Some(first) => {
             let head = u64::from_be_bytes(*first) & !0xff | u64::from(HAS_TAIL);
             (head, &rest[HEAD_BYTES..])
         }
+        // All bytes fit into the head. Pad them with zeros, and add their number, which sorts `a` before `a\0`.
         None => {
-            let bytes = rest.iter().fold(0, |head, it| head << 8 | u64::from(*it));
+            let bytes = rest
+                .iter()
+                .fold(0, |head, byte| head << 8 | u64::from(*byte));
             let padded = bytes << 8 << (8 * (HEAD_BYTES - rest.len()));
             (padded | rest.len() as u64, &[])
         }
@@ -46,11 +57,15 @@ fn split(rest: &[u8]) -> (u64, &[u8]) {
 impl Keys {
     /// Stores up to [`FANOUT`] keys, which must be sorted.
     pub(super) fn new(sorted: &[RawKey]) -> Self {
+        debug_assert!(sorted.is_sorted(), "the keys of a node ascend");
         let (Some(first), Some(last)) = (sorted.first(), sorted.last()) else {
             return Self::default();
         };
+
+        // The keys are sorted, so all of them share what the first and the last one share.
         let common = first.iter().zip(last.iter()).take_while(|(a, b)| a == b);
         let prefix = &first[..common.count()];
+
         let parts = sorted.iter().map(|key| split(&key[prefix.len()..]));
         let mut keys = Self {
             prefix: prefix.into(),
@@ -71,7 +86,7 @@ impl Keys {
 
     /// Loads the heads into the cache of the processor.
     pub(super) fn touch(&self) {
-        black_box(self.heads.iter().step_by(8).fold(0, |sum, it| sum ^ it));
+        black_box(self.heads.iter().step_by(8).fold(0, |sum, head| sum ^ head));
     }
 
     pub(super) fn get(&self, index: usize) -> RawKey {
@@ -85,7 +100,9 @@ impl Keys {
     }
 
     fn tail_start(&self, index: usize) -> usize {
-        index.checked_sub(1).map_or(0, |it| self.ends[it] as usize)
+        index
+            .checked_sub(1)
+            .map_or(0, |previous| self.ends[previous] as usize)
     }
 
     fn tail(&self, index: usize) -> Range<usize> {
@@ -95,6 +112,7 @@ impl Keys {
     /// Returns the index of a key, or else the index at which it belongs.
     #[inline]
     pub(super) fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        // A key that lacks the common prefix is before or after all keys of the node.
         let rest = match &*self.prefix {
             [] => key,
             prefix => match key.strip_prefix(prefix) {
@@ -103,6 +121,8 @@ impl Keys {
                 None => return Err(self.len()),
             },
         };
+
+        // Search the heads. The tails matter only if a head is equal, and says that a tail follows.
         let (head, tail) = split(rest);
         let first = self.heads.partition_point(|other| *other < head);
         match self.heads.get(first) == Some(&head) {
@@ -114,10 +134,12 @@ impl Keys {
 
     /// Continues a search among the keys with one head.
     fn search_tails(&self, mut low: usize, head: u64, tail: &[u8]) -> Result<usize, usize> {
+        // Find the end of the keys with this head. Usually there is only one.
         let mut high = low + 1;
         if self.heads.get(high) == Some(&head) {
             high = self.heads.partition_point(|other| *other <= head);
         }
+
         while low < high {
             let middle = low.midpoint(high);
             match self.tails[self.tail(middle)].cmp(tail) {
@@ -131,18 +153,24 @@ impl Keys {
 
     /// Inserts a key at the index at which it belongs. There must be room for it.
     pub(super) fn insert(&mut self, index: usize, key: &[u8]) {
+        // A key that lacks the common prefix shortens it. That changes all heads, so pack the keys again.
         let Some(rest) = key.strip_prefix(&*self.prefix) else {
             let mut all: Vec<_> = self.iter().collect();
             all.insert(index, key.into());
             *self = Self::new(&all);
             return;
         };
-        let ((head, tail), start, count) = (split(rest), self.tail_start(index), self.len());
+
+        // Insert the head, at first with an empty tail.
+        let (head, tail) = split(rest);
+        let start = self.tail_start(index);
+        let count = self.len();
         self.heads.insert(index, head);
         self.ends.copy_within(index..count, index + 1);
         self.ends[index] = start as u32;
+
+        // Append the tail, and rotate it into its place. Reserve exactly, because doubling would waste a quarter of the memory.
         if !tail.is_empty() {
-            // Doubling would waste a quarter of the memory.
             self.tails.reserve_exact(tail.len());
             self.tails.extend_from_slice(tail);
             self.tails[start..].rotate_right(tail.len());

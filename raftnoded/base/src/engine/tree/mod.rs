@@ -3,6 +3,18 @@
 //! A clone takes constant time. A write then copies the nodes on its path. The maps of `std` and `imbl` store whole
 //! keys in their nodes, while [`keys`] packs them.
 //!
+//! Values are only in the leaves. A lookup follows the last key of each branch that is not above its own, so `e` is found
+//! through `d`:
+//!
+//! ```text
+//!          [a     d     m]
+//!          /      |      \
+//!     [a b c]  [d e k]  [m x]
+//! ```
+//!
+//! A write to `e` changes the root and the middle leaf. `Arc::make_mut` copies them if a clone shares them. The other
+//! leaves stay shared.
+//!
 //! # Invariants
 //!
 //! - A branch has a key for each child. No key in that child is lower, and all keys in the earlier children are.
@@ -69,18 +81,23 @@ impl<T> Node<T> {
 
     /// Inserts an item. A full node is split at the index `at`, and returns its second part.
     fn insert(&mut self, index: usize, key: &[u8], item: T, at: usize) -> Option<Self> {
+        debug_assert_eq!(self.keys.len(), self.items.len(), "each item has a key");
+
         if !self.items.is_full() {
             self.keys.insert(index, key);
             self.items.insert(index, item);
             self.next = Some(index as u8 + 1);
             return None;
         }
+
+        // Unpack the full node, and build two new ones. Each then finds its own common prefix.
         let mut keys: Vec<_> = self.keys.iter().collect();
         let mut items: Vec<_> = self.items.drain(..).collect();
         keys.insert(index, key.into());
         items.insert(index, item);
-        let right;
-        (*self, right) = Self::pair(&keys, items, at);
+
+        let (left, right) = Self::pair(&keys, items, at);
+        *self = left;
         Some(right)
     }
 
@@ -97,8 +114,9 @@ impl<T> Node<T> {
             *self = Self::new(&keys, items);
             return None;
         }
-        let right;
-        (*self, right) = Self::pair(&keys, items, keys.len() / 2);
+
+        let (left, right) = Self::pair(&keys, items, keys.len() / 2);
+        *self = left;
         Some(right)
     }
 }
@@ -107,6 +125,7 @@ impl Node<Tree> {
     /// Returns the index of the child in which a key belongs.
     #[inline]
     fn child_for(&self, key: &[u8]) -> usize {
+        // Without an exact match, the key belongs in the child before the next higher key.
         let found = self.keys.search(key);
         found.unwrap_or_else(|next| next.saturating_sub(1))
     }
@@ -122,11 +141,11 @@ impl Node<Tree> {
         let rest = match (&mut self.items[index], next) {
             (Tree::Leaf(node), Tree::Leaf(next)) => {
                 let rest = Arc::make_mut(node).absorb(Arc::unwrap_or_clone(next));
-                rest.map(|it| Tree::Leaf(it.into()))
+                rest.map(|leaf| Tree::Leaf(leaf.into()))
             }
             (Tree::Branch(node), Tree::Branch(next)) => {
                 let rest = Arc::make_mut(node).absorb(Arc::unwrap_or_clone(next));
-                rest.map(|it| Tree::Branch(it.into()))
+                rest.map(|branch| Tree::Branch(branch.into()))
             }
             _ => unreachable!("all leaves have the same depth"),
         };
@@ -150,8 +169,16 @@ pub(super) fn prefetch<'a>(
 
         let mut values = ArrayVec::<(usize, &Slice), LOOKUPS>::new();
         while !group.is_empty() {
-            black_box(group.iter().map(|(it, ..)| it.keys().len()).sum::<usize>());
-            group.iter().for_each(|(it, ..)| it.keys().touch());
+            // Start to load all nodes of this level, before any search waits for one.
+            black_box(
+                group
+                    .iter()
+                    .map(|(tree, ..)| tree.keys().len())
+                    .sum::<usize>(),
+            );
+            group.iter().for_each(|(tree, ..)| tree.keys().touch());
+
+            // Descend one level. A lookup leaves the group at its leaf.
             group.retain(|(tree, number, key)| match *tree {
                 Tree::Branch(node) => {
                     *tree = &node.items[node.child_for(key)];
@@ -187,7 +214,10 @@ impl Tree {
         loop {
             match tree {
                 Self::Branch(node) => tree = &node.items[node.child_for(key)],
-                Self::Leaf(node) => return node.items.get(node.keys.search(key).ok()?),
+                Self::Leaf(node) => {
+                    let index = node.keys.search(key).ok()?;
+                    return node.items.get(index);
+                }
             }
         }
     }
@@ -195,6 +225,8 @@ impl Tree {
     /// Stores a value, and returns the one that it replaces.
     pub(super) fn insert(&mut self, key: &[u8], value: Slice) -> Option<Slice> {
         let (old, split) = self.insert_below(key, value);
+
+        // If the root was split, a new root takes both parts. Only this makes the tree deeper.
         if let Some(right) = split {
             let keys = [self.keys().get(0), right.keys().get(0)];
             *self = Self::Branch(Node::new(&keys, [self.clone(), right]).into());
@@ -208,21 +240,29 @@ impl Tree {
             Self::Leaf(node) => {
                 let node = Arc::make_mut(node);
                 let index = match node.keys.search(key) {
-                    Ok(index) => return (Some(mem::replace(&mut node.items[index], value)), None),
+                    Ok(index) => {
+                        let old = mem::replace(&mut node.items[index], value);
+                        return (Some(old), None);
+                    }
                     Err(index) => index,
                 };
-                // Keys that arrive in order would leave all leaves half empty.
-                let at = match node.next == Some(index as u8) {
-                    true => (index + 1).min(FANOUT),
-                    false => FANOUT / 2,
+
+                // Split a full leaf in the middle. But keys that arrive in order would then leave all leaves half empty, so
+                // split at the new key if it follows the last insert.
+                let is_in_order = node.next == Some(index as u8);
+                let split_at = if is_in_order {
+                    (index + 1).min(FANOUT)
+                } else {
+                    FANOUT / 2
                 };
-                let split = node.insert(index, key, value, at);
-                (None, split.map(|it| Self::Leaf(it.into())))
+                let right = node.insert(index, key, value, split_at);
+                (None, right.map(|leaf| Self::Leaf(leaf.into())))
             }
             Self::Branch(node) => {
                 let node = Arc::make_mut(node);
                 let index = match node.keys.search(key) {
                     Ok(index) => index,
+                    // The key is lower than all others. It goes to the first child, and becomes the key of that child.
                     Err(0) => {
                         node.keys.remove(0);
                         node.keys.insert(0, key);
@@ -230,12 +270,11 @@ impl Tree {
                     }
                     Err(next) => next - 1,
                 };
-                let (old, split) = node.items[index].insert_below(key, value);
-                let split = split.and_then(|child| {
-                    let right = node.adopt(index + 1, child)?;
-                    Some(Self::Branch(right.into()))
-                });
-                (old, split)
+
+                // If the child is split, this node adopts its second part, and may be split in turn.
+                let (old, new_child) = node.items[index].insert_below(key, value);
+                let right = new_child.and_then(|child| node.adopt(index + 1, child));
+                (old, right.map(|branch| Self::Branch(branch.into())))
             }
         }
     }
@@ -243,6 +282,8 @@ impl Tree {
     /// Removes a key, and returns its value.
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<Slice> {
         let old = self.remove_below(key);
+
+        // A root with a single child gives way to that child. Only this makes the tree shallower.
         if let Self::Branch(root) = self
             && let [only] = &root.items[..]
         {
@@ -261,6 +302,8 @@ impl Tree {
                 let node = Arc::make_mut(node);
                 let index = node.child_for(key);
                 let old = node.items[index].remove_below(key)?;
+
+                // Balance a small child with its right neighbour, or with its left one if it is the last.
                 if node.items[index].keys().len() < MIN_KEYS {
                     node.balance(index.min(node.items.len() - 2));
                 }

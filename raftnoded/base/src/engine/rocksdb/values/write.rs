@@ -45,11 +45,11 @@ impl Handle {
         records: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl Borrow<Slice>>)>,
         bytes: usize,
     ) -> Result<(), EngineError> {
-        // If RocksDB refused the batch, its values would stay in their file as waste.
+        // Check first that RocksDB takes writes. If it refused the batch, the values would stay in their file as waste.
         self.check_background()?;
         let writer = &mut *self.values.writer.lock();
 
-        // A batch that grows would be copied into fresh pages several times.
+        // Reserve the whole batch, because growing would copy it into fresh pages several times.
         let mut change = Change {
             batch: rdb::WriteBatch::with_capacity_bytes(bytes),
             ..Change::default()
@@ -61,16 +61,20 @@ impl Handle {
         let (mut large, mut spots) = (Vec::new(), Vec::new());
         for (key, value) in records {
             let key = key.as_ref();
+
+            // If the old value of the key is in a file, the key no longer refers to it.
             if let Some(places) = &mut places
                 && let Some(old) = self.damage.remember(places.find(key))?
             {
                 change.unlink(key, old);
             }
 
+            // Note where the key belongs in the filter of all keys.
             if value.is_some() {
                 spots.extend(self.presence.locate(key));
             }
 
+            // Set large values aside for the files. All other writes go into the batch.
             match value.as_ref().map(Borrow::borrow) {
                 Some(value) if may_have_files && value.len() >= LARGE_VALUE_BYTES => {
                     large.push((RawKey::from(key), Slice::clone(value)));
@@ -82,6 +86,7 @@ impl Handle {
         drop(places);
         presence::insert(&spots);
 
+        // Store the large values durably before the batch, so that no crash leaves a key whose value is missing.
         let new = self.reuse_places(&mut change, large)?;
         self.append(writer, &mut change, new.into_iter().map(Ok))?;
         self.commit(change)
