@@ -293,10 +293,14 @@ impl Segment {
             self.unsynced.write(bytes, offset);
             return Ok(());
         }
+
+        // Usually the file is long enough already, and the write needs no lock.
         let end = offset + bytes.len() as u32;
         if end <= self.filled() {
             return self.file.write_all_at(bytes, u64::from(offset));
         }
+
+        // This write extends the file. Keep the preallocator out, or its zeros could overwrite the records.
         let _growing = self.growing.lock();
         self.file.write_all_at(bytes, u64::from(offset))?;
         self.filled.fetch_max(end, Ordering::AcqRel);
@@ -313,6 +317,8 @@ impl Segment {
     pub fn sync(&self) -> io::Result<()> {
         // A test may block in the hook, so it runs before the lock is taken.
         let injected = self.hook.sync(&self.path);
+
+        // Never sync again after a failure. The kernel may have dropped the dirty pages, and would then report success.
         let mut failed = self.failed_sync.lock();
         if failed.is_none() {
             *failed = injected.and_then(|()| self.sync_file()).err();

@@ -33,13 +33,21 @@ impl Tree {
 }
 
 impl Cursor {
+    /// Descends into a node, and notes which of its items may be between the bounds.
     fn enter(&mut self, tree: Tree) {
         let keys = tree.keys();
         let count_before = |key| keys.search(key).unwrap_or_else(|index| index);
-        let count_up_to = |key| keys.search(key).map_or_else(|index| index, |it| it + 1);
+        let count_up_to = |key| {
+            keys.search(key)
+                .map_or_else(|index| index, |found| found + 1)
+        };
+
+        // In a branch, begin with the child in which the start belongs, although the key of that child may be lower.
         let first = match (&self.start, &tree) {
             (Bound::Unbounded, _) => 0,
-            (Bound::Included(key) | Bound::Excluded(key), Tree::Branch(it)) => it.child_for(key),
+            (Bound::Included(key) | Bound::Excluded(key), Tree::Branch(node)) => {
+                node.child_for(key)
+            }
             (Bound::Included(key), Tree::Leaf(_)) => count_before(key),
             (Bound::Excluded(key), Tree::Leaf(_)) => count_up_to(key),
         };
@@ -48,7 +56,9 @@ impl Cursor {
             Bound::Included(key) => count_up_to(key),
             Bound::Excluded(key) => count_before(key),
         };
-        // Other scans may need only their first record.
+
+        // A scan without an end, as for a snapshot, probably clones all values, so prefetch them. Other scans may need only
+        // their first record.
         if let (Bound::Unbounded, Tree::Leaf(node)) = (&self.end, &tree) {
             prefetch::counts(&node.items);
         }
@@ -66,6 +76,8 @@ impl Iterator for Cursor {
                 true => indexes.next_back(),
                 false => indexes.next(),
             };
+
+            // Leave a node that is done, return the next record of a leaf, or descend into the next child of a branch.
             match (index, tree) {
                 (None, _) => drop(self.path.pop()),
                 (Some(index), Tree::Leaf(node)) => {

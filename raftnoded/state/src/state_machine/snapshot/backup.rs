@@ -46,6 +46,8 @@ impl Filter {
                 return Ok(Some(stored));
             }
             _ if !self.is_on => return Ok(Some(stored)),
+
+            // An arm that does not return omits its record. These also note the ids whose later records must go.
             Key::Erasure | Key::Erased(_) => {}
             Key::Dropped(id) => self.namespaces.extend([id]),
             Key::DroppedParts(id) => self.omit_parts(state, id)?,
@@ -55,6 +57,8 @@ impl Filter {
                 }
                 return Ok(Some(stored));
             }
+
+            // Omit what belongs to those ids: entries, parts, and their records in the indexes of expiry.
             Key::Entry(id, _) if self.namespaces.contains(&id) => {
                 if let Some(id) = Found::read(state, key, stored)?.parts_id() {
                     self.omit_parts(state, id)?;
@@ -63,11 +67,15 @@ impl Filter {
             Key::Block(id, ..) | Key::Element(id, ..) if self.parts.contains(&id) => {}
             Key::Deadline(_, Due::Entry(id, _)) | Key::Date(_, id, _) | Key::Leased(_, id, _)
                 if self.namespaces.contains(&id) => {}
+
+            // A lease may have lost entries with a dropped namespace, so count them again.
             Key::Lease(id) if !self.namespaces.is_empty() => {
                 let mut lease: LeaseRecord = record::decode(key, &stored)?;
                 lease.keys = self.count_leased(state, id)?;
                 return Ok(Some(record::encode(&lease)));
             }
+
+            // Blank the values in kept replies. A reply may have several pieces, which wait until the scan reaches them.
             _ => {
                 self.pieces
                     .extend(blank::records(state, key, &stored, &|_, _| Ok(true))?);

@@ -40,6 +40,9 @@ pub(super) fn once(
     if let Some(stored) = store.batch.get(&key.encode())? {
         return decode_reply(store, key, &stored, fingerprint, command);
     }
+
+    // Each new command removes a few expired replies. After an upgrade, that is all that is left to do here, and its own
+    // reply has the new format.
     remove_expired(store, &mut all)?;
     let reply = if store.has(Feature::CompactReplies) {
         once_recent(store, id, fingerprint, command)?
@@ -54,6 +57,7 @@ pub(super) fn once(
     } else {
         Err(Rejection::SessionRequired.into())
     };
+
     record::put(&mut store.batch, Key::Outcomes, &all);
     Ok(reply)
 }

@@ -211,10 +211,14 @@ pub(crate) fn decode(
     mut rest: &[u8],
 ) -> Result<Vec<Change<'_>>, EngineError> {
     let damaged = || record::corrupt(Key::Changes(id, chunk), "a change is incomplete");
-    let (mut changes, mut offset) = (Vec::with_capacity(rest.len() / 24), 0usize);
+    let mut changes = Vec::with_capacity(rest.len() / 24);
+
+    // The second record has the replaced entries in the same order, so their offsets are the sums of their lengths.
+    let mut offset = 0usize;
     while !rest.is_empty() || changes.is_empty() {
-        let (head, key, link);
-        ((head, key, link), rest) = take_change(rest).ok_or_else(damaged)?;
+        let ((head, key, link), after) = take_change(rest).ok_or_else(damaged)?;
+        rest = after;
+
         let length = head.old_length;
         changes.push(Change {
             head,
@@ -317,7 +321,8 @@ pub(crate) fn first_chunk(
     if numbers.is_empty() {
         return Ok(None);
     }
-    // Gaps are rare, and a lookup costs less than a scan.
+
+    // Try the first number with a lookup, which costs less than a scan. Only a gap in the numbers needs the scan.
     let found = match reader.get(&Key::Changes(id, numbers.start).encode())? {
         Some(stored) => Some((numbers.start, stored)),
         None => chunks(reader, id, numbers, false).next().transpose()?,
@@ -325,15 +330,14 @@ pub(crate) fn first_chunk(
     let Some((number, stored)) = found else {
         return Ok(None);
     };
+
     let changes = decode(id, number, &stored)?;
+    let last_removal = changes.iter().rfind(|change| !change.head.leaves_key());
     let replaced: usize = changes.iter().map(|change| change.head.old_length).sum();
     Ok(Some(Chunk {
         number,
         last: changes[changes.len() - 1].head,
-        last_removal: changes
-            .iter()
-            .rfind(|it| !it.head.leaves_key())
-            .map_or(0, |it| it.head.revision),
+        last_removal: last_removal.map_or(0, |change| change.head.revision),
         bytes: (stored.len() as u64 + CHUNK_OVERHEAD).saturating_add(replaced as u64),
     }))
 }

@@ -3,6 +3,9 @@
 //! One table defines each [`Key`]. It is encoded as its tag, followed by its [fields](field). The encoding preserves
 //! the order: `a < b` exactly if `a.encode() < b.encode()`.
 //!
+//! For example, the key `a/b` in the namespace with the id 1 is `20 00000001 612f62`: the tag of entries, the id, and
+//! the bytes of the key. So the entries of a namespace are adjacent, and in the order of their keys.
+//!
 //! From feature level 1 on, new replies to single writes have the tag 0x54 instead of 0x52 and 0x53. Small replies in
 //! sessions have 0x50, and large ones 0x56 and 0x57, instead of 0x51.
 

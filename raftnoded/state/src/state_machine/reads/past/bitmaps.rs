@@ -95,7 +95,8 @@ pub fn join_bitmaps(
     events: &mut [Event],
     later: &[Event],
 ) -> Result<(), EngineError> {
-    // The bitmaps may have grown since, and would then take much more memory than the result.
+    // Read each bitmap only as far as its last event needs it. It may have grown since, and would then take much more
+    // memory than the result.
     let mut sizes = BTreeMap::new();
     for event in &*events {
         if let Some(size) = event.new.as_deref().and_then(record::patched_size) {
@@ -108,6 +109,8 @@ pub fn join_bitmaps(
             rewinder.0.insert(place.clone(), value);
         }
     }
+
+    // Take the later changes back, and then give the events their values, newest first.
     for event in later.iter().rev() {
         if let Some(&size) = sizes.get(&event.place) {
             rewinder.pass(event, size)?;

@@ -48,6 +48,8 @@ fn add(ranges: &mut Vec<Range<u64>>, new: Range<u64>) {
 /// Returns the first place in a range, and the first one after it.
 fn edges(id: NamespaceId, range: KeyRange<'_>) -> [RawKey; 2] {
     let (start, end) = keys::entries(id, range);
+
+    // A key with a zero byte appended is the next possible key.
     [(start, false), (end, true)].map(|edge| match edge {
         (Bound::Included(place), false) | (Bound::Excluded(place), true) => place,
         (Bound::Included(place), true) | (Bound::Excluded(place), false) => {
@@ -69,22 +71,31 @@ pub fn sift(
 ) -> Result<Vec<Sieve>, StoreError> {
     let log = Log::of_view(view, namespace)?;
     let (id, history) = (log.space.id, &log.history);
+
+    // Cut all keys into intervals at the edges of the ranges. Each range then consists of whole intervals.
     let edges = Vec::from_iter(ranges.iter().map(|range| edges(id, *range)));
-    // The edges cut all keys into intervals, and each range consists of whole ones.
     let mut cuts = Vec::from_iter(edges.iter().flatten());
     cuts.sort_unstable();
     cuts.dedup();
     let interval = |place: &RawKey| cuts.partition_point(|cut| *cut <= place);
+
+    // Scan the history once, and note for each interval the chunks that change its keys.
     let mut changed = vec![Vec::new(); cuts.len() + 1];
     log.after(from.saturating_sub(1), |change| {
-        let (place, chunk) = (Key::Entry(id, change.key).encode(), change.place.0);
+        let place = Key::Entry(id, change.key).encode();
+        let (chunk, _) = change.place;
         add(&mut changed[interval(&place)], chunk..chunk + 1);
         CONTINUE
     })?;
-    let growing = history
-        .large
-        .running
-        .map_or(history.end.saturating_sub(1), |it| it.next)..u64::MAX;
+
+    // A sieve must also hold for later changes, so it includes all chunks that can still get some.
+    let first_growing = match history.large.running {
+        Some(running) => running.next,
+        None => history.end.saturating_sub(1),
+    };
+    let growing = first_growing..u64::MAX;
+
+    // The sieve of a range is the union of the chunks of its intervals.
     let sieve = |[start, end]: &[RawKey; 2]| {
         let spanned = changed
             .get(interval(start)..interval(end))
@@ -92,13 +103,14 @@ pub fn sift(
         if spanned.len() > MAX_SPANNED {
             return Sieve::default();
         }
-        let (mut all, mut chunks) = (
-            Vec::from_iter(spanned.iter().flatten().chain([&growing])),
-            Vec::new(),
-        );
-        all.sort_unstable_by_key(|range| range.start);
-        all.into_iter()
-            .for_each(|range| add(&mut chunks, range.clone()));
+
+        let mut wanted = Vec::from_iter(spanned.iter().flatten().chain([&growing]));
+        wanted.sort_unstable_by_key(|range| range.start);
+
+        let mut chunks = Vec::new();
+        for range in wanted {
+            add(&mut chunks, range.clone());
+        }
         Sieve { id, chunks }
     };
     Ok(edges.iter().map(sieve).collect())

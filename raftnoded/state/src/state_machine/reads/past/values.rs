@@ -53,6 +53,8 @@ impl<'a> Values<'a> {
             wanted: Vec::new(),
             chains: HashMap::new(),
         };
+
+        // Find the references among the wanted entries whose values are no longer current.
         for (key, old) in wanted {
             values.want(key, old)?;
             values.wanted.push((key.to_vec(), old));
@@ -60,6 +62,8 @@ impl<'a> Values<'a> {
         let Some(&earliest) = values.targets.keys().next() else {
             return Ok(values);
         };
+
+        // Each such value is in the change that has replaced the entry of its revision. Scan for those changes.
         let chunks = log.search(|head| head.revision >= earliest)?..log.history.end;
         log::visit(reader, id, chunks, false, |change| {
             if let Some(old) = change.old
@@ -68,7 +72,7 @@ impl<'a> Values<'a> {
             {
                 *target = Some(old);
                 values.missing -= 1;
-                // Another undo may have moved the value again.
+                // Another undo may have moved the value again, so the target may be a reference, too.
                 values.want(change.key, old)?;
             }
             if values.missing == 0 { STOP } else { CONTINUE }
@@ -76,6 +80,7 @@ impl<'a> Values<'a> {
         Ok(values)
     }
 
+    /// Notes the target of an entry as missing, if the entry is a reference and the current entry does not have its value.
     fn want(&mut self, key: &[u8], old: Old) -> Result<(), EngineError> {
         let place = Key::Entry(self.id, key);
         if old.length <= MAX_REFERENCE
@@ -96,8 +101,13 @@ impl<'a> Values<'a> {
         if record::patched_size(&stored).is_some() {
             return patch::entry(place, &stored, self.bitmap(key, old)?.as_deref());
         }
+
+        // Follow the references to the record that holds the value. Each must name a later revision, so the loop ends
+        // even if a target is missing.
         let (mut holder, mut passed) = (Slice::clone(&stored), 0);
-        while let Some(revision) = record::referred(place, &holder)?.filter(|it| *it > passed) {
+        while let Some(revision) = record::referred(place, &holder)?
+            && revision > passed
+        {
             passed = revision;
             holder = match self.targets.get(&revision).and_then(|keys| *keys.get(key)?) {
                 Some(target) => self.later.read(self.reader, target)?.into(),
@@ -107,12 +117,15 @@ impl<'a> Values<'a> {
         if passed == 0 {
             return Ok(stored);
         }
+
+        // Join the head of the wanted entry with the value of the holder, if that has one.
         let (mut head, _) = record::decode_entry(place, &stored)?;
         let (held, value) = record::decode_entry(place, &holder)?;
         if held.sketch.is_some() {
             return record::brief(place, &stored);
         }
-        (head.sketch, head.value_type) = (None, held.value_type);
+        head.sketch = None;
+        head.value_type = held.value_type;
         Ok(record::encode_entry(&head, value))
     }
 
@@ -148,6 +161,7 @@ impl<'a> Values<'a> {
 
     /// Returns the replaced entries of a wanted bitmap, from the `first` on.
     fn chain(&mut self, key: &[u8], first: Old) -> Result<Vec<Old>, EngineError> {
+        // Collect the chains of all wanted bitmaps at the first call, so that they share one scan.
         let mut start = u64::MAX;
         for (key, old) in std::mem::take(&mut self.wanted) {
             let stored = self.later.read(self.reader, old)?;
@@ -164,8 +178,9 @@ impl<'a> Values<'a> {
                 CONTINUE
             })?;
         }
+
         let all = self.chains.get(key).into_iter().flatten();
-        Ok(all.copied().filter(|it| *it >= first).collect())
+        Ok(all.copied().filter(|old| *old >= first).collect())
     }
 
     /// Returns the value of the first bitmap in a chain, unless a link is missing.
@@ -175,6 +190,7 @@ impl<'a> Values<'a> {
         head: &record::EntryHead,
         chain: &[Old],
     ) -> Result<Option<Vec<u8>>, EngineError> {
+        // Find a known value to start from: the zeros below the first whole patch, or else the current bitmap.
         let (mut value, mut links) = (None, 0);
         while value.is_none()
             && let Some(old) = chain.get(links)
@@ -183,7 +199,8 @@ impl<'a> Values<'a> {
             else {
                 return Ok(None);
             };
-            (value, links) = (is_whole.then(Vec::new), links + 1);
+            value = is_whole.then(Vec::new);
+            links += 1;
         }
         if value.is_none()
             && let Some(current) = Found::get(self.reader, place)?
@@ -193,10 +210,13 @@ impl<'a> Values<'a> {
         let Some(mut value) = value else {
             return Ok(None);
         };
+
+        // Apply the patches from there back to the wanted entry.
         value.resize(head.size(&[]).min(MAX_BITMAP_READ) as usize, 0);
         for old in chain[..links].iter().rev() {
             let found = record::as_patch(place, self.later.read(self.reader, *old)?)?;
-            patch::apply(place, found.unwrap_or_default().1, &mut value)?;
+            let (_, spans) = found.unwrap_or_default();
+            patch::apply(place, spans, &mut value)?;
         }
         Ok(Some(value))
     }
@@ -211,6 +231,6 @@ fn written_by(
     let Some(stored) = reader.get(&place.encode())? else {
         return Ok(None);
     };
-    let is_same = record::decode_entry(place, &stored)?.0.revision == revision;
-    Ok(is_same.then_some(stored))
+    let (head, _) = record::decode_entry(place, &stored)?;
+    Ok((head.revision == revision).then_some(stored))
 }
