@@ -65,7 +65,6 @@ pub enum Content<'a> {
     },
     /// The record of parts that a history has kept. Its undo has passed the quotas as a whole.
     RestoredParts {
-        id: u64,
         size: u64,
         /// The key gets this one back, unless it exists.
         create_revision: u64,

@@ -164,7 +164,6 @@ pub(super) fn restore(
     };
     kept::take(&mut store.recorder, &mut store.cx, (id, index), kept)?;
     let content = Content::RestoredParts {
-        id: kept.id,
         size,
         create_revision: old.head.create_revision,
         former,
