@@ -169,7 +169,8 @@ impl Keys {
         self.ends.copy_within(index..count, index + 1);
         self.ends[index] = start as u32;
 
-        // Append the tail, and rotate it into its place. Reserve exactly, because doubling would waste a quarter of the memory.
+        // Append the tail, and rotate it into its place. Reserve exactly, because doubling would waste a quarter of the
+        // memory.
         if !tail.is_empty() {
             self.tails.reserve_exact(tail.len());
             self.tails.extend_from_slice(tail);

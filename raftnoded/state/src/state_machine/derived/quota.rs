@@ -319,8 +319,8 @@ impl Quotas {
             check_fits(name, settings, new_size, leaves_room)?;
         }
 
-        // A step of a whole leaves the check to the end of that whole. An evictable entry is checked at once: it must fit
-        // beside the keys that stay, or its own write would evict it.
+        // A transaction or script is checked at its end, by its net effect. But an evictable entry is checked at once: it
+        // must fit beside the keys that stay, or its own write would evict it.
         let is_evictable = match (&space.cache, found) {
             (Some(cache), Some(old)) => cache::rank(cache, &old.head).is_some(),
             _ => false,

@@ -1,7 +1,7 @@
 //! One file of large values.
 //!
-//! The file `values-NNNNNNNNNN.val` has the values one after the other, and nothing else. Their [places](ValueLocation) are in
-//! the [index](super::index). A value that is stored with fewer bytes than its length is one block of LZ4. In a
+//! The file `values-NNNNNNNNNN.val` has the values one after the other, and nothing else. Their [places](ValueLocation)
+//! are in the [index](super::index). A value that is stored with fewer bytes than its length is one block of LZ4. In a
 //! recycled file, old bytes may follow the last value. They count as waste.
 
 use std::{

@@ -1,8 +1,8 @@
 //! Keeps large values in files of their own, so that each is written once.
 //!
-//! In a table, each compaction would copy a large value. A history would copy it once more when it is replaced. Here,
-//! a table has only a [placeholder](index::PLACEHOLDER), and an index names the [place](ValueLocation) of the value. If a batch
-//! removes a value from one key and gives the same bytes to another, only the index changes.
+//! In a table, each compaction would copy a large value. A history would copy it once more when it is replaced. Here, a
+//! table has only a [placeholder](index::PLACEHOLDER), and an index names the [place](ValueLocation) of the value. If a
+//! batch removes a value from one key and gives the same bytes to another, only the index changes.
 //!
 //! RocksDB's blob files cannot pass a value from one key to another. They also free their space only in the order of
 //! their age, which copies the values that never change again and again.
