@@ -1,4 +1,12 @@
 //! `raftctl get`, and how other commands print entries.
+//!
+//! A get is one request, [`Client::get_or_describe`]. Its reply decides what is printed:
+//!
+//! | the key | the output |
+//! | --- | --- |
+//! | has a value | the exact bytes, or the whole entry with `--meta` or `-o json` |
+//! | is a collection | a page of its elements, which takes another request |
+//! | does not exist | the text of `--default`, or else an error |
 
 use std::{
     io::{self, IsTerminal},
@@ -7,9 +15,9 @@ use std::{
 
 use bytes::Bytes;
 use common::{
-    Error, Rejection,
+    Client, Error, Rejection,
     json::{Bloom, Collection},
-    types::{Entry, Get, Staleness, ValueType},
+    types::{Consistency, Entry, Get, GetReply, Staleness, ValueType},
 };
 use serde_json::json;
 
@@ -72,91 +80,174 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
-    let output = &invocation.output;
-    let KeyArgs { namespace, key } = &args.at;
     let consistency = args.read.consistency()?;
-    let client = invocation.connect().await?;
-    let (get, moment) = (Get::new(namespace, key.clone()), args.past.moment());
-    let print_elements =
-        || elements::print(&args.page, &args.at, &client, (moment, consistency), output);
+    let lookup = Lookup {
+        args,
+        consistency,
+        client: invocation.connect().await?,
+        output: &invocation.output,
+    };
+
+    // The options for pages only apply to a collection, so there is no need to read the key first.
     if args.page.is_given() {
-        return print_elements().await;
+        return lookup.print_elements().await;
     }
+
+    // Read the key. If a wait ends without it, the ordinary read tells a missing key from an outage.
+    let get = Get::new(&args.at.namespace, args.at.key.clone());
+    let client = &lookup.client;
     let awaited = match args.wait {
-        Some(limit) => wait::for_key(&get, limit, &client, output).await?,
+        Some(limit) => wait::for_key(&get, limit, client, lookup.output).await?,
         None => None,
     };
-    // After a wait in vain, this read tells a missing key from an outage.
     let reply = match awaited {
         Some(reply) => Ok(reply),
-        None => client.get_or_describe(&get, moment, consistency).await,
+        None => {
+            let moment = args.past.moment();
+            client.get_or_describe(&get, moment, consistency).await
+        }
     };
+
+    // The default stands for a missing key or namespace, but never for an outage.
     if let Some(default) = &args.default
-        && let Ok(None) | Err(Error::Rejected(Rejection::NamespaceNotFound { .. })) =
-            reply.as_ref().map(|it| &it.entry)
+        && is_missing(&reply)
     {
-        if let Err(error) = &reply {
-            // The name may be a typo.
-            output.remark(format!("{error}; using the default"));
-        }
-        folder::check(namespace, key, &client, output).await;
-        let record = args.at.record().json("value", default);
-        return match output.format() {
-            Format::Json => output.print(&record.json("default", json!(true))),
-            _ => print_value(default, output),
-        };
+        return lookup.print_default(default, &reply).await;
     }
+
     let reply = reply?;
-    let Some(entry) = reply.entry else {
-        let failure = folder::not_found(namespace, key, &client).await;
-        if moment.is_none() {
-            return Err(failure);
+    match &reply.entry {
+        None => Err(lookup.not_found(&reply).await),
+        Some(entry) if entry.collection().is_some() => lookup.print_collection(entry).await,
+        Some(entry) => lookup.print_entry(entry, reply.staleness).await,
+    }
+}
+
+/// Returns whether a reply says that the key or its namespace does not exist.
+fn is_missing(reply: &Result<GetReply, Error>) -> bool {
+    match reply {
+        Ok(reply) => reply.entry.is_none(),
+        Err(error) => matches!(error, Error::Rejected(Rejection::NamespaceNotFound { .. })),
+    }
+}
+
+/// One run of the command, with a method for each kind of output.
+struct Lookup<'a> {
+    args: &'a Args,
+    consistency: Consistency,
+    client: Client,
+    output: &'a Output,
+}
+
+impl Lookup<'_> {
+    /// Prints a key that has a value.
+    async fn print_entry(&self, entry: &Entry, stale: Option<Staleness>) -> Result<(), Failure> {
+        let args = self.args;
+        let (field, value) = if args.hex {
+            ("value_hex", Value::Text(hex(&entry.value)))
+        } else if args.base64 {
+            ("value_b64", Value::Text(base64(&entry.value)))
+        } else {
+            ("value", Value::from(&entry.value))
+        };
+
+        if args.meta || self.output.format() == Format::Json {
+            let record = entry_with(&args.at.namespace, entry, field, value)
+                .extend(staleness(stale))
+                .extend(self.type_fields(entry).await);
+            return self.output.print(&record);
         }
-        let message = format!("{failure} at revision {}", reply.revision);
-        return Err(failure.with_message(message));
-    };
-    // Plain output keeps its columns.
-    let typed = match args.meta && output.format() != Format::Plain {
-        true => types::of_entry(&client, namespace, &entry, (moment, consistency)).await,
-        false => None,
-    };
-    let typed = typed.map_or_else(Record::new, |it| type_fields(it, &entry));
-    if entry.collection().is_some() {
-        return match (args.meta, args.hex || args.base64) {
-            (true, _) => output.print(&self::entry(namespace, &entry).extend(typed)),
-            (false, false) => print_elements().await,
-            (false, true) => Err(Failure::usage(
+
+        match value {
+            Value::Text(encoded) => self.output.raw(encoded + "\n"),
+            _ => print_value(&entry.value, self.output),
+        }
+    }
+
+    /// Prints a key that is a collection: its description with `--meta`, and otherwise its elements.
+    async fn print_collection(&self, collection: &Entry) -> Result<(), Failure> {
+        let args = self.args;
+
+        if args.meta {
+            let record = entry(&args.at.namespace, collection);
+            let record = record.extend(self.type_fields(collection).await);
+            return self.output.print(&record);
+        }
+        if args.hex || args.base64 {
+            return Err(Failure::usage(
                 "--hex and --base64 need a value, and the key is a collection",
                 "use -o json, which has any bytes of an element in base64",
-            )),
+            ));
+        }
+        self.print_elements().await
+    }
+
+    /// Reads and prints the elements of a collection.
+    async fn print_elements(&self) -> Result<(), Failure> {
+        let args = self.args;
+        let state = (args.past.moment(), self.consistency);
+        elements::print(&args.page, &args.at, &self.client, state, self.output).await
+    }
+
+    /// Prints the text of `--default` in the place of a missing key.
+    async fn print_default(
+        &self,
+        default: &Bytes,
+        reply: &Result<GetReply, Error>,
+    ) -> Result<(), Failure> {
+        let (at, output) = (&self.args.at, self.output);
+
+        // The default would hide a mistake, so point out a missing namespace, and a key that is a folder.
+        if let Err(no_namespace) = reply {
+            output.remark(format!("{no_namespace}; using the default"));
+        }
+        folder::check(&at.namespace, &at.key, &self.client, output).await;
+
+        if output.format() == Format::Json {
+            let record = at.record().json("value", default);
+            return output.print(&record.json("default", json!(true)));
+        }
+        print_value(default, output)
+    }
+
+    /// Returns the failure for a missing key. That of a read in the past names the revision.
+    async fn not_found(&self, reply: &GetReply) -> Failure {
+        let KeyArgs { namespace, key } = &self.args.at;
+        let failure = folder::not_found(namespace, key, &self.client).await;
+
+        if self.args.past.moment().is_none() {
+            return failure;
+        }
+        let message = format!("{failure} at revision {}", reply.revision);
+        failure.with_message(message)
+    }
+
+    /// Returns the fields that `--meta` adds for the type of an entry. They may take another request.
+    async fn type_fields(&self, entry: &Entry) -> Record {
+        // Plain output has fixed columns, and none of them is the type.
+        if !self.args.meta || self.output.format() == Format::Plain {
+            return Record::new();
+        }
+
+        let namespace = &self.args.at.namespace;
+        let state = (self.args.past.moment(), self.consistency);
+        let Some(found) = types::of_entry(&self.client, namespace, entry, state).await else {
+            return Record::new();
         };
-    }
-    let (name, value) = match (args.hex, args.base64) {
-        (true, _) => ("value_hex", Value::Text(hex(&entry.value))),
-        (_, true) => ("value_b64", Value::Text(base64(&entry.value))),
-        _ => ("value", Value::from(&entry.value)),
-    };
-    if args.meta || output.format() == Format::Json {
-        let record = entry_with(namespace, &entry, name, value);
-        return output.print(&record.extend(staleness(reply.staleness)).extend(typed));
-    }
-    match value {
-        Value::Text(text) => output.raw(text + "\n"),
-        _ => print_value(&entry.value, output),
+
+        // A program may read the table from a pipe. So a pipe gets the extra line only if the value does not show its type.
+        let evident = Type::if_evident(&entry.value);
+        let is_obvious = evident.is_some_and(|evident| evident.kind == found.kind);
+        let is_shown = !is_obvious || io::stdout().is_terminal();
+
+        Record::new()
+            .table("type", is_shown.then(|| found.kind.name()))
+            .json("value_kind", found.kind.name())
+            .json("value_type", found.stored.map(ValueType::as_str))
     }
 }
 
-/// Returns the fields for the type of an entry.
-fn type_fields(typed: Type, entry: &Entry) -> Record {
-    // A program may read the table, so a text that cannot be taken for anything else adds no line in a pipe.
-    let is_obvious = Type::if_evident(&entry.value).is_some_and(|it| it.kind == typed.kind);
-    let is_shown = !is_obvious || io::stdout().is_terminal();
-    Record::new()
-        .table("type", is_shown.then(|| typed.kind.name()))
-        .json("value_kind", typed.kind.name())
-        .json("value_type", typed.stored.map(ValueType::as_str))
-}
-
+/// Prints the exact bytes of a value. A terminal gets them escaped, so that a value cannot control it.
 fn print_value(value: &Bytes, output: &Output) -> Result<(), Failure> {
     match io::stdout().is_terminal() {
         true => output.raw(escape_for_terminal(value) + "\n"),
@@ -173,17 +264,27 @@ pub(super) fn entry(namespace: &str, entry: &Entry) -> Record {
     entry_with(namespace, entry, "value", value)
 }
 
-/// Returns an entry with another form of its value.
+/// Returns an entry whose value is `value`, in a field with this name.
 fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) -> Record {
-    let filter = entry.bloom.as_deref().map(bloom::summary);
+    let filter = entry.bloom.as_deref();
     let collection = entry.collection();
-    let summary = filter.or_else(|| collection.map(describe::summary));
+
+    // A table shows a summary in the place of a value that people cannot read.
+    let summary = filter
+        .map(bloom::summary)
+        .or_else(|| collection.map(describe::summary))
+        .or_else(|| hll::summary(&entry.value));
+
+    // JSON describes a Bloom filter or a collection in an object.
+    let filter = filter.map(|filter| json!(Bloom::from(filter)));
+    let collection = collection.map(|collection| json!(Collection::from(collection)));
+
     Record::new()
         .json("namespace", namespace)
         .field("key", &entry.key)
         .tone(Tone::Accent)
         .field(name, value)
-        .shown(summary.or_else(|| hll::summary(&entry.value)))
+        .shown(summary)
         .last()
         .may_cut()
         .field("revision", Value::Id(entry.revision))
@@ -193,17 +294,8 @@ fn entry_with(namespace: &str, entry: &Entry, name: &'static str, value: Value) 
         .detail("create_revision", Value::Id(entry.create_revision))
         .field("ttl_ms", entry.ttl.map(Value::Millis))
         .field("lease", entry.lease.map(Value::Id))
-        .json(
-            "bloom",
-            entry
-                .bloom
-                .as_deref()
-                .map(|filter| json!(Bloom::from(filter))),
-        )
-        .json(
-            "collection",
-            collection.map(|it| json!(Collection::from(it))),
-        )
+        .json("bloom", filter)
+        .json("collection", collection)
 }
 
 /// Returns the previous entries of changed keys, if they were requested.
@@ -215,6 +307,7 @@ pub(super) fn previous<'a>(
     if !is_requested {
         return Record::new();
     }
+
     let entries = entries
         .into_iter()
         .map(|previous| entry(namespace, previous));

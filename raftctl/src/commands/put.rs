@@ -1,4 +1,7 @@
-//! `raftctl put`.
+//! `raftctl put`: stores one value.
+//!
+//! The write is one request, [`Client::put_typed`](common::Client::put_typed). The rest of this file finds the value,
+//! and tells the user about effects that they may not have meant. That advice never changes what is stored.
 
 use std::{
     io::{self, IsTerminal},
@@ -9,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use common::{
     protocol::TypedPut,
-    types::{Condition, Lifetime, Put, ValueType},
+    types::{Condition, Lifetime, Put, PutReply, ValueType},
 };
 
 use super::{
@@ -21,7 +24,7 @@ use super::{
 use crate::{
     args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
     operations::types::lookout::Change,
-    output::{Failure, Value, command, hint, text::quote},
+    output::{Failure, Record, Value, command, hint, text::quote},
     system::input,
 };
 
@@ -75,62 +78,100 @@ fn parse_type(name: &str) -> Result<ValueType, &'static str> {
     ValueType::from_name(name).ok_or("use text, json or hash")
 }
 
+impl Args {
+    /// Returns the request that stores `value`.
+    fn request(&self, value: Bytes) -> TypedPut {
+        // clap allows at most one option for the lifetime, and one for the condition.
+        let lifetime = match self.keep_ttl {
+            true => Lifetime::Keep,
+            false => self.lifetime.lifetime().unwrap_or_default(),
+        };
+        let condition = match self.if_absent {
+            true => Some(Condition::Absent),
+            false => self.condition.condition(),
+        };
+
+        let put = Put {
+            lifetime,
+            condition,
+            previous: self.prev,
+            ..Put::new(&self.at.namespace, self.at.key.clone(), value)
+        };
+        TypedPut {
+            put,
+            value_type: self.value_type,
+        }
+    }
+
+    /// Returns what the command prints for a reply.
+    fn record(&self, reply: &PutReply) -> Record {
+        self.at
+            .record()
+            .field("revision", Value::Id(reply.revision))
+            .field("version", reply.version)
+            .extend(previous(&self.at.namespace, &reply.previous, self.prev))
+    }
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let KeyArgs { namespace, key } = &args.at;
+
+    // Find and check the value first, so that a wrong command line fails without a cluster.
     let value = read_value(args, invocation).await?;
-    let value_type = args.value_type;
-    if let Some(wanted) = value_type.filter(|it| !it.admits(&value)) {
-        return Err(Failure::usage(
-            format!("the value is not {}", wanted.description()),
-            "correct the value, or omit --type",
-        ));
-    }
+    check_type(args, &value)?;
+    let request = args.request(value);
+
     let client = invocation.connect_for(&args.at).await?;
-    let keep = args.keep_ttl.then_some(Lifetime::Keep);
-    let absent = args.if_absent.then_some(Condition::Absent);
-    let put = Put {
-        lifetime: args.lifetime.lifetime().or(keep).unwrap_or_default(),
-        condition: args.condition.condition().or(absent),
-        previous: args.prev,
-        ..Put::new(namespace, key.clone(), value)
-    };
-    // The other forms either fail on a collection, or name what they expect.
-    if put.condition.is_none() && !put.previous {
+
+    // Warn before a put replaces a collection by accident. A put with a condition names what it expects, and one with
+    // --prev fails on a collection, so neither needs the warning.
+    if request.put.condition.is_none() && !request.put.previous {
         loss::warn_of_overwrite(namespace, key, &client, invocation).await;
     }
-    let typed = TypedPut { put, value_type };
 
-    // On the member's machine, a round trip costs little. So the reads wait until the reply shows a need for them.
+    // Write. The advisers read the key beside the write, which saves a round trip. On the member's own machine, a round
+    // trip costs little, so they read afterwards, and skip a namespace that the write has just created.
+    let reads_first = !invocation.is_local();
     let mut advisers = Advisers::new(&client, invocation);
-    if !invocation.is_local() {
+    if reads_first {
         advisers.look_out(namespace, slice::from_ref(key)).await;
     }
-    let reply = client.put_typed(typed.clone()).await?;
-    if invocation.is_local() && !reply.namespace_created {
+    let reply = client.put_typed(request.clone()).await?;
+    if !reads_first && !reply.namespace_created {
         advisers.look_out(namespace, slice::from_ref(key)).await;
     }
 
-    let record = args.at.record();
-    let record = record
-        .field("revision", Value::Id(reply.revision))
-        .field("version", reply.version)
-        .extend(previous(namespace, &reply.previous, args.prev));
-    let outcome = Outcome {
-        namespace,
-        has_created_namespace: reply.namespace_created,
-        changes: vec![Change::put(typed, reply.version)],
-        ..Outcome::default()
-    };
+    // Print the result, and then the notes on what else the write has changed.
     let confirm = || {
         if reply.namespace_created {
             note_swallowed_input(args, invocation);
         }
-        invocation.output.done(&record)
+        invocation.output.done(&args.record(&reply))
+    };
+    let outcome = Outcome {
+        namespace,
+        has_created_namespace: reply.namespace_created,
+        changes: vec![Change::put(request, reply.version)],
+        ..Outcome::default()
     };
     advisers.conclude(reply.revision, &[outcome], confirm).await
 }
 
-/// Notes that the value came from stdin. etcdctl takes `put KEY VALUE`, and in a loop, that swallows the rest of the input.
+/// Fails if the value does not have the type that `--type` names.
+fn check_type(args: &Args, value: &Bytes) -> Result<(), Failure> {
+    match args.value_type {
+        Some(wanted) if !wanted.admits(value) => Err(Failure::usage(
+            format!("the value is not {}", wanted.description()),
+            "correct the value, or omit --type",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Notes that the value came from stdin, if it did.
+///
+/// etcdctl takes `put KEY VALUE`. Here those words are a namespace and a key, so the value is read from stdin. In a loop
+/// that reads lines, the first put then swallows all other lines.
 fn note_swallowed_input(args: &Args, invocation: &Invocation) {
     let has_value = args.value.is_some() || args.text.is_some() || args.file.is_some();
     if has_value || !input::is_offered() {
@@ -145,30 +186,36 @@ fn note_swallowed_input(args: &Args, invocation: &Invocation) {
     ]);
 }
 
+/// Reads all of stdin.
 async fn read_stdin(invocation: &Invocation) -> Result<Bytes, Failure> {
     let value = input::open(None)?.read("value").await?;
+
+    // An empty value is allowed, but it gets a note, because the command before the pipe may have failed.
     if value.is_empty() {
-        // The command before the pipe may have failed.
         let note = "standard input is empty, so the value is empty";
         invocation.output.note(note);
     }
     Ok(value)
 }
 
+/// Returns the value to store: from the command line, a file, a pipe or a prompt.
 async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failure> {
+    // clap allows at most one of --value, --file and the argument.
     if let Some(text) = &args.text {
         return Ok(text.clone());
     }
-    if args.file.is_some() {
-        return input::open(args.file.as_deref())?.read("value").await;
+    if let Some(file) = &args.file {
+        return input::open(Some(file))?.read("value").await;
     }
     match &args.value {
-        Some(value) if value != "-" => return Ok(value.clone()),
-        Some(_) => return read_stdin(invocation).await,
+        Some(dash) if dash == "-" => return read_stdin(invocation).await,
+        Some(value) => return Ok(value.clone()),
         None => {}
     }
+
+    // The command line has no value, so ask for one, or read a pipe. The prompt names the key and the namespace,
+    // because the user may have meant `put KEY VALUE`.
     if io::stdin().is_terminal() {
-        // The user may have meant `put KEY VALUE`.
         let (namespace, key) = (quote(&args.at.namespace), quote(&args.at.key));
         let prompt = format!("Value of {key} in the namespace {namespace}");
         if let Some(typed) = invocation.prompt.value(prompt).await? {
@@ -177,6 +224,7 @@ async fn read_value(args: &Args, invocation: &Invocation) -> Result<Bytes, Failu
     } else if input::is_offered() {
         return read_stdin(invocation).await;
     }
+
     Err(Failure::usage(
         "the value is missing",
         hint![

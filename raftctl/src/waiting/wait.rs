@@ -36,6 +36,8 @@ pub(crate) async fn for_key(
         resync: true,
     });
     let mut follow = Follow::new(watch, output);
+
+    // The watch only says when to look. It has no values, so each report is followed by a read.
     let found = async {
         loop {
             match follow.next().await? {
@@ -54,6 +56,7 @@ pub(crate) async fn for_key(
             }
         }
     };
+
     timeout(limit, found).await.ok().transpose()
 }
 

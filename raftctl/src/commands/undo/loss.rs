@@ -116,6 +116,8 @@ pub(crate) async fn warn_of_overwrite(
     if invocation.output.is_quiet() || !io::stderr().is_terminal() {
         return;
     }
+
+    // A put loses the same data as a delete of the key, so the preview of a delete answers the question.
     let space = client.namespace(namespace);
     let preview = timeout(OVERWRITE_CHECK, space.preview_delete(vec![key.clone()]));
     if let Ok(Ok(preview)) = preview.await

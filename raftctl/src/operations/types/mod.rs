@@ -23,13 +23,17 @@ pub(crate) async fn of_entry(
     entry: &Entry,
     (moment, consistency): (Option<Moment>, Consistency),
 ) -> Option<Type> {
+    // The entry of a collection or a Bloom filter describes itself.
     if let Some(parts) = Type::of_parts(entry) {
         return Some(parts);
     }
-    // If the key has changed since, the history has the entry.
+
+    // Look the type up in the same state. If the key has changed since, try the history at the revision of the entry.
     for moment in [moment, Some(entry.revision.into())] {
         let found = listed(client, namespace, &entry.key, (moment, consistency)).await;
-        if let Some((found, stored)) = found.filter(|it| it.0.revision == entry.revision) {
+        if let Some((found, stored)) = found
+            && found.revision == entry.revision
+        {
             return Type::of_parts(&found).or(Some(Type::of(&entry.value, stored)));
         }
     }
