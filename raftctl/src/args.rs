@@ -158,15 +158,15 @@ impl LifetimeArgs {
     }
 }
 
-/// A condition that only an existing key can meet. Commands can add options to the group.
+/// The condition of a write. Commands can add options to the group.
 #[derive(clap::Args, Clone, Copy, Debug)]
 #[group(id = "condition", multiple = false)]
 pub(crate) struct ConditionArgs {
-    /// Change the key only if it has this version
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Change the key only if it has this version; 0 stands for a missing key
+    #[arg(long, value_name = "N")]
     if_version: Option<u64>,
-    /// Change the key only if this revision last wrote it
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Change the key only if this revision last wrote it; 0 stands for a missing key
+    #[arg(long, value_name = "N")]
     if_revision: Option<Revision>,
     /// Change the key only if it exists
     #[arg(long)]
@@ -175,6 +175,11 @@ pub(crate) struct ConditionArgs {
 
 impl ConditionArgs {
     pub(crate) fn condition(self) -> Option<Condition> {
+        // A missing key has the version 0 and the revision 0, as in a transaction.
+        if self.if_version == Some(0) || self.if_revision == Some(0) {
+            return Some(Condition::Absent);
+        }
+
         let version = self.if_version.map(Condition::Version);
         let revision = self.if_revision.map(Condition::Revision);
         let present = self.if_present.then_some(Condition::Present);

@@ -28,7 +28,7 @@ use crate::{
 
 const DETAILS: &str = "\
 Deletes all named keys or none. Missing keys are not an error. With a condition, every key must \
-exist and meet it.
+meet it. Only a missing key meets --if-revision 0, so that deletes nothing.
 
 If the namespace keeps a history, the values stay there for a while. A delete of several keys or \
 by prefix then prints the command that reverts it on stderr. `raftctl history purge` erases them.

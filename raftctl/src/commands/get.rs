@@ -43,7 +43,8 @@ characters. If the key does not exist, or does not appear within --wait, the exi
 
 Plain output with --meta: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. A stale \
 read adds APPLIED, the log index that the member had applied, and AGE_MS, the time since it last \
-heard from a leader.
+heard from a leader. With --default, a missing key has the revision 0, which `put --if-revision` \
+accepts.
 
 For a list, set, sorted set or stream, it prints 100 elements, and the token for --page on stderr. \
 --meta prints the key instead. A large hash is JSON up to 8 MiB, unless you add --limit or --all. \
@@ -57,7 +58,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) at: KeyArgs,
     /// Print this text and succeed if the key or its namespace does not exist
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = bytes(), conflicts_with_all = ["meta", "hex", "base64", "limit", "page", "all"])]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = bytes(), conflicts_with_all = ["hex", "base64", "limit", "page", "all"])]
     default: Option<Bytes>,
     /// Wait at most this long for the key to exist
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, conflicts_with_all = ["revision", "at", "consistency", "max_age", "limit", "page", "all"])]
@@ -203,11 +204,15 @@ impl Lookup<'_> {
         }
         folder::check(&at.namespace, &at.key, &self.client, output).await;
 
-        if output.format() == Format::Json {
-            let record = at.record().json("value", default);
-            return output.print(&record.json("default", json!(true)));
-        }
-        print_value(default, output)
+        let record = if self.args.meta {
+            let stale = reply.as_ref().ok().and_then(|reply| reply.staleness);
+            entry(&at.namespace, &missing_entry(&at.key, default)).extend(staleness(stale))
+        } else if output.format() == Format::Json {
+            at.record().json("value", default)
+        } else {
+            return print_value(default, output);
+        };
+        output.print(&record.json("default", json!(true)))
     }
 
     /// Returns the failure for a missing key. That of a read in the past names the revision.
@@ -244,6 +249,21 @@ impl Lookup<'_> {
             .table("type", is_shown.then(|| found.kind.name()))
             .json("value_kind", found.kind.name())
             .json("value_type", found.stored.map(ValueType::as_str))
+    }
+}
+
+/// Returns the entry that stands for a missing key. Its revision is 0, so `put --if-revision` creates the key.
+fn missing_entry(key: &Bytes, default: &Bytes) -> Entry {
+    Entry {
+        key: key.clone(),
+        value: default.clone(),
+        size: default.len() as u64,
+        create_revision: 0,
+        revision: 0,
+        version: 0,
+        ttl: None,
+        lease: None,
+        bloom: None,
     }
 }
 

@@ -37,7 +37,7 @@ null for `export --nested` and the Python package. --type text keeps a JSON obje
 that package and for TYPE in Redis. A note tells if the key loses its type.
 
 If a condition does not hold, nothing is written and the exit code is 4. The error shows the \
-key's current version and revision.
+key's current version and revision. --if-revision 0 is the same as --if-absent.
 
 Plain output: REVISION, VERSION. With --prev, the previous entry follows as in `raftctl ls`.";
 
