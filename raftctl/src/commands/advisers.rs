@@ -1,9 +1,9 @@
 //! The notes around a write, in one order for all commands.
 //!
-//! 1. Before the write, [`Advisers::look_out`] starts to read the types and shapes that it may change.
+//! 1. Before the write, [`Advisers::look_out`] starts to read the types, shapes and TTLs that it may change.
 //! 2. After the write, [`Advisers::conclude`] notes a namespace that is new, because its name may be a typo.
 //! 3. The command confirms the write. This comes before the slower checks, so that a script need not wait for them.
-//! 4. Notes tell of changed types and shapes.
+//! 4. Notes tell of changed types and shapes, and of removed TTLs.
 //! 5. A note has the command that reverts a delete of several keys.
 
 use std::collections::BTreeMap;

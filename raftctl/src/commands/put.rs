@@ -36,6 +36,9 @@ Without --type, the value is a string, even 5 or false. --type json stores a num
 null for `export --nested` and the Python package. --type text keeps a JSON object a string, for \
 that package and for TYPE in Redis. A note tells if the key loses its type.
 
+A put removes the TTL or lease of the key, also with a condition, and a note says so. --keep-ttl \
+changes only the value.
+
 If a condition does not hold, nothing is written and the exit code is 4. The error shows the \
 key's current version and revision. --if-revision 0 is the same as --if-absent.
 
@@ -130,8 +133,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     }
 
     // Write. The advisers read the key beside the write, which saves a round trip. On the member's own machine, a round
-    // trip costs little, so they read afterwards, and skip a namespace that the write has just created.
-    let reads_first = !invocation.is_local();
+    // trip costs little, so they read afterwards, and skip a namespace that the write has just created. But a put that
+    // expects the key always reads first, because only a history could show a removed TTL afterwards.
+    let expects_key = !matches!(request.put.condition, None | Some(Condition::Absent));
+    let reads_first = expects_key || !invocation.is_local();
     let mut advisers = Advisers::new(&client, invocation);
     if reads_first {
         advisers.look_out(namespace, slice::from_ref(key)).await;

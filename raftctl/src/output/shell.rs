@@ -25,6 +25,17 @@ pub(crate) fn option(name: &str, value: impl AsRef<[u8]>) -> String {
     format!(" --{name}{separator}{}", word(value))
 }
 
+/// Returns a subcommand with its arguments and options. If an argument looks like an option, all of them follow `--`.
+pub(crate) fn subcommand(name: &str, arguments: &[&[u8]], options: &str) -> String {
+    let words = Vec::from_iter(arguments.iter().map(word)).join(" ");
+    let options = options.trim_start();
+
+    match arguments.iter().any(|argument| argument.starts_with(b"-")) {
+        true => format!("{name} {options} -- {words}"),
+        false => format!("{name} {words} {options}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::process::Command;

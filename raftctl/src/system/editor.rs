@@ -124,7 +124,9 @@ pub(crate) fn not_text(namespace: &str, key: &[u8], revision: u64) -> Failure {
         "save it with ",
         command(format!("get {name} > FILE")),
         ", edit the file, then ",
-        command(format!("put {name} --file FILE --if-revision {revision}"))
+        command(format!(
+            "put {name} --file FILE --if-revision {revision} --keep-ttl"
+        ))
     ])
 }
 

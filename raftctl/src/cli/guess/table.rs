@@ -42,6 +42,8 @@ const DELETE_PREFIX: &str = "`raftctl del NS --prefix PREFIX` deletes all keys w
 const COPY: &str = "`raftctl cp NS KEY TO_NS NEW_KEY` copies a key, and `raftctl cp NS --prefix P TO_NS NEW_P` all keys with a prefix; TO_NS is optional";
 const MOVE: &str = "`raftctl mv NS KEY TO_NS NEW_KEY` moves a key, and `raftctl mv NS --prefix P TO_NS NEW_P` all keys with a prefix; TO_NS is optional";
 const PUT_TTL: &str = "`raftctl put NS KEY VALUE --ttl 30s` stores a key that expires";
+const KEEP_TTL: &str =
+    "`raftctl put NS KEY VALUE --keep-ttl` changes the value, and keeps the TTL or lease";
 const PUT_IF: &str = "`raftctl put NS KEY VALUE --if-absent` writes only a new key; see also --if-present and --if-revision";
 const RESTORE: &str = "`raftnoded restore --help` shows how to restore a backup; `raftctl undo NS KEY` reverts a change";
 const SAVE: &str = "`raftctl snapshot save FILE` saves a backup now";
@@ -70,6 +72,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("set|put _ _ _ ex|px _", PUT_TTL),
     ("setnx|cas ...", PUT_IF),
     ("set|put _ _ _ nx|xx", PUT_IF),
+    ("set|put _ _ _ keepttl", KEEP_TTL),
     ("set|put _ _ _ _ ...", "a value with spaces needs quotes, such as 'two words'"),
     ("register|elect _ _ _ _ ...", "write -- before the command to run"),
     ("lock ls|list", "`raftctl tui --screen locks` lists the locks"),
@@ -159,7 +162,8 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("get ...", "--print-value-only --raw", "`raftctl get NS KEY` prints only the value"),
     ("watch ...", "--rev --revision", "`raftctl watch NS --from-rev 1207` starts at a revision"),
     ("put|set ...", "--ex --expire --expires", PUT_TTL),
-    ("put|set ...", "--nx --xx --cas --if-not-exists", PUT_IF),
+    ("put|set ...", "--nx --xx --cas --modify-index --if-not-exists", PUT_IF),
+    ("put|set ...", "--keepttl --ignore-lease", KEEP_TTL),
     ("...", "--scan", LIST),
     ("...", "-n --namespace --ns --db --database", NAMESPACE),
     ("...", "-A --all-namespaces", "a command uses one namespace; `raftctl ns ls` lists them"),

@@ -37,6 +37,7 @@ fn other_guesses_get_a_tip() {
         ("ls -n shop", "first argument"),
         ("GET ns k", "lower case"),
         ("set k v EX 10", "--ttl"),
+        ("set ns k v KEEPTTL", "--keep-ttl"),
         ("member remove n1 --yes", "members --help"),
         ("FLUSHALL --yes", "--prefix"),
         ("--token=secret status", "--token-file"),

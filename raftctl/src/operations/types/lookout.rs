@@ -1,4 +1,4 @@
-//! Tells the user if a write has changed the type of a value, or the shape of settings.
+//! Tells the user if a write has changed the type of a value or the shape of settings, or has removed a TTL.
 //!
 //! The write stays as it is, and does not wait: the reads run beside it, need no further rights, and fetch no large
 //! values. Only a write that may have changed something is followed by further reads. The write is complete by then, so
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use common::{
     Client,
     protocol::{Browse, BrowseItem, TypedPut, Window},
-    types::{Consistency, Get, Lifetime, Put, Revision, ValueType},
+    types::{Consistency, Entry, Get, Lifetime, Put, Revision, ValueType},
 };
 use futures::future::join_all;
 use tokio::{task::JoinHandle, time::timeout};
@@ -23,8 +23,8 @@ use super::{
 use crate::{
     formats::shape::is_empty_container,
     output::{
-        shell::{option, word},
-        text::quote,
+        shell::{option, subcommand, word},
+        text::{quote, rounded},
     },
 };
 
@@ -95,21 +95,36 @@ type Remedy = (String, String);
 /// A change that the user may not have meant.
 pub(crate) struct Notice {
     pub(crate) text: String,
+    /// The option that avoids the change on the command line.
+    prevention: Option<&'static str>,
     remedy: Option<Remedy>,
 }
 
 impl Notice {
     /// Returns the text with its remedy.
     pub(crate) fn in_full(&self) -> String {
-        match &self.remedy {
-            Some((purpose, command)) => format!("{}; to {purpose}: {command}", self.text),
-            None => self.text.clone(),
+        let mut text = self.text.clone();
+        if let Some(prevention) = self.prevention {
+            text += &format!(" ({prevention})");
         }
+        if let Some((purpose, command)) = &self.remedy {
+            text += &format!("; to {purpose}: {command}");
+        }
+        text
     }
 }
 
-/// The version and the type of each key, if it existed. A cluster without types gives no keys.
-type Versions = BTreeMap<Bytes, Option<(u64, Type)>>;
+/// A key before a write.
+#[derive(Clone)]
+struct Before {
+    /// The entry without its value.
+    entry: Entry,
+    /// The type of the value, if it is known.
+    value_type: Option<Type>,
+}
+
+/// Each key as the read beside the write found it, if it existed. A cluster without types gives no keys.
+type Versions = BTreeMap<Bytes, Option<Before>>;
 
 /// The reads beside a write in one namespace.
 pub(crate) struct Lookout {
@@ -138,8 +153,10 @@ impl Lookout {
         let sample = tokio::spawn(async move {
             Sample::read(&own.client, &own.namespace, &keys, own.has_token).await
         });
-        // Lets the reads go out first, so that they find the state before the write.
+
+        // Let the reads go out first, so that they find the state before the write.
         tokio::task::yield_now().await;
+
         Self {
             versions,
             sample,
@@ -150,27 +167,40 @@ impl Lookout {
     /// Returns the notices for the changes of a revision.
     pub(crate) async fn notices(self, revision: Revision, changes: &[Change]) -> Vec<Notice> {
         let mut notices = Vec::new();
+        let target = &self.target;
+
         let check = async {
-            if changes.iter().any(|it| !it.is_structural()) {
+            // Compare each put that has replaced a value with that value.
+            if changes.iter().any(|change| !change.is_structural()) {
                 let versions = self.versions.await.unwrap_or_default();
+
                 for change in changes {
-                    if let Change::Put(put, version @ 2..) = change {
-                        let old = self
-                            .target
-                            .replaced(&versions, &put.put.key, *version, revision);
-                        if let Some(old) = old.await {
-                            notices.extend(self.target.retyped(old, put, revision).await);
-                        }
+                    let Change::Put(typed, version @ 2..) = change else {
+                        continue;
+                    };
+                    let put = &typed.put;
+                    let Some(old) = target
+                        .replaced(&versions, &put.key, *version, revision)
+                        .await
+                    else {
+                        continue;
+                    };
+
+                    if let Some(old_type) = old.value_type {
+                        notices.extend(target.retyped(old_type, typed, revision).await);
                     }
+                    notices.extend(target.made_lasting(&old.entry, put, revision).await);
                 }
             }
-            // The shape can only be judged with all of the changes.
+
+            // Keys that appear or vanish may change the shape. Judging that takes all changes, so a large write is skipped.
             if changes.len() <= MAX_KEYS && changes.iter().any(Change::is_structural) {
                 let sample = self.sample.await.unwrap_or_default();
-                notices.extend(self.target.reshaped(&sample, changes, revision).await);
+                notices.extend(target.reshaped(&sample, changes, revision).await);
             }
         };
-        // The notices up to then still hold.
+
+        // After a timeout, return the notices that were found until then.
         let _ = timeout(TIMEOUT, check).await;
         notices
     }
@@ -194,7 +224,8 @@ impl WriteTarget {
                     value_type,
                 }) => {
                     let of_value = Type::of_head(&head, entry.size, value_type);
-                    Some((entry.version, Type::of_parts(&entry).unwrap_or(of_value)))
+                    let value_type = Some(Type::of_parts(&entry).unwrap_or(of_value));
+                    Some(Before { entry, value_type })
                 }
                 _ => None,
             };
@@ -204,27 +235,33 @@ impl WriteTarget {
         found.into_iter().flatten().collect()
     }
 
-    /// Returns the type of the value that a put has replaced.
+    /// Returns what a put has replaced. `version` and `revision` are those of the put.
     async fn replaced(
         &self,
         versions: &Versions,
         key: &Bytes,
         version: u64,
         revision: Revision,
-    ) -> Option<Type> {
-        if let Some((seen, old)) = versions.get(key)?
-            && seen + 1 == version
+    ) -> Option<Before> {
+        if let Some(seen) = versions.get(key)?
+            && seen.entry.version + 1 == version
         {
-            return Some(*old);
+            return Some(seen.clone());
         }
-        // The read came too early or too late, so only the history can tell.
+
+        // The read came too early or too late, so ask the history for the state before the put.
         let (before, consistency) = (revision.saturating_sub(1), Consistency::Linearizable);
         let state = (Some(before.into()), consistency);
-        let (_, stored) = listed(&self.client, &self.namespace, key, state).await?;
-        let stored = stored?;
-        let get = Get::new(&self.namespace, key.clone());
-        let reply = self.client.read_at(get, before, consistency).await.ok()?;
-        Some(Type::of(&reply.entry?.value, Some(stored)))
+        let (entry, stored) = listed(&self.client, &self.namespace, key, state).await?;
+
+        // A value without a stored type has none to lose, so only a typed value is read.
+        let mut value_type = None;
+        if stored.is_some() {
+            let get = Get::new(&self.namespace, key.clone());
+            let reply = self.client.read_at(get, before, consistency).await.ok()?;
+            value_type = Some(Type::of(&reply.entry?.value, stored));
+        }
+        Some(Before { entry, value_type })
     }
 
     /// Returns the notice for a put over a value of the type `old`.
@@ -242,7 +279,48 @@ impl WriteTarget {
             remedy => remedy,
         };
         let text = format!("the type of key {} has changed {change}", quote(&put.key));
-        Some(Notice { text, remedy })
+        Some(Notice {
+            text,
+            prevention: None,
+            remedy,
+        })
+    }
+
+    /// Returns the notice for a put that has removed the TTL or the lease of `old` without an option that says so.
+    async fn made_lasting(&self, old: &Entry, put: &Put, revision: Revision) -> Option<Notice> {
+        if put.lifetime != Lifetime::Default {
+            return None;
+        }
+        let (lost, options) = match (old.lease, old.ttl) {
+            (Some(lease), _) => (format!("its lease {lease}"), format!("--lease {lease}")),
+            (None, Some(ttl)) => {
+                // `touch` refuses a TTL of zero.
+                let ttl = rounded(ttl.max(Duration::from_millis(1)));
+                let options = format!("--ttl {}", ttl.replace(' ', ""));
+                (format!("its TTL of {ttl}"), options)
+            }
+            (None, None) => return None,
+        };
+
+        // Read the key again, because the default TTL of its namespace may have replaced the old one. That loses
+        // nothing. If the key has changed again, the remedy would be outdated.
+        let now = (None, Consistency::Linearizable);
+        let (new, _) = listed(&self.client, &self.namespace, &put.key, now).await?;
+        let is_renewed = old.lease.is_none() && new.ttl.is_some();
+        if is_renewed || new.revision != revision || new.lease.is_some() {
+            return None;
+        }
+
+        let mut text = format!("key {} has lost {lost}", quote(&put.key));
+        if new.ttl.is_none() {
+            text += ", and no longer expires";
+        }
+        let touch = self.command("touch", &[&put.key], &options);
+        Some(Notice {
+            text,
+            prevention: Some("a put keeps it with --keep-ttl"),
+            remedy: Some(("restore it".to_owned(), touch)),
+        })
     }
 
     /// Returns the remedy that gives the value of a put a type.
@@ -376,18 +454,16 @@ impl WriteTarget {
             (_, Some(Change::MaybeDeleted(_)) | None) => None,
         };
         let text = format!("in `export --nested`, {effect}");
-        Notice { text, remedy }
+        Notice {
+            text,
+            prevention: None,
+            remedy,
+        }
     }
 
     /// Returns a subcommand for this namespace, to be pasted into a shell.
     fn command(&self, name: &str, arguments: &[&[u8]], options: &str) -> String {
-        let all = [self.namespace.as_bytes()]
-            .into_iter()
-            .chain(arguments.iter().copied());
-        let words = Vec::from_iter(all.clone().map(word)).join(" ");
-        match all.clone().any(|it| it.starts_with(b"-")) {
-            true => format!("{} {name} {options} -- {words}", self.program),
-            false => format!("{} {name} {words} {options}", self.program),
-        }
+        let arguments = [&[self.namespace.as_bytes()], arguments].concat();
+        format!("{} {}", self.program, subcommand(name, &arguments, options))
     }
 }

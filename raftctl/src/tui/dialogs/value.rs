@@ -162,7 +162,7 @@ pub(super) async fn look_out(client: &Client, namespace: &str, keys: &[Bytes]) -
     Lookout::start(target, keys).await
 }
 
-/// Shows the types and shapes that a write has changed.
+/// Shows the types, shapes and TTLs that a write has changed.
 pub(super) fn show_notices(it: &mut Dashboard, notices: &[Notice]) {
     let Some(first) = notices.first() else {
         return;
@@ -173,7 +173,11 @@ pub(super) fn show_notices(it: &mut Dashboard, notices: &[Notice]) {
     }
     let warnings = Vec::from_iter(notices.iter().map(|it| format!("! {}", it.text)));
     let advice = "The change is made. To undo it, close this and press u.".to_owned();
-    inform(it, "Type or shape changed", (advice, warnings.join("\n")));
+    inform(
+        it,
+        "Type, shape or TTL changed",
+        (advice, warnings.join("\n")),
+    );
 }
 
 fn edited(edit: &Edit) -> Edited {
