@@ -4,8 +4,10 @@
 //! and tells the user about effects that they may not have meant. That advice never changes what is stored.
 
 use std::{
+    ffi::OsStr,
     io::{self, IsTerminal},
-    path::PathBuf,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
     slice,
 };
 
@@ -24,13 +26,18 @@ use super::{
 use crate::{
     args::{ConditionArgs, KeyArgs, LifetimeArgs, bytes},
     operations::types::lookout::Change,
-    output::{Failure, Record, Value, command, hint, text::quote},
+    output::{
+        Failure, Hint, Record, Value, command, hint,
+        shell::{option, subcommand},
+        text::quote,
+    },
     system::input,
 };
 
 const DETAILS: &str = "\
 A value is stored exactly as given; a pipe's last newline is part of it. It may begin with a \
-dash. In a script, use --value=TEXT, which is safe for any text.
+dash. In a script, use --value=TEXT, which is safe for any text. @FILE is text, too: --file \
+reads a file.
 
 Without --type, the value is a string, even 5 or false. --type json stores a number, a boolean or \
 null for `export --nested` and the Python package. --type text keeps a JSON object a string, for \
@@ -106,6 +113,15 @@ impl Args {
         }
     }
 
+    /// Returns the name of the file if the value is `@FILE`, which curl and Consul would read, and that file exists.
+    fn file_after_at_sign(&self) -> Option<&[u8]> {
+        let name = self.value.as_ref()?.strip_prefix(b"@")?;
+        let metadata = Path::new(OsStr::from_bytes(name)).metadata().ok()?;
+
+        // `--file -` would read stdin instead of that file.
+        (!metadata.is_dir() && name != b"-").then_some(name)
+    }
+
     /// Returns what the command prints for a reply.
     fn record(&self, reply: &PutReply) -> Record {
         self.at
@@ -151,6 +167,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         if reply.namespace_created {
             note_swallowed_input(args, invocation);
         }
+        if let Some(file) = args.file_after_at_sign() {
+            invocation.output.remark(unread_file(args, file, &reply));
+        }
         invocation.output.done(&args.record(&reply))
     };
     let outcome = Outcome {
@@ -164,13 +183,39 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
 /// Fails if the value does not have the type that `--type` names.
 fn check_type(args: &Args, value: &Bytes) -> Result<(), Failure> {
-    match args.value_type {
-        Some(wanted) if !wanted.admits(value) => Err(Failure::usage(
-            format!("the value is not {}", wanted.description()),
-            "correct the value, or omit --type",
-        )),
-        _ => Ok(()),
+    let Some(wanted) = args.value_type.filter(|wanted| !wanted.admits(value)) else {
+        return Ok(());
+    };
+
+    let advice = match args.file_after_at_sign() {
+        Some(file) => format!("to read the file, use{}", option("file", file)),
+        None => "correct the value, or omit --type".to_owned(),
+    };
+    let message = format!("the value is not {}", wanted.description());
+    Err(Failure::usage(message, advice))
+}
+
+/// Returns the note for a put that has stored `@FILE` as text. Its command stores the contents instead.
+fn unread_file(args: &Args, file: &[u8], reply: &PutReply) -> Hint {
+    // The second put keeps what the first one has set. It needs a new condition, because the key has changed.
+    let mut options = option("file", file);
+    if let Some(value_type) = args.value_type {
+        options += &option("type", value_type.as_str());
     }
+    if args.keep_ttl || args.lifetime.lifetime().is_some() {
+        options += " --keep-ttl";
+    }
+    if args.if_absent || args.condition.condition().is_some() {
+        options += &option("if-revision", reply.revision.to_string());
+    }
+
+    let KeyArgs { namespace, key } = &args.at;
+    let stored = quote([b"@", file].concat());
+    hint![
+        format!("the value is the text {stored}; "),
+        command(subcommand("put", &[namespace.as_bytes(), key], &options)),
+        " stores the contents of the file"
+    ]
 }
 
 /// Notes that the value came from stdin, if it did.

@@ -164,6 +164,7 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("put|set ...", "--ex --expire --expires", PUT_TTL),
     ("put|set ...", "--nx --xx --cas --modify-index --if-not-exists", PUT_IF),
     ("put|set ...", "--keepttl --ignore-lease", KEEP_TTL),
+    ("put|set ...", "--from-file", "`raftctl put NS KEY --file FILE` stores the contents of a file"),
     ("...", "--scan", LIST),
     ("...", "-n --namespace --ns --db --database", NAMESPACE),
     ("...", "-A --all-namespaces", "a command uses one namespace; `raftctl ns ls` lists them"),
