@@ -43,3 +43,18 @@ async fn the_editor_opens_again_after_a_mistake_and_after_a_conflict() {
     raftctl.run(&export).prints("HOST=theirs\nSIZE=large\n");
     assert_eq!(fs::read_dir(folder).expect("folder").count(), 2);
 }
+
+#[tokio::test]
+async fn a_folder_in_the_place_of_a_key_opens_its_keys() {
+    let (cluster, raftctl, direct) = single().await;
+    put(&direct, "app/host", "db1").await;
+
+    let mut terminal = Terminal::bash(cluster.address(0));
+    terminal.press("EDITOR='sed -i s/db1/db2/' raftctl edit default app/; exit\r");
+    terminal.expect("instead of a new key?");
+    terminal.press("y");
+    let (shown, code) = terminal.finish();
+
+    assert_eq!(code, 0, "{shown}");
+    raftctl.run(&["get", "default", "app/host"]).prints("db2");
+}

@@ -69,6 +69,21 @@ pub(crate) async fn named_by(namespace: &str, name: &[u8], client: &Client) -> O
     None
 }
 
+/// Returns the folder with keys that a missing key names, with or without its separator.
+pub(crate) async fn instead_of(namespace: &str, key: &Bytes, client: &Client) -> Option<Bytes> {
+    let find = async {
+        let first = first(namespace, key, Takes::Prefix, client).await?;
+        if first == key {
+            None
+        } else if is_named_like(key) {
+            Some(key.clone())
+        } else {
+            named_by(namespace, key, client).await
+        }
+    };
+    tokio::time::timeout(TIMEOUT, find).await.ok()?
+}
+
 /// Returns a hint if a key is missing, and other keys begin with it.
 pub(crate) async fn hint(
     namespace: &str,

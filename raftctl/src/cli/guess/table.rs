@@ -145,6 +145,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("token create|add ...", "`raftctl token new USER` creates a token"),
     ("token revoke|remove ...", "`raftctl token rm --help` shows how to revoke a token"),
     ("del|delete|rm _", "`raftctl del NS KEY` needs a namespace, such as default, and a key"),
+    ("edit _", "`raftctl edit NS KEY` edits one value, and `raftctl edit NS --prefix app/` all keys in a folder"),
     ("get _", "`raftctl get NS KEY` needs a namespace, such as default, and a key; `raftctl ls NS` lists the keys"),
 ];
 

@@ -11,7 +11,7 @@ use std::{slice, time::Duration};
 
 use bytes::Bytes;
 use common::{
-    Error, Rejection,
+    Client, Error, Rejection,
     json::Current,
     protocol::TypedPut,
     types::{Condition, Entry, Get, Lifetime, Put},
@@ -25,12 +25,13 @@ use super::{
 };
 use crate::{
     args::{KeyArgs, bytes},
-    mistakes::folder::{self, Takes},
+    mistakes::folder,
     operations::types::{kind::Edited, lookout::Change},
     output::{
         self, Exit, Failure, Record, Value, command,
         error::arguments,
         hint,
+        shell::{option, subcommand},
         text::{escape, quote},
     },
     system::editor::{Draft, not_text},
@@ -45,7 +46,7 @@ const USAGE: &str =
 const DETAILS: &str = "\
 Opens the value in $VISUAL, $EDITOR or vi, and writes it when the editor exits. A missing key is \
 created. The key keeps its TTL and its type. The value must be UTF-8 text. A newline that the editor adds at \
-the end is removed.
+the end is removed. If KEY does not exist but is a folder with keys, a terminal offers to edit those.
 
 If someone else changes the key in the meantime, nothing is written and the exit code is 4. The \
 differences are printed on stderr, and your text is kept in a file.
@@ -100,12 +101,10 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
     let output = &invocation.output;
     let KeyArgs { namespace, key } = at;
     let client = invocation.connect().await?;
-    if folder::is_named_like(key)
-        && !output.is_quiet()
-        && let Some(hint) = folder::hint(namespace, key, Takes::Prefix, &client).await
-    {
-        output.remark(hint);
+    if let Some(folder) = chosen_folder(at, &client, invocation).await? {
+        return prefix::run(namespace, &folder, invocation).await;
     }
+
     let read = async || {
         let get = Get::new(namespace, key.clone());
         match client.get_typed(&get).await {
@@ -192,6 +191,41 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             return Err(failure.with_hint(hint).with_details(details));
         }
     }
+}
+
+/// Returns the folder to edit instead of the key, if the key only names a folder and the user agrees.
+///
+/// A script may create such a key on purpose, so it only gets a note.
+async fn chosen_folder(
+    at: &KeyArgs,
+    client: &Client,
+    invocation: &Invocation,
+) -> Result<Option<Bytes>, Failure> {
+    let (output, prompt) = (&invocation.output, invocation.prompt);
+    if output.is_quiet() {
+        return Ok(None);
+    }
+    let Some(folder) = folder::instead_of(&at.namespace, &at.key, client).await else {
+        return Ok(None);
+    };
+
+    let (key, shown) = (quote(&at.key), quote(&folder));
+    let edit = subcommand(
+        "edit",
+        &[at.namespace.as_bytes()],
+        &option("prefix", &folder),
+    );
+    output.remark(hint![
+        format!("key {key} does not exist, but the folder {shown} has keys; "),
+        command(edit),
+        " opens them as one document"
+    ]);
+
+    // The editor would cover the note at once, so ask first. `--yes` must not change what a script edits.
+    let can_ask = prompt.is_interactive() && !prompt.assumes_yes();
+    let question = format!("Edit the keys in {shown} instead of a new key?");
+    let is_chosen = can_ask && prompt.agrees(question).await?;
+    Ok(is_chosen.then_some(folder))
 }
 
 /// Returns the value as text. That of a missing key is empty.
