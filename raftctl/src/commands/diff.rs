@@ -7,7 +7,7 @@ use common::{
         self,
         time::{date, date_in_seconds},
     },
-    types::{Consistency, DiffEntry, Difference, Moment},
+    types::{Consistency, DiffEntry, Difference, ListNamespaces, Moment},
 };
 
 use super::{
@@ -19,8 +19,9 @@ use crate::{
     mistakes::creation,
     operations::types::past::{Reader, Types},
     output::{
-        Failure, Format, Record, Table, Tone, Value, diff,
-        text::{counted, escape},
+        Failure, Format, Output, Record, Table, Tone, Value, diff,
+        shell::subcommand,
+        text::{counted, escape, quote},
     },
 };
 
@@ -30,6 +31,9 @@ change, and a diff of its value. A key that has its old value again is omitted.
 
 WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it. If a \
 duration reaches back further than the namespace, the namespace counts as empty then.
+
+To compare two namespaces, compare their exports:
+  diff <(raftctl export staging --format yaml) <(raftctl export prod --format yaml)
 
 Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";
 
@@ -108,6 +112,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         if next.is_none() {
             if printed == 0 {
                 scope.note_folder(&client, output).await;
+                note_second_namespace(args, &client, output).await;
             }
             types.remark_if_late(output);
             if is_table {
@@ -117,6 +122,33 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Ok(());
         }
     }
+}
+
+/// Says how to compare two namespaces, if the key is the name of another one.
+async fn note_second_namespace(args: &Args, client: &Client, output: &Output) {
+    let Some(key) = &args.key else {
+        return;
+    };
+    if output.is_quiet() || *key == args.namespace {
+        return;
+    }
+
+    let namespaces = client.read(ListNamespaces, Consistency::STALE).await;
+    let namespaces = namespaces.unwrap_or_default();
+    if !namespaces.iter().any(|namespace| *key == namespace.name) {
+        return;
+    }
+
+    // The two commands are parts of one line for a shell, so they cannot be commands of a hint.
+    let export = |namespace: &[u8]| {
+        let export = subcommand("export", &[namespace], "--format yaml");
+        format!("<({} {export})", output.program())
+    };
+    let (first, second) = (export(args.namespace.as_bytes()), export(key));
+    output.remark(format!(
+        "{} is taken as a key; to compare the two namespaces: diff {first} {second}",
+        quote(key)
+    ));
 }
 
 fn tone(difference: &Difference) -> Tone {

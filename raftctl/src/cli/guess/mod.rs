@@ -13,7 +13,7 @@ use clap::{
 };
 
 use super::{Cli, words::Words};
-use table::{COMMAND_TIPS, OPTION_TIPS, SYNONYMS};
+use table::{COMMAND_TIPS, COMPARE, OPTION_TIPS, SYNONYMS};
 
 /// Returns the command line that the user means, if it is safe to run.
 pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
@@ -49,6 +49,8 @@ fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
         ErrorKind::InvalidValue if argument.starts_with("--prefix ") => {
             option_tip("--prefix", words)
         }
+        // `diff staging prod --prefix app/` has both a key and a prefix.
+        ErrorKind::ArgumentConflict if words.fit("diff _ _") => Some(COMPARE.to_owned()),
         ErrorKind::UnknownArgument
         | ErrorKind::InvalidSubcommand
         | ErrorKind::MissingRequiredArgument => {

@@ -53,6 +53,7 @@ const NAMESPACE: &str =
     "the namespace is the first argument of a command, as in `raftctl get NS KEY`";
 const WATCH: &str = "`raftctl watch NS PREFIX` prints changes as they happen";
 const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
+pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past; to compare two namespaces, use `diff <(raftctl export NS --format yaml) <(raftctl export OTHER_NS --format yaml)`";
 const CREATE: &str = "`raftctl ns create NS` creates a namespace";
 
 /// A pattern, and its tip.
@@ -90,6 +91,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("apply|load ...", "`raftctl import NS FILE` reads keys from a file"),
     ("dump ...", "`raftctl export NS FILE` writes keys to a file"),
     ("revert|rollback|rollout|undelete ...", "`raftctl undo NS KEY` reverts a change; `raftctl history NS` lists the changes"),
+    ("diff|compare _ ...", COMPARE),
     ("log|logs ...", "`raftctl history NS` lists changes of keys; `raftctl debug bundle` collects the logs of the members"),
     // Namespaces
     ("select ...", NAMESPACE),
@@ -98,6 +100,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("get ns|namespace|namespaces", "`raftctl ns ls` lists the namespaces"),
     ("ns|namespace cp|copy|clone ...", "`raftctl cp NS TO_NS` copies all keys to another namespace"),
     ("ns|namespace mv|move|rename ...", "`raftctl mv NS TO_NS` moves all keys to another namespace; create that first if it needs other settings than the defaults"),
+    ("ns|namespace diff|compare ...", COMPARE),
     ("ns remove|drop ...", "`raftctl ns delete NS` deletes a namespace and all its keys"),
     ("namespace|namespaces|db|database|quota ...", "`raftctl ns --help` shows how to manage namespaces and their quotas"),
     ("describe ...", "see `raftctl ns describe NS`, `raftctl get NS KEY --meta` or `raftctl status --details`"),

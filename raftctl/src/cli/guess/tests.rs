@@ -46,6 +46,9 @@ fn other_guesses_get_a_tip() {
         ("rename ns a/ b/ --prefix", "mv NS --prefix P"),
         ("mv ns a b --force", "--on-conflict overwrite"),
         ("ns rename a b", "mv NS TO_NS"),
+        ("diff staging prod", "export OTHER_NS"),
+        ("diff staging prod --prefix app/", "export OTHER_NS"),
+        ("edit config", "--prefix"),
         ("leader n2", "leader transfer MEMBER"),
         ("ns creat a", "'create'"),
     ] {
