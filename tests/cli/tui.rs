@@ -249,6 +249,69 @@ async fn a_key_is_put_in_a_dialog_unless_read_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_spares_a_value_that_was_not_shown() {
+    // Only a hash with more than 128 fields lists them.
+    let fields = Vec::from_iter((0..200).map(|number| format!("f{number} shown")));
+    let hash = format!("HSET k {}", fields.join(" "));
+
+    // What to store, how to open the dialog, its text, the newer write, and a read that shows the effect.
+    let cases = [
+        (
+            "SET k shown",
+            "\x04",
+            "be undone",
+            "SET k newer",
+            "EXISTS k",
+        ),
+        (
+            "SET k shown",
+            "t1h\r",
+            "Current TTL",
+            "SET k newer",
+            "TTL k",
+        ),
+        // The dialog for a put follows the key, unless the screen is frozen.
+        (
+            "SET k shown",
+            " ak\tmine\t\r",
+            "Overwrites",
+            "SET k newer",
+            "GET k",
+        ),
+        (
+            &hash,
+            "\r\x04",
+            "Delete an element",
+            "HSET k f0 newer",
+            "HLEN k",
+        ),
+    ];
+
+    let cluster = Cluster::single(&[]).await;
+    let large_hashes = ["-q", "ns", "set", "default", "--large-hashes", "on"];
+    cluster.raftctl(0).run(&large_hashes).prints("");
+    let mut redis = resp::Client::connect(cluster.address(0));
+
+    for (store, keys, dialog, write, read) in cases {
+        redis.run(&format!("DEL k; {store}"));
+        let mut screen = open(&cluster, &["default"]);
+        screen.expect("shown");
+        screen.press(keys);
+        screen.expect(dialog);
+
+        redis.run(write);
+        let newer = redis.run(read);
+        screen.press("y");
+        screen.expect("has changed since it was shown");
+        assert_eq!(redis.run(read), newer, "{dialog}");
+
+        answer(&mut screen, "y");
+        assert_ne!(redis.run(read), newer, "{dialog}");
+        quit(screen);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_list_comes_back() {
     let cluster = Cluster::single(&[]).await;
     let mut redis = resp::Client::connect(cluster.address(0));

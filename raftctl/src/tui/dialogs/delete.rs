@@ -5,15 +5,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use common::{
     Client, Error,
-    types::{
-        Comparison, Delete, DeletePrefix, Irreversible, Operation, Operator, Revision, Target, Txn,
-        TxnResult, WatchTarget,
-    },
+    types::{Delete, DeletePrefix, Irreversible, Operation, Revision, Txn, TxnResult, WatchTarget},
 };
 
 use super::{
     Preview, Question, Sent, inform,
-    selection::{Census, OUTDATED, Purpose, Selection, per_request},
+    selection::{Census, Guards, OUTDATED, Purpose, Selection, per_request},
     undo::Action,
     value::{look_out, show_notices},
 };
@@ -44,74 +41,82 @@ pub(crate) fn key(it: &mut Dashboard) {
 }
 
 /// Returns the requests. It prefers a single one, which cannot fail in part and which one undo reverts.
-fn steps(selection: &Selection) -> Vec<Step> {
+fn steps(selection: &Selection, guards: &Guards) -> Vec<Step> {
     let Selection {
         namespace, targets, ..
     } = selection;
-    if !selection.matched.is_empty() {
-        return unless_changed(selection);
-    }
-    let keys = selection
-        .batches()
-        .into_iter()
-        .map(|keys| Delete::new(namespace, keys));
+    let keys = selection.keys();
     let folders = selection.folders().map(|prefix: &Bytes| DeletePrefix {
         namespace: namespace.clone(),
         prefix: prefix.clone(),
     });
-    let is_small = selection.counted().is_some_and(|it| it.keys <= ATOMIC_KEYS)
-        && targets.len() <= per_request(targets.iter().map(|it| it.prefix()));
-    if is_small && keys.len() + selection.folders().count() > 1 {
-        let then = keys
-            .map(Operation::Delete)
-            .chain(folders.map(Operation::DeletePrefix))
-            .collect();
+
+    // A key with a guard is sent twice: in its comparison, and in the delete.
+    let copies = if guards.is_empty() { 1 } else { 2 };
+    let names = targets.iter().map(WatchTarget::prefix);
+    let fits_one_request = targets.len() * copies <= per_request(names);
+    let is_small = selection
+        .counted()
+        .is_some_and(|census| census.keys <= ATOMIC_KEYS);
+    let has_folders = selection.folders().next().is_some();
+
+    // Only a transaction can join a folder with other rows.
+    if has_folders && targets.len() > 1 && is_small && fits_one_request {
+        let compare = selection.comparisons(&keys, guards);
+        let mut then = Vec::new();
+        if !keys.is_empty() {
+            then.push(Operation::Delete(Delete::new(namespace, keys)));
+        }
+        then.extend(folders.map(Operation::DeletePrefix));
         return vec![Step::All(Txn {
+            compare,
             then,
-            ..Txn::default()
+            otherwise: Vec::new(),
         })];
     }
-    keys.map(Step::Keys)
+
+    // Delete the keys first, so that a changed key stops the delete before it reaches the folders.
+    let delete_batch = |batch: &[Bytes]| {
+        let delete = Delete::new(namespace, batch.to_vec());
+        match guards.is_empty() {
+            true => Step::Keys(delete),
+            false => Step::All(Txn {
+                compare: selection.comparisons(batch, guards),
+                then: vec![Operation::Delete(delete)],
+                otherwise: Vec::new(),
+            }),
+        }
+    };
+    let batches = keys.chunks(per_request(keys.iter()).div_ceil(copies));
+    batches
+        .map(delete_batch)
         .chain(folders.map(Step::Folder))
         .collect()
 }
 
-/// Returns requests that delete the results of a search only while they have the values that matched.
-fn unless_changed(selection: &Selection) -> Vec<Step> {
-    let (namespace, keys) = (&selection.namespace, selection.keys());
-    let is_same = |key: &Bytes| Comparison {
-        namespace: namespace.clone(),
-        key: key.clone(),
-        target: Target::Revision(
-            Operator::Equal,
-            selection.matched.get(key).copied().unwrap_or(0),
-        ),
-    };
-    let step = |keys: &[Bytes]| {
-        Step::All(Txn {
-            compare: keys.iter().map(is_same).collect(),
-            then: vec![Operation::Delete(Delete::new(namespace, keys.to_vec()))],
-            otherwise: Vec::new(),
-        })
-    };
-    // Each key is sent twice.
-    keys.chunks(per_request(keys.iter()).div_ceil(2))
-        .map(step)
-        .collect()
+/// Why a delete has stopped.
+enum Stop {
+    /// A key is newer than its guard allows.
+    Newer,
+    Failed(Error),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
 }
 
 impl Step {
     /// Returns the number of deleted keys, and the revision.
-    async fn run(self, client: &Client) -> Result<(u64, Revision), Error> {
+    async fn run(self, client: &Client) -> Result<(u64, Revision), Stop> {
         let reply = match self {
             Self::Keys(delete) => client.write(delete).await?,
             Self::Folder(delete) => for_many_keys(client).await?.write(delete).await?,
             Self::All(txn) => {
                 let reply = client.write(txn).await?;
                 if !reply.succeeded {
-                    return Err(Error::Invalid {
-                        message: OUTDATED.to_owned(),
-                    });
+                    return Err(Stop::Newer);
                 }
                 let counts = reply.results.iter().map(|result| match result {
                     TxnResult::Deleted(reply) => reply.deleted,
@@ -124,9 +129,10 @@ impl Step {
     }
 }
 
-fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent {
+fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) -> Sent {
     selection.check_counted()?;
-    let steps = steps(selection);
+    let steps = steps(selection, &selection.guards(question.accepts_newer));
+    let is_search = !selection.matched.is_empty();
     let client = selection.client.clone();
     let title = selection.title();
     let is_one_key = selection.targets.len() == 1 && selection.folders().next().is_none();
@@ -147,7 +153,7 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
             match step.run(&client).await {
                 Ok((0, _)) => {}
                 Ok(step) => done.push(step),
-                Err(error) => return (done, Vec::new(), Some(error)),
+                Err(stop) => return (done, Vec::new(), Some(stop)),
             }
         }
         let changes = Change::deletes(&keys, done.iter().map(|it| it.0).sum());
@@ -158,14 +164,22 @@ fn send(it: &mut Dashboard, _: &mut Question, selection: &Rc<Selection>) -> Sent
     let requests = &mut it.shared.requests;
     Ok(Some(requests.run_with_id(
         delete,
-        move |it, id, (done, notices, error)| {
+        move |it, id, (done, notices, stop)| {
             let mut deleted = 0;
             for &(keys, revision) in &done {
                 deleted += keys;
                 it.undoable.push(action.clone().at(revision));
             }
-            let result = match (error, done.last()) {
-                (Some(error), _) => {
+            let invalid = |message: &str| Error::Invalid {
+                message: message.to_owned(),
+            };
+            let result = match (stop, done.last()) {
+                (Some(Stop::Newer), _) if is_search => Err((deleted, invalid(OUTDATED))),
+                (Some(Stop::Newer), None) => return it.on_newer_value(id),
+                (Some(Stop::Newer), Some(_)) => {
+                    Err((deleted, invalid("a key has changed since it was shown")))
+                }
+                (Some(Stop::Failed(error)), _) => {
                     it.undoable.failed(&action, &error);
                     Err((deleted, error))
                 }
@@ -223,7 +237,7 @@ fn effect(it: &Dashboard, _: &Dialog, selection: &Selection) -> Preview {
                 None => effect.push("This can be undone: press u afterwards.".to_owned()),
                 Some(obstacle) => warnings.push(format!("! {obstacle}.")),
             }
-            if let steps @ 2.. = steps(selection).len() {
+            if let steps @ 2.. = steps(selection, &selection.guards(false)).len() {
                 effect.push(format!(
                     "It takes {steps} steps, each with its own revision."
                 ));

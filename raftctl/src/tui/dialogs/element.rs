@@ -1,14 +1,17 @@
 //! Deletes an element of a collection.
 //!
 //! The request names the element, and never its position. So it cannot hit another job while a queue moves.
+//! The name of a field says nothing about its value, so that request also compares the revision of the hash.
+
+use std::rc::Rc;
 
 use common::{
     Client, Error,
     protocol::{Answer, End, Mutation, OnCollection, Run, Step, StepResult},
-    types::{CollectionKind, Edit, Element, ValueChange, WatchTarget},
+    types::{CollectionKind, Edit, Element, Revision, ValueChange, WatchTarget},
 };
 
-use super::{Preview, Sent, open, undo::Action};
+use super::{Preview, Question, Sent, not_newer, open_with, undo::Action};
 use crate::tui::{
     Dashboard,
     screens::browser::elements::Listed,
@@ -33,6 +36,7 @@ pub(crate) fn delete(it: &mut Dashboard) {
             "an earlier element has the same value, and only the first of them can be deleted";
         return it.shared.show_error(text);
     }
+    let shown = elements.shown_revision();
     let subject = Subject {
         namespace: elements.namespace.clone(),
         key: elements.key.clone(),
@@ -42,7 +46,13 @@ pub(crate) fn delete(it: &mut Dashboard) {
     if it.check_write(&subject.namespace, &subject.key) {
         let title = format!("Delete an element of {}", text::key(&subject.key, 32));
         let dialog = Dialog::new(title, "Delete", Vec::new());
-        open(it, dialog, subject, effect, send);
+        open_with(
+            it,
+            dialog,
+            Rc::new(subject),
+            effect,
+            move |it, question, subject| send(it, question, subject, shown),
+        );
     }
 }
 
@@ -60,15 +70,25 @@ fn effect(_: &Dashboard, _: &Dialog, subject: &Subject) -> Preview {
     (effect, warning.to_owned())
 }
 
-fn send(it: &mut Dashboard, _: &Dialog, subject: &Subject) -> Sent {
+/// Sends the delete. `shown` is the revision of the collection when the dialog opened.
+fn send(
+    it: &mut Dashboard,
+    question: &Question,
+    subject: &Subject,
+    shown: Option<Revision>,
+) -> Sent {
     let name = format!("delete of an element of {}", text::key(&subject.key, 24));
     let target = WatchTarget::Key(subject.key.clone());
     it.undoable
         .push(Action::new(name, &subject.namespace, target));
     let requests = &mut it.shared.requests;
-    let request = remove(requests.client.clone(), subject.clone());
+    let guard = shown.filter(|_| !question.accepts_newer);
+    let request = remove(requests.client.clone(), subject.clone(), guard);
     Ok(Some(requests.run_with_id(request, |it, id, result| {
         it.browser.elements.reload(it.shared.monitor.now);
+        let Some(result) = result.transpose() else {
+            return it.on_newer_value(id);
+        };
         let text = result.map(|removed| match removed {
             0 => "the element no longer exists",
             _ => "deleted the element",
@@ -77,48 +97,61 @@ fn send(it: &mut Dashboard, _: &Dialog, subject: &Subject) -> Sent {
     })))
 }
 
-/// Returns the number of removed elements.
-async fn remove(client: Client, subject: Subject) -> Result<i64, Error> {
+/// Returns the number of removed elements, or `None` if the element is a field and its hash is newer than `guard`.
+async fn remove(
+    client: Client,
+    subject: Subject,
+    guard: Option<Revision>,
+) -> Result<Option<i64>, Error> {
     let Subject {
         namespace,
         key,
         kind,
         operation: listed,
     } = subject;
-    let operation = match listed.element {
+    let mutate = |operation| {
+        Step::Mutate(Box::new(OnCollection {
+            namespace: namespace.clone(),
+            key: key.clone(),
+            kind,
+            operation,
+        }))
+    };
+
+    let mut compare = Vec::new();
+    let step = match listed.element {
         Element::Field(name, _) => {
-            let change = ValueChange::RemoveFields(vec![name]);
-            let edit = Edit {
-                namespace,
-                key,
-                change,
-            };
-            return Ok(client.write(edit).await?.result);
+            compare.extend(guard.map(|revision| not_newer(&namespace, &key, revision)));
+            Step::Edit(Edit {
+                namespace: namespace.clone(),
+                key: key.clone(),
+                change: ValueChange::RemoveFields(vec![name]),
+            })
         }
-        Element::Item(id, _) => Mutation::RemoveItems(vec![id]),
-        Element::Plain(value) if kind == CollectionKind::List => Mutation::RemoveValue {
+        Element::Item(id, _) => mutate(Mutation::RemoveItems(vec![id])),
+        Element::Plain(value) if kind == CollectionKind::List => mutate(Mutation::RemoveValue {
             value,
             from: End::Front,
             limit: 1,
-        },
-        element => Mutation::Remove(vec![element.name().clone()]),
+        }),
+        element => mutate(Mutation::Remove(vec![element.name().clone()])),
     };
     let run = Run {
-        steps: vec![Step::Mutate(Box::new(OnCollection {
-            namespace,
-            key,
-            kind,
-            operation,
-        }))],
+        compare,
+        steps: vec![step],
         ..Run::default()
     };
-    let results = client.request(run).await?.results;
-    match results.into_iter().flatten().next() {
+
+    let Some(results) = client.request(run).await?.results else {
+        return Ok(None);
+    };
+    match results.into_iter().next() {
         Some(StepResult::Rejected(rejection)) => Err(rejection.into()),
         Some(StepResult::Failed(fault)) => Err(Error::Invalid {
             message: fault.to_string(),
         }),
-        Some(StepResult::Mutated(Answer::Number(removed))) => Ok(removed),
-        _ => Ok(0),
+        Some(StepResult::Edited(reply)) => Ok(Some(reply.result)),
+        Some(StepResult::Mutated(Answer::Number(removed))) => Ok(Some(removed)),
+        _ => Ok(Some(0)),
     }
 }

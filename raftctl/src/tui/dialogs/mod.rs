@@ -1,5 +1,9 @@
 //! The dialogs: every change shows its cluster and its effect before it is confirmed.
 //!
+//! A change applies to the values that the user has seen: its request compares their revisions. If a key is newer, the
+//! dialog [says so](Question::report_change), and a second confirmation applies to any value. Without that way out, a key
+//! that changes all the time could never be deleted.
+//!
 //! This file opens a dialog, and passes decisions and replies to it. Each other file has the dialogs of one subject.
 
 pub(crate) mod delete;
@@ -17,7 +21,12 @@ mod value;
 
 use std::{rc::Rc, time::Duration};
 
-use common::{Error, Rejection, json::time::parse_ttl};
+use bytes::Bytes;
+use common::{
+    Error, Rejection,
+    json::time::parse_ttl,
+    types::{Comparison, Operator, Revision, Target},
+};
 use futures::future::{LocalBoxFuture, OptionFuture};
 use ratatui::{buffer::Buffer, layout::Rect};
 
@@ -32,6 +41,10 @@ use crate::output::{Failure, diff};
 pub(crate) use member::{add_member, promote_member, remove_member, transfer};
 pub(crate) use namespace::{create_namespace, delete_namespace, set_namespace};
 pub(crate) use value::{put, write};
+
+/// The refusal if a key is newer than the dashboard has shown it.
+const CHANGED: &str =
+    "a key has changed since it was shown; confirm again to go on with its newer value";
 
 /// The effect of a change, and a warning.
 type Preview = (String, String);
@@ -58,9 +71,21 @@ pub(crate) struct Question {
     /// Computes a diff that depends on the fields.
     compare: Option<Compare>,
     work: Option<Work>,
+    /// Whether the user knows that a key has changed, so that the next request compares nothing.
+    accepts_newer: bool,
 }
 
 impl Question {
+    /// Says that the request was refused because a key has changed, and asks again.
+    fn report_change(&mut self) {
+        self.request = None;
+        self.accepts_newer = true;
+
+        self.dialog.working = false;
+        self.dialog.error = Some(CHANGED.to_owned());
+        self.dialog.focus_cancel();
+    }
+
     /// Draws the dialog with its current effect.
     pub(crate) fn draw(&mut self, buffer: &mut Buffer, area: Rect, it: &Dashboard) {
         if let Some(compare) = self.compare {
@@ -111,6 +136,7 @@ fn open_with<T: 'static>(
         is_prompt: false,
         compare: None,
         work: None,
+        accepts_newer: false,
     }));
 }
 
@@ -119,6 +145,15 @@ fn inform(it: &mut Dashboard, title: &str, preview: Preview) {
     let effect = |_: &Dashboard, _: &Dialog, preview: &Preview| preview.clone();
     let dialog = Dialog::informing(title.to_owned());
     open(it, dialog, preview, effect, |_, _, _| Ok(None));
+}
+
+/// Returns a comparison that holds unless a key was written after a revision. It also holds for a missing key.
+fn not_newer(namespace: &str, key: &Bytes, revision: Revision) -> Comparison {
+    Comparison {
+        namespace: namespace.to_owned(),
+        key: key.clone(),
+        target: Target::Revision(Operator::LessOrEqual, revision),
+    }
 }
 
 fn field(label: &str, hint: &'static str) -> Field {
@@ -158,18 +193,16 @@ impl Dashboard {
 
     /// Runs the work of the open dialog, and shows its result. Without work, it never returns. It is cancel safe.
     pub(crate) async fn work(&mut self) {
-        let Some(Question {
-            work: slot @ Some(_),
-            dialog,
-            ..
-        }) = self.question()
-        else {
+        let Some(question) = self.question().filter(|question| question.work.is_some()) else {
             return std::future::pending().await;
         };
-        let result = OptionFuture::from(slot.as_mut()).await.flatten();
-        *slot = None;
+        let result = OptionFuture::from(question.work.as_mut()).await.flatten();
+        question.work = None;
+
+        let dialog = &mut question.dialog;
         match result {
             None => {}
+            Some(Err(reason)) if reason == CHANGED => question.report_change(),
             Some(Err(reason)) => (dialog.working, dialog.error) = (false, Some(reason)),
             Some(Ok(text)) => {
                 self.overlay = None;
@@ -208,6 +241,17 @@ impl Dashboard {
             Err(reason) => question.dialog.error = Some(reason),
         }
         self.overlay = Some(overlay);
+    }
+
+    /// Shows that a request has changed nothing, because a key was newer than the dashboard had shown it.
+    pub(crate) fn on_newer_value(&mut self, id: u64) {
+        let is_awaited = self.awaits(id);
+        match self.question() {
+            Some(question) if is_awaited => question.report_change(),
+            _ => self
+                .shared
+                .show_error("not done: a key has changed since it was shown"),
+        }
     }
 
     /// Shows the result of a change.

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     client::Namespace,
-    types::{DeletePreview, Entry, MAX_DELETE_BYTES, Revision, WatchTarget},
+    types::{Comparison, DeletePreview, Entry, MAX_DELETE_BYTES, Revision, WatchTarget},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::{Preview, Question, Sent, open_with};
+use super::{Preview, Question, Sent, not_newer, open_with};
 use crate::{
     tui::{
         Dashboard,
@@ -37,6 +37,9 @@ const NAMED: usize = 4;
 pub(super) const OUTDATED: &str =
     "a value has changed since the search found it; cancel, and search again";
 
+/// The revision that each key outside folders may have at most. Without an entry, a key may have any.
+pub(super) type Guards = BTreeMap<Bytes, Revision>;
+
 pub(super) struct Selection {
     pub(super) client: Client,
     pub(super) namespace: String,
@@ -44,6 +47,8 @@ pub(super) struct Selection {
     pub(super) targets: Vec<WatchTarget>,
     /// After a search in values, the revision at which each key matched.
     pub(super) matched: BTreeMap<Bytes, Revision>,
+    /// The revision at which the browser showed each key when the dialog opened. It lacks the keys of other pages.
+    shown: BTreeMap<Bytes, Revision>,
     purpose: Purpose,
     /// Empty until the cluster has replied.
     pub(super) census: OnceCell<Result<Census, Error>>,
@@ -81,11 +86,19 @@ impl Selection {
             || targets
                 .iter()
                 .all(|target| it.check_write(&namespace, target.prefix()));
+
+        let keys = targets.iter().filter(|target| !is_folder(target));
+        let entries = keys.filter_map(|key| it.browser.find(key.prefix()).0);
+        let shown = entries
+            .map(|entry| (entry.key.clone(), entry.revision))
+            .collect();
+
         is_allowed.then(|| Self {
             client: it.shared.requests.client.clone(),
             namespace,
             targets,
             matched: it.browser.matched(),
+            shown,
             purpose,
             census: OnceCell::new(),
             done: Cell::new(0),
@@ -140,7 +153,7 @@ impl Selection {
     }
 
     /// Returns the keys outside folders, in groups that fit one request.
-    pub(super) fn batches(&self) -> Vec<Vec<Bytes>> {
+    fn batches(&self) -> Vec<Vec<Bytes>> {
         let keys = self.keys();
         let batches = keys.chunks(per_request(keys.iter()));
         batches.map(<[Bytes]>::to_vec).collect()
@@ -200,15 +213,52 @@ impl Selection {
         self.census.get()?.as_ref().ok()
     }
 
-    /// Refuses a change of folders whose size the user has not seen, and of values that may no longer match.
+    /// Returns the revisions that a change must compare, so that it spares values that the user has not seen.
+    pub(super) fn guards(&self, accepts_newer: bool) -> Guards {
+        // A newer value may not match a search, so the user cannot accept it.
+        let mut seen = self.matched.clone();
+        if seen.is_empty() {
+            if accepts_newer {
+                return Guards::new();
+            }
+
+            // The dialog has read the keys that the browser no longer holds.
+            let counted = self.counted().map_or(&[][..], |census| &census.entries);
+            seen.extend(
+                counted
+                    .iter()
+                    .map(|entry| (entry.key.clone(), entry.revision)),
+            );
+            seen.extend(self.shown.clone());
+        }
+
+        // A key that was not found must still be missing, which is the revision 0.
+        let guard = |key: Bytes| {
+            let revision = seen.get(&key).copied().unwrap_or(0);
+            (key, revision)
+        };
+        self.keys().into_iter().map(guard).collect()
+    }
+
+    /// Returns the comparisons for those of the keys that have a guard.
+    pub(super) fn comparisons(&self, keys: &[Bytes], guards: &Guards) -> Vec<Comparison> {
+        let compare = |key: &Bytes| Some(not_newer(&self.namespace, key, *guards.get(key)?));
+        keys.iter().filter_map(compare).collect()
+    }
+
+    /// Refuses a change of folders whose size the user has not seen, of keys whose revision is unknown, and of values
+    /// that may no longer match.
     pub(super) fn check_counted(&self) -> Result<(), String> {
         let has_changed = |it: &Entry| {
             self.matched
                 .get(&it.key)
                 .is_some_and(|at| *at != it.revision)
         };
+        // A folder has no entry in `shown`.
+        let is_all_shown = self.shown.len() == self.targets.len();
+
         let refusal = match self.census.get() {
-            _ if self.folders().next().is_none() && self.matched.is_empty() => return Ok(()),
+            _ if is_all_shown && self.matched.is_empty() => return Ok(()),
             None => "wait for the number of keys, and confirm again",
             Some(Err(_)) => "the number of keys is unknown; cancel, and try again",
             Some(Ok(census)) if census.entries.iter().any(has_changed) => OUTDATED,

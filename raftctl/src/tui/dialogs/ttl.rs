@@ -12,8 +12,8 @@ use common::{
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
-    Preview, Question, Sent, field, optional_ttl,
-    selection::{Purpose, Selection, per_request},
+    CHANGED, Preview, Question, Sent, field, optional_ttl,
+    selection::{Guards, OUTDATED, Purpose, Selection, per_request},
     undo::Action,
 };
 use crate::{
@@ -72,16 +72,24 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
     it.undoable
         .push(Action::new(name, &selection.namespace, selection.cover()));
     question.dialog.cancelled = "stopped: some keys may have the new TTL";
+    let guards = selection.guards(question.accepts_newer);
     question.work = Some(Box::pin(async move {
-        let result = touch_all(&selection, ttl.map_or(Lifetime::Forever, Lifetime::Ttl)).await;
-        let keys = counted(selection.done.take(), "key");
+        let lifetime = ttl.map_or(Lifetime::Forever, Lifetime::Ttl);
+        let result = touch_all(&selection, &guards, lifetime).await;
+        let touched = selection.done.take();
+        let keys = counted(touched, "key");
         let done = match ttl {
             Some(ttl) => format!("set the TTL of {keys} to {}", exact(ttl)),
             None => format!("removed the TTL of {keys}"),
         };
         Some(match result {
-            Ok(0) => Ok(done),
-            Ok(leased) => Ok(format!(
+            Ok(None) if touched > 0 => Err(format!(
+                "stopped after {keys}: a key has changed since it was shown"
+            )),
+            Ok(None) if selection.matched.is_empty() => Err(CHANGED.to_owned()),
+            Ok(None) => Err(OUTDATED.to_owned()),
+            Ok(Some(0)) => Ok(done),
+            Ok(Some(leased)) => Ok(format!(
                 "{done}; skipped {} with a lease",
                 counted(leased, "key")
             )),
@@ -94,8 +102,12 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
     Ok(None)
 }
 
-/// Changes all keys without a lease. Returns the number of the others.
-async fn touch_all(selection: &Selection, lifetime: Lifetime) -> Result<u64, Error> {
+/// Changes all keys without a lease. Returns the number of the others, or `None` if a guard has stopped it.
+async fn touch_all(
+    selection: &Selection,
+    guards: &Guards,
+    lifetime: Lifetime,
+) -> Result<Option<u64>, Error> {
     let space = selection.client.namespace(&selection.namespace);
     let list = |prefix: &Bytes| space.list(prefix.clone()).keys_only().entries();
     let folders = stream::iter(selection.folders()).flat_map(list);
@@ -107,12 +119,20 @@ async fn touch_all(selection: &Selection, lifetime: Lifetime) -> Result<u64, Err
         let free = batch.iter().filter(|entry| entry.lease.is_none());
         let keys: Vec<Bytes> = free.map(|entry| entry.key.clone()).collect();
         leased += (batch.len() - keys.len()) as u64;
-        touch(selection, &keys, lifetime).await?;
+        if !touch(selection, &keys, guards, lifetime).await? {
+            return Ok(None);
+        }
     }
-    Ok(leased)
+    Ok(Some(leased))
 }
 
-async fn touch(selection: &Selection, mut keys: &[Bytes], lifetime: Lifetime) -> Result<(), Error> {
+/// Changes the keys. Returns false if a guard has stopped it.
+async fn touch(
+    selection: &Selection,
+    mut keys: &[Bytes],
+    guards: &Guards,
+    lifetime: Lifetime,
+) -> Result<bool, Error> {
     let step = |key: &Bytes| {
         Step::Touch(Touch {
             namespace: selection.namespace.clone(),
@@ -122,21 +142,18 @@ async fn touch(selection: &Selection, mut keys: &[Bytes], lifetime: Lifetime) ->
         })
     };
     while !keys.is_empty() {
+        // A key with a guard is sent twice: in its comparison, and in its step.
+        let room = per_request(keys.iter()).div_ceil(2);
+        let batch = &keys[..room.min(keys.len())];
         let run = Run {
-            compare: Vec::new(),
-            steps: keys
-                .iter()
-                .take(per_request(keys.iter()))
-                .map(step)
-                .collect(),
+            compare: selection.comparisons(batch, guards),
+            steps: batch.iter().map(step).collect(),
             all_or_none: false,
         };
-        let results = selection
-            .client
-            .write(run)
-            .await?
-            .results
-            .unwrap_or_default();
+        let Some(results) = selection.client.write(run).await?.results else {
+            return Ok(false);
+        };
+
         // A run ends early if its values are large.
         keys = &keys[results.len().clamp(1, keys.len())..];
         let mut refusal = Ok(());
@@ -151,5 +168,5 @@ async fn touch(selection: &Selection, mut keys: &[Bytes], lifetime: Lifetime) ->
         }
         refusal?;
     }
-    Ok(())
+    Ok(true)
 }

@@ -1,15 +1,15 @@
 //! Writes a value that was typed or edited.
 
-use std::slice;
+use std::{rc::Rc, slice};
 
 use bytes::Bytes;
 use common::{
-    Client,
+    Client, Error, Rejection,
     protocol::TypedPut,
     types::{Condition, Lifetime, Put, ValueType, WatchTarget},
 };
 
-use super::{Preview, field, inform, open, optional_ttl, undo::Action};
+use super::{Preview, field, inform, open, open_with, optional_ttl, undo::Action};
 use crate::{
     operations::types::{
         kind::Edited,
@@ -35,20 +35,29 @@ pub(crate) fn put(it: &mut Dashboard) {
     ];
     fields[0].input.insert(&it.browser.table.filter);
     let dialog = Dialog::new(format!("Put a key in {namespace}"), "Put", fields);
-    open(
+    let effect =
+        |it: &Dashboard, dialog: &Dialog, namespace: &String| effect_of_put(it, dialog, namespace);
+    open_with(
         it,
         dialog,
-        namespace,
-        |it, dialog, namespace| effect_of_put(it, dialog, namespace),
-        |it, dialog, namespace| {
+        Rc::new(namespace),
+        effect,
+        |it, question, namespace| {
+            let dialog = &question.dialog;
             let key = new_key(dialog.text(0))?;
             it.may_write(namespace, &key)?;
-            // If the dialog says that it creates the key, it does not overwrite a newer one.
-            let creates = matches!(it.browser.find(&key), (None, true));
+
+            // The put only replaces what the dialog has described.
+            let condition = match it.browser.find(&key) {
+                _ if question.accepts_newer => None,
+                (Some(shown), _) => Some(Condition::Revision(shown.revision)),
+                (None, true) => Some(Condition::Absent),
+                (None, false) => None,
+            };
             let put = Put {
-                condition: creates.then_some(Condition::Absent),
+                condition,
                 lifetime: optional_ttl(dialog.text(2))?.map_or(Lifetime::Default, Lifetime::Ttl),
-                ..Put::new(namespace, key, dialog.text(1).to_owned())
+                ..Put::new(namespace.as_str(), key, dialog.text(1).to_owned())
             };
             Ok(Some(send_put(it, Verb::Put, put, None)))
         },
@@ -97,9 +106,15 @@ fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
             let written = size(dialog.text(1).len() as u64);
             let expires = ttl.map(|ttl| format!(" that expires after {}", exact(ttl)));
             let expires = expires.unwrap_or_default();
+            let old = it.browser.find(&key).0.filter(|_| ttl.is_none());
+            let warning = match old.map(|old| (old.lease, old.ttl)) {
+                Some((Some(_), _)) => "! The key loses its lease. An edit with e keeps it.",
+                Some((_, Some(_))) => "! The key loses its current TTL. An edit with e keeps it.",
+                _ => "",
+            };
             (
                 format!("{entry}\nWrites {written}{expires}."),
-                String::new(),
+                warning.to_owned(),
             )
         }
         Err(reason) => (entry, reason),
@@ -143,6 +158,10 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
                 let text = format!("put {name}  revision {revision}  version {version}");
                 it.on_changed(id, Ok(text));
                 show_notices(it, &notices);
+            }
+            // An edit has its own dialog for a conflict, which keeps the text.
+            Err(Error::Rejected(Rejection::ConditionFailed { .. })) if verb == Verb::Put => {
+                it.on_newer_value(id)
             }
             Err(error) => {
                 it.undoable.failed(&action, &error);

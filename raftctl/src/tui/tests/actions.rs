@@ -166,6 +166,7 @@ fn a_put_opens_without_an_error_and_shows_what_it_overwrites() {
         it.press("user:1039<Enter>new");
         it.shows("- old");
         it.shows("+ new");
+        it.shows("! The key loses its current TTL.");
     });
 }
 
@@ -179,5 +180,18 @@ fn a_delete_that_fails_in_part_says_so_and_keeps_the_marks() {
         it.shows("Deleted in part");
         it.shows("stopped after 7 keys");
         assert!(!it.dashboard.browser.table.marked.is_empty());
+    });
+}
+
+#[test]
+fn a_newer_value_needs_another_confirmation_and_enter_does_not_give_it() {
+    test(|it| {
+        it.browse(entries(1039..1050), b"v");
+        it.press("<Ctrl-d>y");
+        it.reply(Dashboard::on_newer_value);
+        it.shows("a key has changed since it was shown");
+
+        it.press("<Enter>");
+        assert!(it.dashboard.overlay.is_none());
     });
 }

@@ -91,6 +91,11 @@ impl Dialog {
         self.focus >= self.fields.len() && self.fields.iter().all(|it| it.expected.is_none())
     }
 
+    /// Moves the focus to Cancel, so that another Enter does not confirm.
+    pub(crate) fn focus_cancel(&mut self) {
+        self.focus = self.fields.len();
+    }
+
     /// Applies a key.
     pub(crate) fn key(&mut self, key: &KeyEvent) -> Option<Decision> {
         let (fields, count) = (self.fields.len(), self.fields.len() + 2);

@@ -181,6 +181,11 @@ impl Elements {
         true
     }
 
+    /// Returns the revision of the collection that the page shows.
+    pub(crate) fn shown_revision(&self) -> Option<Revision> {
+        self.page()?.revision
+    }
+
     fn page(&self) -> Option<&Page> {
         self.loaded.as_ref()?.page.as_ref().ok()
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use common::{
     Client, Error,
     protocol::{GroupRow, Rows},
-    types::{Collection, Consistency, Element, ElementPage, ReadElements},
+    types::{Collection, Consistency, Element, ElementPage, ReadElements, Revision},
 };
 use regex::bytes::Regex;
 
@@ -45,6 +45,8 @@ pub(crate) struct Page {
     pub(crate) next: Option<Start>,
     /// None if the key is gone.
     pub(crate) collection: Option<Collection>,
+    /// The revision of the key at the first request for the page.
+    pub(crate) revision: Option<Revision>,
 }
 
 pub(super) async fn page(
@@ -55,11 +57,13 @@ pub(super) async fn page(
 ) -> Result<Page, Error> {
     read.limit = if pattern.is_some() { SEARCHED } else { PAGE };
     let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut revision = None;
     loop {
         read.page = start.token.take();
         let (asked, with_groups) = (Instant::now(), pattern.is_none());
         let request = |client, consistency| request(client, read.clone(), with_groups, consistency);
         let reply = read_anywhere(client.clone(), request).await?;
+        revision = revision.or(reply.entry.as_ref().map(|entry| entry.revision));
         for element in reply.elements {
             if pattern
                 .as_ref()
@@ -77,6 +81,7 @@ pub(super) async fn page(
                 rows: listed::list(found, pattern.as_ref()),
                 next: start.token.is_some().then_some(start),
                 collection: reply.entry.and_then(|it| it.collection()),
+                revision,
             });
         }
         tokio::time::sleep(PAUSE.min(2 * asked.elapsed())).await;
