@@ -81,7 +81,7 @@ fn joined(facts: &[HeaderPart], long: bool, spare: u8) -> Line<'static> {
 
 fn facts(shared: &Shared) -> Vec<HeaderPart> {
     let monitor = &shared.monitor;
-    let name = escape(&shared.settings.cluster);
+    let name = escape(shared.cluster_name());
     let mut facts = vec![fact(1, theme::BOLD, cut(&name, 32), cut(&name, 21))];
     if let Some(access) = restriction(shared) {
         facts.extend(access);

@@ -208,6 +208,18 @@ impl Monitor {
         routes
     }
 
+    /// Returns an address that replies, if the last poll of this one has failed. It prefers an endpoint.
+    pub(crate) fn substitute_for(&self, address: &str) -> Option<&str> {
+        self.probes.get(address)?.error.as_ref()?;
+
+        let replies = |other: &&String| {
+            let probe = self.probes.get(*other);
+            probe.is_some_and(|probe| probe.error.is_none() && probe.replied.is_some())
+        };
+        let mut addresses = self.endpoints.iter().chain(self.probes.keys());
+        addresses.find(replies).map(String::as_str)
+    }
+
     /// Returns the name of each member and the route on which it is polled, healthy followers first.
     pub(crate) fn member_routes(&self) -> Vec<(String, Route)> {
         let routes = self.routes();

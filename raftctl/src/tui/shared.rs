@@ -45,6 +45,12 @@ impl Shared {
         self.frozen.as_ref().unwrap_or(&self.monitor)
     }
 
+    /// Returns the name of the cluster: its context, or else the address of a member that is up, if there is one.
+    pub(crate) fn cluster_name(&self) -> &str {
+        let name = &self.settings.cluster;
+        self.monitor.substitute_for(name).unwrap_or(name)
+    }
+
     /// Shows a result in the footer.
     pub(crate) fn show_message(&mut self, text: impl Into<String>) {
         self.message = Some((text.into(), theme::BOLD, self.monitor.now));

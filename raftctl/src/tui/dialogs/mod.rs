@@ -123,7 +123,7 @@ fn open_with<T: 'static>(
     it.shared.message.take_if(|_| !dialog.only_informs());
     let cluster = match dialog.only_informs() {
         true => String::new(),
-        false => format!("In cluster {}.\n", escape(&it.shared.settings.cluster)),
+        false => format!("In cluster {}.\n", escape(it.shared.cluster_name())),
     };
     it.overlay = Some(Overlay::Question(Question {
         dialog,

@@ -167,3 +167,19 @@ fn the_details_of_a_member_and_the_elections_fill_the_screen() {
         }
     });
 }
+
+#[test]
+fn the_cluster_is_not_named_after_a_dead_member() {
+    test(|it| {
+        let address = |id| cluster::tests::member(id).client_address;
+        let header = |it: &mut Tester| it.text(SIZES[0]).lines().next().unwrap().to_owned();
+        it.dashboard.shared.settings.cluster = address(2);
+        it.work();
+        assert!(header(it).contains(&address(2)));
+
+        it.poll(after_failover(), &[2]);
+        assert!(header(it).contains(&address(1)), "{}", header(it));
+        it.press("T");
+        it.shows(&format!("In cluster {}.", address(1)));
+    });
+}
