@@ -33,7 +33,7 @@ WHEN is a duration before now, a date in UTC, or a revision. The history must re
 duration reaches back further than the namespace, the namespace counts as empty then.
 
 To compare two namespaces, compare their exports:
-  diff <(raftctl export staging --format yaml) <(raftctl export prod --format yaml)
+  diff <(raftctl export dev --format yaml) <(raftctl export prod --format yaml)
 
 Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";
 
