@@ -26,7 +26,7 @@ use raftnoded_base::tls::Keys;
 use raftnoded_raft::Timeouts;
 use tokio::{sync::watch, time::timeout_at};
 
-use super::lifecycle::Lifecycle;
+use super::context::lifecycle::Lifecycle;
 
 /// How long a member may take to list its subscribers.
 const TOPICS_TIMEOUT: Duration = Duration::from_secs(1);

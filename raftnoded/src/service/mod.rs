@@ -15,34 +15,23 @@
 )]
 
 mod access;
-mod admission;
-mod api;
 mod backup;
-mod bitmap_events;
 pub mod budget;
-mod cache_reads;
 mod census;
-mod compat;
-mod data;
-mod erasure;
+mod context;
 pub(crate) mod etcd;
-mod follower;
-mod health;
-mod history;
-mod large_change;
-mod large_read;
-mod lifecycle;
+mod fitness;
+mod jobs;
 mod limits;
-mod observe;
-mod query;
-mod read;
-mod route;
+mod reports;
+mod requests;
+mod requeue;
+mod routing;
+mod rpc;
 mod rules;
-mod script;
-mod watch;
-mod write;
+mod statistics;
 
-pub use lifecycle::Stage;
+pub use context::lifecycle::Stage;
 
 use std::{
     sync::{Arc, OnceLock, Weak},
@@ -80,27 +69,27 @@ use crate::{
 use access::{Accounts, audit::AuditLog};
 use backup::{Stream, backups, losses::Losses, reach::Unreachable, shipping::Shipping};
 use budget::{Account, Budget, pool::Pool};
-use cache_reads::CacheReads;
 use census::Census;
-use erasure::ErasureSurvey;
-use follower::FollowerReads;
-use large_change::LargeChanges;
-use lifecycle::Lifecycle;
-use observe::{
-    activity::Counts, clients::Clients, metrics::Errors, quota::LatestUsage, support::SlowRequests,
-};
-use query::views;
-use read::ReadView;
-use route::Forwarder;
+use context::lifecycle::Lifecycle;
+use jobs::quota::LatestUsage;
+use reports::{activity::Counts, clients::Clients, metrics::Errors};
+use requests::cache_reads::CacheReads;
+use requests::erasure::ErasureSurvey;
+use requests::large_change::LargeChanges;
+use requests::query::views;
+use requests::read::ReadView;
+use routing::follower::FollowerReads;
+use routing::route::Forwarder;
+use statistics::slow::SlowRequests;
 
 pub(crate) use access::{Caller, Identity, Protocol, audit::open as open_audit_log};
-pub(crate) use admission::requeue::{TakenJobs, is_from_worker};
-pub(crate) use api::RpcConnection;
 pub(crate) use census::Other;
-pub(crate) use health::fitness::{Dismissal, Fitness, Stay, Unfit};
-pub(crate) use large_change::is_locked_by;
+pub(crate) use fitness::{Dismissal, Fitness, Stay, Unfit};
 pub use limits::{Bounds, check_name};
-pub(crate) use observe::clients::Visit;
+pub(crate) use reports::clients::Visit;
+pub(crate) use requests::large_change::is_locked_by;
+pub(crate) use requeue::{TakenJobs, is_from_worker};
+pub(crate) use rpc::control::RpcConnection;
 pub(crate) use rules::{adds_data, returned_values};
 
 /// The longest time that a greeting waits for a leader.

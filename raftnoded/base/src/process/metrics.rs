@@ -1,6 +1,6 @@
 //! Metrics in the text format of Prometheus, version 0.0.4.
 //!
-//! Nothing is registered. When Prometheus asks, `service::observe::metrics` reads the counters that exist anyway,
+//! Nothing is registered. When Prometheus asks, `service::reports::metrics` reads the counters that exist anyway,
 //! and writes each of them with [`Metrics`].
 //!
 //! Histograms have a bucket for each power of two. Their sums are estimates with an error of 3 %, because

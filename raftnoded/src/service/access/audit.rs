@@ -35,7 +35,7 @@ use tokio::{
 use super::Accounts;
 use crate::{
     backup,
-    service::{Caller, Identity, LocalNode, Protocol, internal, lifecycle::Lifecycle},
+    service::{Caller, Identity, LocalNode, Protocol, context::lifecycle::Lifecycle, internal},
 };
 
 /// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.

@@ -15,7 +15,6 @@
 //! one.
 
 pub(super) mod audit;
-pub(super) mod rights;
 
 use std::{
     collections::HashMap,
@@ -37,12 +36,13 @@ use raftnoded_state::state_machine::{self, Account, Author, KeyRange};
 use strum::{IntoStaticStr, VariantArray};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
+use super::rules::rights::{Checked, Rights};
 use super::{
-    Call, Replica, Service, internal,
-    lifecycle::Lifecycle,
+    Call, Replica, Service,
+    context::lifecycle::Lifecycle,
+    internal,
     rules::{self, AnyQuery, RevokedLease},
 };
-use rights::{Checked, Rights};
 
 /// How long it may take to learn the latest users and rights.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);

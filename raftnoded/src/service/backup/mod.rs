@@ -34,7 +34,7 @@ use common::{Error, types::BACKUP_IDLE};
 use parking_lot::Mutex;
 use raftnoded_state::state_machine::{self, SnapshotError, SnapshotWriter};
 
-use super::{Replica, budget::pool::Pool, internal, large_change::POLL_EVERY};
+use super::{Replica, budget::pool::Pool, internal, requests::large_change::POLL_EVERY};
 
 /// The maximum number of open backups. Each keeps old data that was overwritten or deleted.
 const MAX_BACKUPS: usize = 4;

@@ -14,7 +14,7 @@ use raftnoded_state::state_machine::{
 use crate::service::{
     Call, Service,
     access::{Need, Permit},
-    read::{Read, ReadView, Reading},
+    requests::read::{Read, ReadView, Reading},
     rules::{AnyQuery, Label, Place, Plan, QueryPayload, QueryRules},
 };
 

@@ -29,7 +29,7 @@ use crate::service::{
     Call, Service,
     access::Permit,
     budget::{Account, Purpose, Reserved, size},
-    read::{Read, ReadView, Reading, is_too_slow},
+    requests::read::{Read, ReadView, Reading, is_too_slow},
     rules::{
         AnyQuery, Plan, QueryPayload, QueryRules,
         etcd::{check_parts, label_of, rights_of},

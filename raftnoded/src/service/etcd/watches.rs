@@ -42,7 +42,7 @@ use crate::service::{
     Call, Identity, Replica, Service,
     access::Need,
     budget::{Account, Purpose, Reserved},
-    watch::{BOUNDS, Watched},
+    requests::watch::{BOUNDS, Watched},
 };
 
 /// The size of a page from a history. Each page scans the rest of the history, so it is large.

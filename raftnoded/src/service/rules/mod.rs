@@ -31,6 +31,7 @@ mod level;
 mod message;
 mod namespace;
 mod put;
+pub(super) mod rights;
 mod run;
 mod schedule;
 mod script;
@@ -51,10 +52,8 @@ use raftnoded_state::state_machine::Class;
 
 use super::{
     Bounds,
-    access::{
-        audit::Audit,
-        rights::{Checked, Rights},
-    },
+    access::audit::Audit,
+    rules::rights::{Checked, Rights},
 };
 
 pub(crate) use any::{AnyCommand, AnyQuery};

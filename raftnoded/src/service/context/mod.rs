@@ -1,0 +1,3 @@
+//! What all layers share.
+
+pub(super) mod lifecycle;

@@ -1,4 +1,0 @@
-//! The health of this member: its problems, and its fitness to keep clients.
-
-pub(super) mod fitness;
-mod problems;

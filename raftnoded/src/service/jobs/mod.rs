@@ -1,0 +1,4 @@
+//! Background jobs.
+
+pub(super) mod histories;
+pub(super) mod quota;

@@ -1,0 +1,170 @@
+//! The status of a member.
+
+use std::time::Duration;
+
+use common::{
+    Error, compat,
+    types::{Disk, Grant, MemberDetails, MemberStatus, Problem},
+};
+use raftnoded_base::process::connections::Places;
+use raftnoded_raft::UpgradeStep;
+use raftnoded_state::state_machine::SUPPORTED_LEVEL;
+
+use crate::{
+    config::Fsync,
+    data_dir::formats::formats,
+    service::{Identity, Replica, Service, Unfit, access::Need},
+};
+
+/// A log sync that takes longer than this never ends.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Service {
+    /// Returns the status for a client. Works in every state of the member.
+    pub(crate) async fn show_status(
+        &self,
+        sender: Identity,
+    ) -> Result<(MemberStatus, MemberDetails), Error> {
+        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
+        Ok(self.report())
+    }
+
+    /// Returns the newer fields of the status, except for the problems, which take longer to collect.
+    pub(crate) fn details(&self) -> MemberDetails {
+        let mut details = MemberDetails::default();
+        details.supported_level = SUPPORTED_LEVEL;
+        details.required_level = self.node.required.get();
+        details.max_memory_bytes = self.node.config.max_memory.0;
+        let pools = self.budget.gauges();
+        details.waiting_for_memory = pools.iter().map(|pool| pool.delayed as u64).sum();
+        details.unreachable_voters = self.unreachable_voters();
+        details.unfit = self.fitness.unfit().map(|it| it.to_string());
+        details.allowance_ms = self.allowance().as_millis() as u64;
+        details.redis_address = self.node.redis_address.clone();
+        details.has_redis_readers = self.census().has_redis_readers();
+        if let Some(replica) = self.lifecycle.joined() {
+            let erasure = replica.raft.eraser().erase_status();
+            details.level = replica.consensus.level();
+            details.memory_bytes = replica.engine.memory_bytes();
+            details.scrubbed = erasure.scrubbed;
+            details.scrub_stage = erasure.stage;
+            details.scrub_problem = erasure.problem;
+            details.differing = replica.raft.verdicts().differing();
+            details.disputing = replica.raft.verdicts().disputing();
+            details.next_voters = replica.consensus.next_voters().unwrap_or_default();
+            details.dead_tokens.clone_from(&replica.dead_tokens);
+        }
+        details
+    }
+
+    pub(crate) fn unreachable_voters(&self) -> Vec<(u64, String)> {
+        self.lifecycle
+            .joined()
+            .map_or_else(Vec::new, |it| it.raft.links().unreachable_voters())
+    }
+
+    /// Returns the next step of an upgrade, for clients that know no levels.
+    pub(crate) fn upgrade_notice(&self) -> Option<String> {
+        let step = self.lifecycle.joined()?.raft.upgrade().upgrade_step()?;
+        let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
+        (step == UpgradeStep::Finish).then(|| notice.to_owned())
+    }
+
+    /// Adds a port whose limit of connections the status reports.
+    pub(crate) fn add_port(&self, places: Places) {
+        self.ports.lock().push(places);
+    }
+
+    /// Returns the status for other parts of the member.
+    pub fn status(&self) -> MemberStatus {
+        self.status_and_problems().0
+    }
+
+    /// Returns the status with all newer fields.
+    pub(crate) fn report(&self) -> (MemberStatus, MemberDetails) {
+        let (status, problems) = self.status_and_problems();
+        let mut details = self.details();
+        details.problems = problems;
+        (status, details)
+    }
+
+    pub(crate) fn status_and_problems(&self) -> (MemberStatus, Vec<Problem>) {
+        let node = &self.node;
+        let mut status = MemberStatus {
+            name: node.name.clone(),
+            role: self.lifecycle.role(),
+            store: node.store.to_string(),
+            durable: node.config.fsync == Fsync::Always,
+            client_address: node.client_address.clone(),
+            peer_address: node.peer_address.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime: self.lifecycle.uptime(),
+            ready: self.lifecycle.is_ready() && !self.lifecycle.is_closed(),
+            disk: Some(Disk {
+                total: node.disk.total(),
+                free: node.disk.free(),
+            }),
+            formats: formats(),
+            ..MemberStatus::default()
+        };
+        if let Some(replica) = self.lifecycle.joined() {
+            fill(&mut status, replica);
+        }
+        let problems = self.problems(&status);
+        compat::describe(&problems, &mut status);
+        (status, problems)
+    }
+
+    /// Checks whether the process works. If not, a restart helps.
+    ///
+    /// # Errors
+    /// The reason.
+    pub fn check_live(&self) -> Result<(), String> {
+        let waiting = self
+            .lifecycle
+            .joined()
+            .map(|it| it.consensus.log().waiting());
+        if let Some(long) = waiting.filter(|waiting| *waiting > SYNC_TIMEOUT) {
+            let seconds = long.as_secs();
+            return Err(format!("the disk has not responded for {seconds} s"));
+        }
+        Ok(())
+    }
+
+    /// Checks whether this member can serve requests; with `stale`, whether it can serve stale
+    /// reads.
+    ///
+    /// # Errors
+    /// The reason.
+    pub fn check_ready(&self, stale: bool) -> Result<(), String> {
+        let name = &self.node.name;
+        match self.fitness.judge() {
+            Some(Unfit::Starting) if !self.lifecycle.is_ready() => Err(format!(
+                "{name} has not read its data yet, or does not belong to a cluster yet"
+            )),
+            Some(unfit) if !stale || unfit == Unfit::Stopping => Err(format!("{name} {unfit}")),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+fn fill(status: &mut MemberStatus, replica: &Replica) {
+    let view = replica.consensus.view();
+    status.cluster_id = format!("{:032x}", replica.cluster_id);
+    status.id = replica.consensus.node_id();
+    status.term = view.term;
+    status.leader = view.leader;
+    status.last_log = view.last_log;
+    status.commit = view.committed;
+    status.applied = view.applied;
+    status.snapshot = view.snapshot;
+    status.purged = view.purged;
+    status.state_bytes = replica.consensus.state_bytes();
+    status.fsync_p99 = replica.consensus.log().sync_p99();
+    status.since_quorum = view.since_quorum;
+    status.since_leader = replica.raft.contact().since_leader();
+    status.transfers = replica.consensus.transfers();
+    status.lags = replica.raft.replication().lags();
+    status.members = replica.raft.members();
+    status.log_bytes = replica.consensus.log().disk_bytes();
+}

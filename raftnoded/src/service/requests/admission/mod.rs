@@ -1,0 +1,191 @@
+//! Decides whether the cluster has room for a write.
+//!
+//! A write that removes more than it adds always passes. A write whose [`Class`] has an overdraft may exceed a limit by
+//! that much. Every other write must fit.
+//!
+//! The leader first tries to reserve the write's [`Cost`], which is an estimate from the request alone. That is too
+//! strict for a full cluster: a write may remove more than it adds, or only move a job. So a write of the right
+//! [`Shape`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
+//! always judged so, because their requests show no cost.
+//!
+//! A Redis client cannot say that a write returns a job, so [`requeue`] infers it.
+//!
+//! Only memory and disks count here. The quotas of namespaces decide the result of a log entry, so the state machine
+//! checks them.
+
+pub(crate) mod caches;
+
+use common::{
+    Error,
+    protocol::{Command, Feature},
+    types::Tag,
+};
+use raftnoded_raft::{FreeSpace, Reservation};
+use raftnoded_state::state_machine::{self, Class, NetEffect};
+
+use crate::service::{
+    Replica,
+    rules::{self, Cost, Shape},
+};
+
+/// The growth that a rehearsal may try, although the process has no memory for it.
+const MIN_SCRATCH: u64 = 2 << 20;
+
+/// The answer to a write. A reservation must be kept until the write is applied.
+pub(crate) enum Admission<'a> {
+    /// The write may enter the log.
+    Admit(Option<Reservation<'a>>),
+    /// A rehearsal must show that the write fits.
+    Rehearse(Option<Reservation<'a>>, NetAdmission),
+    /// There may be room soon. The error tells the client when to retry.
+    Wait(Error),
+    /// There is no room.
+    Refuse(Error),
+}
+
+impl From<Error> for Admission<'_> {
+    fn from(error: Error) -> Self {
+        if matches!(error, Error::Overloaded { .. }) {
+            Self::Wait(error)
+        } else {
+            Self::Refuse(error)
+        }
+    }
+}
+
+/// Decides whether a write may enter the log.
+pub(crate) fn decide<'a>(
+    replica: &'a Replica,
+    command: &Command,
+    tag: Option<Tag>,
+    cost: Cost,
+    has_scripts: bool,
+) -> Admission<'a> {
+    let space = replica.consensus.free_space();
+    let admission = match space.reserve(cost.growth, cost.class) {
+        Ok(room) => Admission::Admit(room),
+        Err(full @ Error::ReadOnly { .. }) => {
+            decide_when_full(replica, command, tag, cost, full).unwrap_or_else(Admission::from)
+        }
+        Err(error) => error.into(),
+    };
+    let has_room = matches!(admission, Admission::Admit(_));
+    if (cost.growth.is_some() || has_scripts)
+        && let Err(error) = check_relief(replica, has_room)
+    {
+        return error.into();
+    }
+    if has_scripts && let Admission::Admit(room) = admission {
+        return Admission::Rehearse(room, NetAdmission::of_scripts());
+    }
+    admission
+}
+
+/// Returns the error that a write would get now. It keeps no reservation.
+pub(crate) fn check(replica: &Replica, command: &Command) -> Result<(), Error> {
+    let (cost, _) = rules::cost_of(command);
+    match decide(replica, command, None, cost, false) {
+        Admission::Admit(_) | Admission::Rehearse(..) => Ok(()),
+        Admission::Wait(error) | Admission::Refuse(error) => Err(error),
+    }
+}
+
+/// Decides on a write whose cost does not fit. `full` says why it does not.
+fn decide_when_full(
+    replica: &Replica,
+    command: &Command,
+    tag: Option<Tag>,
+    cost: Cost,
+    full: Error,
+) -> Result<Admission<'static>, Error> {
+    replica.consensus.free_space().accepts(Class::Control)?;
+    // A retry only fetches its reply.
+    if let Some(tag) = tag
+        && state_machine::has_reply(&*replica.engine.snapshot(), tag)?
+    {
+        return Ok(Admission::Admit(None));
+    }
+    let shape = rules::of_command(command).shape();
+    let is_whole = matches!(shape, Shape::Whole | Shape::Run { is_whole: true });
+    if is_whole && replica.consensus.has(Feature::Scripts) {
+        return Ok(Admission::Rehearse(None, NetAdmission::of_whole(cost)));
+    }
+    Err(full)
+}
+
+/// Makes a write retry while deleted data or caches take the memory that it needs.
+fn check_relief(replica: &Replica, has_room: bool) -> Result<(), Error> {
+    let memory = replica.consensus.free_space().memory();
+    if memory.awaits_deleted(!has_room) {
+        return Err(caches::freeing());
+    }
+
+    if let Some(bytes) = memory.tolerated_caches(!has_room)
+        && state_machine::caches_exceed(&*replica.engine, bytes)?
+    {
+        return Err(caches::evicting());
+    }
+    Ok(())
+}
+
+/// Admits the steps of a rehearsal by their net effect.
+pub(crate) struct NetAdmission {
+    /// The cost of the steps that are not admitted yet.
+    pending: Cost,
+    /// The growth of the steps that are admitted.
+    admitted: u64,
+    /// Whether the write only stores values. It then gets no overdraft for new ones of the same size.
+    must_shrink: bool,
+}
+
+impl NetAdmission {
+    /// Judges only the calls of scripts. The other steps of the write have their room.
+    fn of_scripts() -> Self {
+        Self {
+            must_shrink: false,
+            ..Self::of_whole(Cost::NO_GROWTH)
+        }
+    }
+
+    /// Judges all of a write with this cost.
+    fn of_whole(cost: Cost) -> Self {
+        Self {
+            pending: cost,
+            admitted: 0,
+            must_shrink: !cost.removes,
+        }
+    }
+
+    /// Adds the cost of a script's call before it runs. The scratch state takes memory, too, so this may fail.
+    pub(crate) fn add(&mut self, space: &FreeSpace, cost: Cost) -> Result<(), Error> {
+        self.pending = Cost::of_all([self.pending, cost].into_iter());
+        if let Some(growth) = self.pending.growth
+            && growth > MIN_SCRATCH
+            && growth > space.memory().free()
+        {
+            return space.admit(growth, Class::Data);
+        }
+        Ok(())
+    }
+
+    /// Checks that there is room for the pending steps, which had this effect.
+    pub(crate) fn admit(&mut self, space: &FreeSpace, effect: NetEffect) -> Result<(), Error> {
+        let Cost { growth, class, .. } = std::mem::replace(&mut self.pending, Cost::NO_GROWTH);
+        let Some(growth) = growth else {
+            return Ok(());
+        };
+        let (bytes, class) = match u64::try_from(effect.growth) {
+            Err(_) => return space.accepts(Class::Control),
+            Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Class::Work),
+            Ok(_) => (growth, class),
+        };
+        space.admit(self.admitted + bytes, class)?;
+        self.admitted += bytes;
+        Ok(())
+    }
+
+    /// Forgets the pending steps, because they were rolled back.
+    pub(crate) fn forget(&mut self) {
+        self.pending = Cost::NO_GROWTH;
+    }
+}

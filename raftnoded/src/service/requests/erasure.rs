@@ -1,0 +1,86 @@
+//! Asks all members how far they have removed erased values from their files.
+//!
+//! A member asks for its client, who may lack the right to monitor the others, or a route to them.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use common::{
+    client::Report,
+    types::{Member, ScrubStatus},
+};
+use futures::future::join_all;
+use tokio::sync::Mutex;
+
+use crate::service::{Replica, census::Census};
+
+/// How long a member may take to reply.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// All clients share the answers for this time.
+const SHARED_FOR: Duration = Duration::from_millis(150);
+
+/// A member that lacks an older entry, and gets no snapshot, is stuck.
+const MAX_BEHIND: Duration = Duration::from_secs(30);
+
+/// Collects the progress of an erasure.
+pub(crate) struct ErasureSurvey {
+    census: Arc<Census>,
+    /// The last answers, and when they arrived.
+    last: Mutex<Option<(Instant, Vec<ScrubStatus>)>>,
+}
+
+impl ErasureSurvey {
+    pub(crate) fn new(census: &Arc<Census>) -> Self {
+        Self {
+            census: Arc::clone(census),
+            last: Mutex::default(),
+        }
+    }
+
+    /// Returns the progress of each member, also of learners.
+    pub(crate) async fn progress(&self, replica: &Replica) -> Vec<ScrubStatus> {
+        let mut last = self.last.lock().await;
+        if let Some((_, answers)) = last.as_ref().filter(|(at, _)| at.elapsed() < SHARED_FOR) {
+            return answers.clone();
+        }
+        let asked = replica
+            .consensus
+            .members()
+            .into_iter()
+            .map(|member| async move {
+                let mut status = match member.id == replica.consensus.node_id() {
+                    true => replica.raft.eraser().erase_status(),
+                    false => self.progress_of(replica, &member).await,
+                };
+                status.member = member.name;
+                status
+            });
+        let answers = join_all(asked).await;
+        *last = Some((Instant::now(), answers.clone()));
+        answers
+    }
+
+    async fn progress_of(&self, replica: &Replica, member: &Member) -> ScrubStatus {
+        let timeout = TIMEOUT + replica.consensus.allowance();
+        let report = self.census.status_of(member, timeout).await;
+        let is_member =
+            |report: &Report| report.status.cluster_id == format!("{:032x}", replica.cluster_id);
+        let mut status = ScrubStatus::default();
+        let Some(report) = report.filter(is_member) else {
+            status.problem =
+                Some("it does not respond; start it, or remove it and wipe its disk".to_owned());
+            return status;
+        };
+        let mut lags = replica.raft.replication().lags().into_iter();
+        let is_stuck = report.status.transfers.is_empty()
+            && lags.any(|it| it.id == member.id && it.behind > MAX_BEHIND);
+        let stuck = is_stuck.then(|| "it is far behind; see `raftctl status`".to_owned());
+        status.scrubbed = report.details.scrubbed;
+        status.stage = report.details.scrub_stage;
+        status.problem = report.details.scrub_problem.or(stuck);
+        status
+    }
+}

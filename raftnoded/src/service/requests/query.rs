@@ -1,0 +1,387 @@
+//! Reads of the current state, and of the views that clients open.
+//!
+//! A few keys are read on the runtime, and one key even without a view. Other queries run on a thread that may block.
+
+use common::{
+    Client, Error,
+    protocol::{Cache, CacheInfo, CacheInfos, Command, Feature, Query, QueryReply, etcd::Tenants},
+    types::{
+        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
+        VIEW_IDLE,
+    },
+};
+use raftnoded_base::{
+    engine::Reader,
+    limits::{MAX_VIEWS, PAGE_BYTES},
+};
+use raftnoded_state::state_machine::{self, KeyRange, StoreError};
+
+use super::{
+    admission,
+    read::{ASK_LEADER, Members, Read, ReadView, Reading, Routed, Source, is_too_slow},
+};
+use crate::{
+    backup,
+    service::{
+        access::{Need, Permit},
+        backup::shipping,
+        budget::pool::Pool,
+        limits::{check_access, check_namespaces},
+        rules::{AnyQuery, Plan, of_query},
+    },
+};
+
+/// The maximum number of leases in a page.
+const PAGE_LEASES: usize = 10_000;
+
+/// The maximum number of keys in the description of a lease.
+const LEASE_KEYS: usize = 1000;
+
+/// The maximum number of keys and items that are read on the runtime.
+const FEW_KEYS: usize = 1000;
+
+/// Returns the pool of open views.
+pub(crate) fn views() -> Pool<ReadView> {
+    Pool::new(MAX_VIEWS, VIEW_IDLE, "listings of one revision")
+}
+
+impl Routed for Query {
+    fn members(&self) -> Members {
+        match self.rules().plan() {
+            Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => Members::Any,
+            // Members catch up with this query, however far they lag.
+            Plan::Revision => Members::AnyIfStale,
+            // The leader keeps the open views.
+            Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => Members::Leader,
+        }
+    }
+
+    async fn forward(&self, leader: Client, consistency: Consistency) -> Result<QueryReply, Error> {
+        leader.query(self, consistency).await
+    }
+}
+
+impl Read for Query {
+    type Reply = QueryReply;
+
+    fn rules(&self) -> &dyn AnyQuery {
+        of_query(self)
+    }
+
+    async fn run(&self, reading: &Reading<'_>) -> Result<QueryReply, Error> {
+        // These replies show whether a key has expired, so the search for expired keys is rarely needed.
+        if let Plan::Key(_) | Plan::Keys | Plan::Elements = self.rules().plan() {
+            let reply = read_keys(reading, self).await?;
+            if reading.is_stale() || !may_show_expired(reading, &reply)? {
+                reading
+                    .service
+                    .cache_reads
+                    .note_query(reading.replica, self, &reply);
+                return Ok(reply);
+            }
+            // A follower cannot log the time, so a second read here could show another expired key.
+            if reading.source != Source::Leader {
+                return Err(ASK_LEADER);
+            }
+        }
+        // Boxed to keep the request's future small.
+        Box::pin(run_without_expired(reading, self)).await
+    }
+
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        permit: &Permit,
+    ) -> Result<QueryReply, StoreError> {
+        let ReadView {
+            revision,
+            now,
+            staleness,
+            ..
+        } = *view;
+        Ok(match self {
+            Query::Get(get) => QueryReply::Entry(GetReply {
+                entry: state_machine::get(state, get, now)?,
+                revision,
+                staleness,
+            }),
+            Query::GetMany(many) => {
+                let entries = state_machine::get_many(state, &many.keys, PAGE_BYTES as u64, now);
+                QueryReply::Found(GetManyReply {
+                    entries: entries?,
+                    revision,
+                    staleness,
+                })
+            }
+            Query::List(list) => {
+                let mut page = state_machine::list_typed(state, list, PAGE_BYTES, now)?.page;
+                page.staleness = staleness;
+                QueryReply::Entries(page)
+            }
+            Query::ListTyped(list) => {
+                let mut typed = state_machine::list_typed(state, &list.0, PAGE_BYTES, now)?;
+                typed.page.staleness = staleness;
+                QueryReply::Typed(typed)
+            }
+            Query::ListWhole(list) => {
+                let mut whole = state_machine::list_whole(state, &list.0, PAGE_BYTES, now)?;
+                whole.typed.page.staleness = staleness;
+                QueryReply::Whole(whole)
+            }
+            Query::Count(count) => QueryReply::Count(CountReply {
+                count: state_machine::count(state, count)?,
+                revision,
+                staleness,
+            }),
+            Query::DescribeNamespace(describe) => {
+                QueryReply::Namespace(state_machine::describe(state, &describe.name)?)
+            }
+            Query::ListNamespaces(_) => {
+                let mut all = state_machine::namespaces(state)?;
+                all.retain(|space| permit.shows(&space.name));
+                check_namespaces(&all)?;
+                QueryReply::Namespaces(all)
+            }
+            Query::ListLeases(list) => {
+                let page =
+                    state_machine::leases(state, permit.author(), list.after, PAGE_LEASES, now);
+                QueryReply::Leases(page?)
+            }
+            Query::DescribeLease(describe) => {
+                let lease = state_machine::describe_lease(
+                    state,
+                    permit.author(),
+                    describe.id,
+                    LEASE_KEYS,
+                    now,
+                )?;
+                for (namespace, key) in &lease.keys {
+                    permit.require(&Need::Keys(namespace, &KeyRange::of_key(key)))?;
+                }
+                QueryReply::Lease(lease)
+            }
+            Query::GetRevision(_) => QueryReply::Revision(revision),
+            Query::ListSchedules(_) => {
+                let schedules = state_machine::schedules(state)?;
+                let now = view.date.millis();
+                let described = schedules.into_iter().map(|it| backup::describe(it, now));
+                QueryReply::Schedules(described.collect())
+            }
+            Query::KeptLogs(_) => QueryReply::KeptLogs(shipping::kept_logs(state)?),
+            Query::ReadBlocks(read) => {
+                QueryReply::Blocks(state_machine::read_blocks(state, read, PAGE_BYTES)?)
+            }
+            Query::Steps(steps) => QueryReply::Steps(state_machine::read_steps(
+                state,
+                &steps.0,
+                PAGE_BYTES as u64,
+                now,
+            )?),
+            Query::Elements(read) => {
+                QueryReply::Elements(Box::new(state_machine::read_elements(state, read, now)?))
+            }
+            Query::Groups(read) => {
+                QueryReply::Elements(Box::new(state_machine::read_groups(state, read, now)?))
+            }
+            Query::Caches(_) => {
+                let all = shown_caches(state, permit)?.into_iter();
+                let brief = |(namespace, CacheInfo { evicted, .. })| Cache { namespace, evicted };
+                QueryReply::Caches(all.map(brief).collect())
+            }
+            Query::DescribeCaches(_) => QueryReply::CacheInfos(shown_caches(state, permit)?),
+            Query::Settings(describe) => {
+                let described = state_machine::describe_settings(state, &describe.namespace)?;
+                QueryReply::Settings(Box::new(described))
+            }
+            Query::PreviewSettings(preview) => {
+                let preview =
+                    state_machine::preview_settings(state, &preview.0, view.date.millis())?;
+                QueryReply::SettingsPreview(Box::new(preview))
+            }
+            Query::LargeHashes(it) => {
+                QueryReply::LargeHashes(state_machine::has_large_hashes(state, &it.namespace)?)
+            }
+            Query::Browse(it) => QueryReply::Browsed(state_machine::browse(state, it, now)?),
+            Query::ListAccess(_) => {
+                let list = state_machine::access_list(state, now)?;
+                check_access(&list)?;
+                QueryReply::Access(list)
+            }
+            Query::EtcdTenants(_) => {
+                let mut tenants = Tenants {
+                    namespaces: state_machine::etcd::namespaces(state)?,
+                    tokens: Vec::new(),
+                };
+                tenants.namespaces.retain(|name| permit.shows(name));
+                if permit.is_admin() {
+                    tenants.tokens = state_machine::etcd_tokens(state)?;
+                }
+                QueryReply::EtcdTenants(tenants)
+            }
+            Query::WhoAmI(_) => QueryReply::Sender(permit.sender()),
+            // They change what the member keeps, not what it reads.
+            Query::OpenView(_) | Query::CloseView(_) => return Err(Error::ViewNotFound.into()),
+        })
+    }
+}
+
+fn shown_caches(state: &dyn Reader, permit: &Permit) -> Result<CacheInfos, StoreError> {
+    let mut all = state_machine::caches(state)?;
+    all.retain(|name, _| permit.shows(name));
+    Ok(all)
+}
+
+/// Runs a query on a state that hides all expired keys.
+async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
+    let views = &reading.service.views;
+    match query.rules().plan() {
+        Plan::Key(_) | Plan::Keys | Plan::Elements => {
+            reading.hide_expired().await?;
+            let reply = read_keys(reading, query).await?;
+            reading
+                .service
+                .cache_reads
+                .note_query(reading.replica, query, &reply);
+            Ok(reply)
+        }
+        // Members catch up with this query, so it waits for no thread and no write.
+        Plan::Revision if reading.source == Source::Leader => {
+            Ok(QueryReply::Revision(reading.replica.consensus.applied()))
+        }
+        Plan::Lookup | Plan::Scan | Plan::Revision => {
+            if let Query::PreviewSettings(preview) = query {
+                admit_dry_run(reading, &Command::Configure(preview.0.clone()))?;
+            }
+            // Only the leader knows how far the upload is.
+            if let (Query::KeptLogs(_), Source::Follower { .. }) = (query, reading.source)
+                && reading.replica.consensus.has(Feature::KeptLogs)
+            {
+                return Err(ASK_LEADER);
+            }
+            reading.hide_expired().await?;
+            let mut reply = reading.on_thread(query, || reading.view()).await?;
+            if let QueryReply::KeptLogs(logs) = &mut reply {
+                reading.service.shipping.add_progress(reading.replica, logs);
+            }
+            Ok(reply)
+        }
+        Plan::OpenView => {
+            debug_assert_eq!(reading.source, Source::Leader);
+            reading.hide_expired().await?;
+            let view = reading.view()?;
+            Ok(QueryReply::View(OpenViewReply {
+                revision: view.revision,
+                view: views.open(view)?,
+            }))
+        }
+        Plan::InView(id) => {
+            let view = views.get(id).ok_or(Error::ViewNotFound)?;
+            let (namespace, _) = query.rules().activity().place.first();
+            if namespace.is_some_and(|it| reading.replica.hub.erasures().outdate(it, view.revision))
+            {
+                return Err(Error::ViewNotFound);
+            }
+            let result = reading.on_thread(query, || Ok(view)).await;
+            match result.map_err(Error::from) {
+                // A large change never ends in a view. The client waits until a new one would work.
+                Err(Error::Locked { revision })
+                    if reading.service.large_changes.find(revision).await.is_none() =>
+                {
+                    Err(Error::ViewNotFound)
+                }
+                result => result,
+            }
+        }
+        Plan::CloseView(id) => {
+            views.remove(id);
+            Ok(QueryReply::Closed(()))
+        }
+    }
+}
+
+/// Fails if the cluster has no room for the command of a dry run. Only the leader knows that.
+fn admit_dry_run(reading: &Reading<'_>, command: &Command) -> Result<(), Error> {
+    // Until an upgrade is finished, the leader may run a release without dry runs.
+    if !reading.replica.consensus.has(Feature::AtomicSettings) {
+        return Ok(());
+    }
+    match reading.source {
+        Source::Leader => admission::check(reading.replica, command),
+        Source::Follower { .. } => Err(ASK_LEADER),
+        Source::Stale { .. } => Ok(()),
+    }
+}
+
+/// Runs a query that names its keys. It stays on the runtime if that takes little time.
+async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
+    let budget = &reading.service.budget;
+    let plan = query.rules().plan();
+    if let Plan::Key(get) = plan {
+        budget.take_turn().await;
+        match read_key(reading, get) {
+            // It may be a large hash, whose value takes long to assemble.
+            Err(Error::Rejected(Rejection::NoValue { .. })) => {}
+            found => {
+                let found = found?;
+                budget.spend(found.entry.as_ref().map_or(0, |entry| entry.value.len()));
+                return Ok(QueryReply::Entry(found));
+            }
+        }
+    } else if plan == Plan::Keys
+        && let parts @ ..=FEW_KEYS = query.rules().parts()
+    {
+        budget.take_turn().await;
+        // A lookup takes as long as copying about this many bytes.
+        budget.spend(parts * 1024);
+        let engine = &reading.replica.engine;
+        let view = reading.view_of(engine.quick_snapshot())?;
+        let result = view.answer(query, &reading.permit);
+        if let Ok(QueryReply::Found(found)) = &result
+            && engine.may_block()
+        {
+            // It has copied the values that were not in the cache.
+            let entries = found.entries.iter().flatten();
+            budget.spend(entries.map(|entry| entry.value.len()).sum());
+        }
+        if !is_too_slow(&result) {
+            return Ok(result?);
+        }
+    }
+    // Boxed to keep the request's future small.
+    Ok(Box::pin(reading.on_thread(query, || reading.view())).await?)
+}
+
+/// Reads one key without a view. This does not block for long even with RocksDB, because most keys are in a cache.
+/// Another thread would cost more.
+fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
+    // Before the entry: the state must have everything up to the revision in the reply.
+    let applied = reading.replica.consensus.applied();
+    let entry = state_machine::get_live(&*reading.replica.engine, get, reading.now())?;
+    let revision = entry.as_ref().map_or(0, |entry| entry.revision);
+    let revision = revision.max(applied);
+    Ok(GetReply {
+        entry,
+        revision,
+        staleness: reading.staleness(revision),
+    })
+}
+
+/// Returns whether a reply may have an entry that has expired since the last write.
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the search for expired keys works for any reply"
+)]
+fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, Error> {
+    let judge =
+        |entries: &[Option<Entry>]| match entries.iter().flatten().filter_map(|it| it.ttl).min() {
+            Some(ttl) => Ok(ttl.is_zero() || reading.is_date_outdated()?),
+            None => Ok(false),
+        };
+    match reply {
+        QueryReply::Entry(reply) => judge(std::slice::from_ref(&reply.entry)),
+        QueryReply::Found(reply) => judge(&reply.entries),
+        QueryReply::Steps(reply) => Ok(reply.has_expired || reading.is_date_outdated()?),
+        _ => reading.is_tick_due(),
+    }
+}

@@ -1,0 +1,504 @@
+//! The path of all reads: of the current state ([`query`](super::query)) and of the past
+//! ([`history`](super::history)), also for [`etcd`](super::etcd) clients.
+//!
+//! 1. The member chooses a [`Source`], or forwards the read to the leader.
+//! 2. It takes a permit.
+//! 3. It makes sure that its state is recent enough for that source.
+//! 4. It runs the query on a [`ReadView`].
+//! 5. It checks that the permit is still current. If not, it discards the result, even an error. A scan could then
+//!    start again forever, so it only needs the right in its view, and a new permit at its end.
+//!
+//! # Invariants
+//!
+//! - A view is taken after step 3, so the reply to a linearizable read has every acknowledged write.
+//! - A read that waits for a thread has no view yet, so it keeps no old data in memory.
+//! - The member that gives the final result counts the read, even if that result is a refusal.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use common::{
+    Client, Error,
+    types::{Consistency, Staleness},
+};
+
+use super::large_change::POLL_EVERY;
+use crate::service::{
+    Call, Replica, Service,
+    access::{Need, Permit},
+    reports::activity::Work,
+    rules::{AnyQuery, Plan},
+};
+#[cfg(feature = "failpoints")]
+use raftnoded_base::process::failpoint::{self, Switch};
+use raftnoded_base::{
+    engine::{EngineError, Reader, View},
+    process::deadline,
+};
+use raftnoded_raft::{Date, FreeSpace, ReadError};
+use raftnoded_state::state_machine::{self, StoreError, Upkeep};
+
+/// A request that only reads.
+pub(crate) trait Read: Clone + Send + Sync + 'static {
+    /// The result of the request.
+    type Reply: Send + 'static;
+
+    /// Returns its limits, rights and plan.
+    fn rules(&self) -> &dyn AnyQuery;
+
+    /// Gets a view of a state that is recent enough, and returns the [`reply`](Self::reply) from it.
+    fn run(&self, reading: &Reading<'_>)
+    -> impl Future<Output = Result<Self::Reply, Error>> + Send;
+
+    /// Computes the reply from the `state` of a view. This may block.
+    fn reply(
+        &self,
+        state: &dyn Reader,
+        view: &ReadView,
+        permit: &Permit,
+    ) -> Result<Self::Reply, StoreError>;
+}
+
+/// A read that can go to another member.
+pub(crate) trait Routed: Read {
+    /// Returns the members that can answer it.
+    fn members(&self) -> Members;
+
+    /// Sends it to the leader.
+    fn forward(
+        &self,
+        leader: Client,
+        consistency: Consistency,
+    ) -> impl Future<Output = Result<Self::Reply, Error>> + Send;
+}
+
+/// The members that can answer a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Members {
+    /// Only the leader, even if the client accepts a stale reply.
+    Leader,
+    /// Any member if the read is stale, and the leader otherwise.
+    AnyIfStale,
+    /// Any member.
+    Any,
+}
+
+/// The role in which a member answers a read from its own state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// It leads, and a majority must confirm that.
+    Leader,
+    /// It has applied the read index, which the leader sent at this time of the cluster.
+    Follower { clock: u64 },
+    /// The client accepts any state, or one up to this age.
+    Stale { max_age: Option<Duration> },
+}
+
+impl Source {
+    /// Returns whether the client gets this result. If not, the leader must run the read.
+    fn is_final<T>(self, result: &Result<T, Error>) -> bool {
+        match (self, result) {
+            (Self::Follower { .. }, Err(error)) => {
+                !error.is_retryable() && !matches!(error, Error::Internal { .. })
+            }
+            (Self::Leader | Self::Follower { .. } | Self::Stale { .. }, _) => true,
+        }
+    }
+}
+
+/// The time since a member had applied everything that was committed, if it ever had.
+type Age = Option<Duration>;
+
+/// A state that does not change.
+#[derive(Clone)]
+pub(crate) struct ReadView {
+    state: View,
+    /// The index of the last entry that the state has applied.
+    pub(crate) revision: u64,
+    /// The time of the cluster, from which TTLs count.
+    pub(crate) now: u64,
+    pub(crate) date: Date,
+    pub(crate) space: Arc<FreeSpace>,
+    /// The age of the state, if the read is stale.
+    pub(crate) staleness: Option<Staleness>,
+}
+
+impl ReadView {
+    /// Returns the reply to a read, unless it meets the keys of a large change.
+    pub(crate) fn answer<R: Read>(
+        &self,
+        request: &R,
+        permit: &Permit,
+    ) -> Result<R::Reply, StoreError> {
+        state_machine::respecting_locks(&*self.state, |state| request.reply(state, self, permit))
+    }
+}
+
+/// Returns whether a read has reached its limit of work. It must then start again on a thread with a higher limit.
+pub(crate) fn is_too_slow<T>(result: &Result<T, StoreError>) -> bool {
+    matches!(result, Err(StoreError::Engine(EngineError::Interrupted)))
+}
+
+/// One attempt of a read on this member. It has a permit, and the state is recent enough.
+pub(crate) struct Reading<'a> {
+    pub(crate) service: &'a Service,
+    pub(crate) replica: &'a Replica,
+    pub(crate) permit: Permit,
+    pub(crate) source: Source,
+    call: &'a Call,
+    /// Only a stale read has an age. It is measured before the view is taken, so the view is never older.
+    age: Option<Age>,
+    /// Whether its cost grows with the stored data.
+    is_scan: bool,
+    /// Whether a scan has run on a view with the same rights as the permit.
+    is_permitted_scan: AtomicBool,
+}
+
+impl Service {
+    /// Runs a read on this member, or at the leader. See [`Data::read`](common::api::Data::read).
+    pub(crate) async fn read<R: Routed>(
+        &self,
+        call: &Call,
+        consistency: Consistency,
+        request: &R,
+    ) -> Result<R::Reply, Error> {
+        let _admitted = self.lifecycle.begin_request()?;
+        request.rules().limits()?;
+        let replica = self.replica()?;
+        if let Some(source) = self.local_source(replica, call, consistency, request).await {
+            let result = self.read_here(replica, call, request, source).await;
+            if source.is_final(&result) {
+                self.count(replica, call, Work::Read(request.rules()));
+                return result;
+            }
+        }
+        self.route(
+            call,
+            Work::Read(request.rules()),
+            move || self.read_here(replica, call, request, Source::Leader),
+            move |leader| request.forward(leader, consistency),
+        )
+        .await
+    }
+
+    /// Runs a read on this member, however long it takes to catch up. A reply that no frame could hold needs that.
+    ///
+    /// It retries until the deadline, as a client would.
+    pub(crate) async fn read_locally<R: Read>(
+        &self,
+        call: &Call,
+        consistency: Consistency,
+        request: &R,
+    ) -> Result<R::Reply, Error> {
+        let _admitted = self.lifecycle.begin_request()?;
+        request.rules().limits()?;
+        let replica = self.replica()?;
+        loop {
+            let attempt = async {
+                let consensus = &replica.consensus;
+                let source = match consistency {
+                    Consistency::Stale { max_age } => Source::Stale { max_age },
+                    _ if consensus.leads() && !consensus.has_lost_quorum() => Source::Leader,
+                    Consistency::Linearizable => match self.as_follower(call).await {
+                        Some(source) => source,
+                        None => {
+                            // Boxed to keep the request's future small.
+                            Box::pin(self.catch_up_until(call.deadline)).await?;
+                            Source::Follower { clock: 0 }
+                        }
+                    },
+                };
+                self.read_here(replica, call, request, source).await
+            };
+            match attempt.await {
+                Err(error)
+                    if error.is_retryable()
+                        && call.has_time()
+                        && self.lifecycle.begin_request().is_ok() => {}
+                result => {
+                    self.count(replica, call, Work::Read(request.rules()));
+                    return result;
+                }
+            }
+            // Boxed to keep the request's future small.
+            Box::pin(tokio::time::sleep(POLL_EVERY)).await;
+        }
+    }
+
+    /// Returns how this member can answer a read without being the leader.
+    async fn local_source(
+        &self,
+        replica: &Replica,
+        call: &Call,
+        consistency: Consistency,
+        request: &impl Routed,
+    ) -> Option<Source> {
+        if let Consistency::Stale { max_age } = consistency {
+            return (request.members() != Members::Leader).then_some(Source::Stale { max_age });
+        }
+        #[cfg(feature = "failpoints")]
+        if failpoint::is_on(Switch::LocalReads) && matches!(request.rules().plan(), Plan::Key(_)) {
+            return Some(Source::Follower { clock: 0 });
+        }
+        if !call.may_read_here || replica.consensus.leads() || request.members() != Members::Any {
+            return None;
+        }
+        self.as_follower(call).await
+    }
+
+    /// Waits until this follower has applied the read index, unless anything is in the way.
+    async fn as_follower(&self, call: &Call) -> Option<Source> {
+        // This comes before the permit, because a member that lags may not know the latest rights.
+        let waiting = self.follower_reads.get()?.wait();
+        let clock = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
+        let clock = clock.await.ok()??;
+        Some(Source::Follower { clock })
+    }
+
+    /// Runs a read on the state of this member, until the rights of the sender stay the same during an attempt.
+    async fn read_here<R: Read>(
+        &self,
+        replica: &Replica,
+        call: &Call,
+        request: &R,
+        source: Source,
+    ) -> Result<R::Reply, Error> {
+        loop {
+            let permit = self
+                .permit(call.sender, Need::Read(request.rules()))
+                .await?;
+            // An open view was recent enough when it was opened.
+            if source == Source::Leader
+                && !matches!(request.rules().plan(), Plan::InView(_) | Plan::CloseView(_))
+            {
+                confirmed(call, replica.consensus.read_barrier()).await?;
+            }
+            let reading = Reading {
+                service: self,
+                replica,
+                permit,
+                source,
+                call,
+                age: match source {
+                    Source::Stale { max_age } => Some(age(replica, max_age)?),
+                    Source::Leader | Source::Follower { .. } => None,
+                },
+                is_scan: matches!(request.rules().plan(), Plan::Scan),
+                is_permitted_scan: AtomicBool::new(false),
+            };
+            let result = request.run(&reading).await;
+            if !reveals_data(&result) || reading.permit.is_current(replica).await {
+                return result;
+            }
+            if reading.is_permitted_scan.load(Relaxed) {
+                // Boxed to keep the request's future small.
+                Box::pin(self.permit(call.sender, Need::Read(request.rules()))).await?;
+                return result;
+            }
+            // No permit is current while a follower loads a snapshot, so the leader may be much faster.
+            if let Source::Follower { .. } = source {
+                return Err(ASK_LEADER);
+            }
+        }
+    }
+}
+
+/// The error with which a follower leaves a read to the leader. Clients never get it.
+pub(crate) const ASK_LEADER: Error = Error::NotLeader { leader: None };
+
+/// Returns whether a result may tell something about the data. An error can, for example, name a key and its type.
+///
+/// An error that asks for a retry only describes the member. The client gets it at once, and can try another one.
+fn reveals_data<T>(result: &Result<T, Error>) -> bool {
+    !result.as_ref().is_err_and(Error::is_retryable)
+}
+
+impl Reading<'_> {
+    /// Returns whether the client accepts a stale reply.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.age.is_some()
+    }
+
+    /// Returns the time of the cluster. The clock of a follower is late if it has applied the last stamp late.
+    pub(crate) fn now(&self) -> u64 {
+        let own = self.replica.consensus.clock();
+        match self.source {
+            Source::Follower { clock } => own.max(clock),
+            Source::Leader | Source::Stale { .. } => own,
+        }
+    }
+
+    /// Returns the staleness of the state at a revision, if the read is stale.
+    pub(crate) fn staleness(&self, applied: u64) -> Option<Staleness> {
+        self.age.map(|age| Staleness { applied, age })
+    }
+
+    /// Returns a view of the current state.
+    pub(crate) fn view(&self) -> Result<ReadView, Error> {
+        self.view_of(match self.is_scan {
+            true => self.replica.engine.bulk_snapshot(),
+            false => self.replica.engine.snapshot(),
+        })
+    }
+
+    /// The same, for a state that was just taken from the engine.
+    pub(crate) fn view_of(&self, state: View) -> Result<ReadView, Error> {
+        let revision = state_machine::revision(&*state)?;
+        Ok(ReadView {
+            state,
+            revision,
+            now: self.now(),
+            date: self.replica.consensus.date().clone(),
+            space: Arc::clone(self.replica.consensus.free_space()),
+            staleness: self.staleness(revision),
+        })
+    }
+
+    /// Waits for a thread that may block, and computes the reply there. It calls `view` when it has the thread.
+    pub(crate) async fn on_thread<R: Read>(
+        &self,
+        request: &R,
+        view: impl FnOnce() -> Result<ReadView, Error>,
+    ) -> Result<R::Reply, StoreError> {
+        let threads = self.service.budget.threads_for(request.rules().plan());
+        let replying = threads.run(|| {
+            let (view, permit, request) = (view(), self.permit.clone(), request.clone());
+            if let (Plan::Scan, Ok(view)) = (request.rules().plan(), &view) {
+                let access = state_machine::access_revision(&*view.state);
+                let is_same = access.is_ok_and(|it| it == permit.author().access);
+                self.is_permitted_scan.store(is_same, Relaxed);
+            }
+            move || view?.answer(&request, &permit)
+        });
+        replying.await?
+    }
+
+    /// Returns whether the state may misjudge a key with a date, as after an outage.
+    pub(crate) fn is_date_outdated(&self) -> Result<bool, Error> {
+        let (state, date) = (&*self.replica.engine, self.replica.consensus.date());
+        Ok(!date.is_known() || state_machine::is_date_outdated(state, self.now(), date.millis())?)
+    }
+
+    /// Asks for a retry until the log has the last jump of the date. A time would name the wrong revision.
+    pub(crate) fn check_date(&self) -> Result<(), Error> {
+        match self.replica.consensus.has_new_jump() {
+            true => Err(Error::Overloaded {
+                reason: "the date of the cluster has just jumped".to_owned(),
+                retry_after: Duration::from_millis(100),
+            }),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether any key may have expired since the last write.
+    pub(crate) fn is_tick_due(&self) -> Result<bool, Error> {
+        match state_machine::next_end(&*self.replica.engine)? {
+            Some(end) => Ok(end <= self.now() || self.is_date_outdated()?),
+            None => Ok(false),
+        }
+    }
+
+    /// Hides what has expired since the last write, unless the read is stale.
+    ///
+    /// Only a log entry can move the clock of the state. So no later read shows these keys again, whoever leads then.
+    pub(crate) async fn hide_expired(&self) -> Result<(), Error> {
+        if self.is_stale() {
+            return Ok(());
+        }
+        if self.source == Source::Leader {
+            self.replica.consensus.date().known().await;
+        }
+        if !self.is_tick_due()? {
+            return Ok(());
+        }
+        if self.source != Source::Leader {
+            return Err(ASK_LEADER);
+        }
+        let tick = Upkeep::Expire { limit: 0 }.encode();
+        match self
+            .service
+            .propose(&self.permit, self.call, tick, None, drop)
+            .await
+        {
+            // Without writes, expired keys stay visible with a TTL of zero.
+            Ok(_) | Err(Error::ReadOnly { .. }) => Ok(()),
+            // Readers do not care whether it was written.
+            Err(Error::OutcomeUnknown { reason }) => Err(Error::NoLeader { reason }),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Returns how old the state may be, unless that exceeds `max_age`.
+fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
+    let age = replica.raft.contact().state_age();
+    match max_age {
+        Some(max_age) if age.is_none_or(|age| age > max_age) => {
+            Err(Error::TooStale { age, max_age })
+        }
+        _ => Ok(age),
+    }
+}
+
+/// Waits until a majority has confirmed this leader.
+pub(crate) async fn confirmed<T>(
+    call: &Call,
+    confirming: impl Future<Output = Result<T, ReadError>>,
+) -> Result<T, Error> {
+    tokio::select! {
+        biased;
+        confirmed = confirming => confirmed.map_err(|error| match error {
+            ReadError::NotLeader | ReadError::NoQuorum => Error::NotLeader { leader: None },
+            ReadError::Stopped => Error::ShuttingDown,
+        }),
+        () = deadline::passed(call.reply_deadline()) => Err(Error::NoLeader {
+            reason: "no majority confirmed the leader".to_owned(),
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use common::types::Rejection;
+
+    use super::*;
+    use crate::service::internal;
+
+    fn missing_namespace() -> Result<(), Error> {
+        let namespace = "secret".to_owned();
+        Err(Rejection::NamespaceNotFound { namespace }.into())
+    }
+
+    fn loading_snapshot() -> Result<(), Error> {
+        Err(EngineError::Released.into())
+    }
+
+    /// No permit is current while the member loads a snapshot. A second check would wait for the whole snapshot.
+    #[test]
+    fn only_an_error_about_the_member_skips_the_second_check_of_rights() {
+        assert!(reveals_data(&Ok(())) && reveals_data(&missing_namespace()));
+        assert!(!reveals_data(&loading_snapshot()));
+    }
+
+    #[test]
+    fn a_follower_leaves_its_own_failures_to_the_leader() {
+        let (follower, stale) = (
+            Source::Follower { clock: 0 },
+            Source::Stale { max_age: None },
+        );
+        assert!(follower.is_final(&Ok(())) && follower.is_final(&missing_namespace()));
+        for failure in [
+            loading_snapshot(),
+            Err(internal("damaged")),
+            Err(ASK_LEADER),
+        ] {
+            assert!(!follower.is_final(&failure), "{failure:?}");
+            assert!(stale.is_final(&failure), "{failure:?}");
+        }
+    }
+}

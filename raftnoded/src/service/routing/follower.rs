@@ -1,0 +1,127 @@
+//! The read index for linearizable reads on a follower or a learner (Ongaro's dissertation, section 6.4).
+//!
+//! The member asks the leader for the read index, and waits until it has applied that entry. A request serves
+//! all reads that were waiting when it began.
+//!
+//! This is only a shortcut. If anything is in the way, the read goes to the leader: the member lags or fails, the leader
+//! changes or runs release 0.1, or a key has expired and the log does not say so yet.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
+};
+
+use common::{
+    Error,
+    protocol::{ReadIndex, Witness},
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::route::Forwarder;
+use crate::service::{Call, Service, access::Need, requests::read};
+#[cfg(feature = "failpoints")]
+use raftnoded_base::process::failpoint::{self, Switch};
+use raftnoded_base::{
+    process::{overlap::serve_rounds, tasks},
+    tls::Keys,
+};
+use raftnoded_raft::{Consensus, RaftMember};
+
+/// How long the leader may take to reply in a fast cluster.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long this member may take to apply the read index. Asking the leader would be faster than a longer wait.
+const MAX_LAG: Duration = Duration::from_millis(100);
+
+/// Receives the leader's clock when the state is recent enough. It is dropped otherwise.
+type Waiting = oneshot::Sender<u64>;
+
+/// The queue of reads that wait for the next read index.
+pub(crate) struct FollowerReads(mpsc::UnboundedSender<Waiting>);
+
+impl FollowerReads {
+    /// Starts the task that asks the leader. It ends when the result is dropped.
+    pub(crate) fn start(raft: Arc<RaftMember>, keys: Option<&Keys>) -> Self {
+        let (queue, waiting) = mpsc::unbounded_channel();
+        // A separate connection, because forwarded writes can fill the other one.
+        let rounds = run_rounds(raft, Forwarder::new(keys), waiting);
+        tasks::essential("follower reads", rounds);
+        Self(queue)
+    }
+
+    /// Waits until the state has everything that was acknowledged before the call. Returns the leader's clock.
+    pub(crate) async fn wait(&self) -> Option<u64> {
+        let (waiting, clock) = oneshot::channel();
+        self.0.send(waiting).ok()?;
+        clock.await.ok()
+    }
+}
+
+async fn run_rounds(
+    raft: Arc<RaftMember>,
+    forwarder: Forwarder,
+    waiting: mpsc::UnboundedReceiver<Waiting>,
+) {
+    let consensus = raft.consensus();
+    let log_check = raft.log_check();
+    let forwarder = &forwarder;
+    let missed = &AtomicU64::new(0);
+    let round = |reads: Vec<Waiting>| async move {
+        // A member that lags delays no further reads until it has reached the index that it missed.
+        if consensus.applied() >= missed.load(Relaxed)
+            && !log_check.is_contradicted()
+            && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await
+        {
+            #[cfg(feature = "failpoints")]
+            let index = if failpoint::is_on(Switch::HastyFollowerReads) {
+                0
+            } else {
+                index
+            };
+            if consensus
+                .wait_for_applied(index, Instant::now() + MAX_LAG)
+                .await
+            {
+                for read in reads {
+                    let _ = read.send(clock);
+                }
+            } else {
+                missed.fetch_max(index, Relaxed);
+            }
+        }
+    };
+    serve_rounds(waiting, || consensus.overlap(), round).await;
+}
+
+async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> {
+    let (leader, witness) = (consensus.leader()?, consensus.own_term()?);
+    let sent = Instant::now();
+    let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
+    let client = forwarder
+        .client(consensus, witness.cluster, &leader.address, sent + timeout)
+        .ok()?;
+    tokio::select! {
+        biased;
+        reply = client.read_index(witness) => reply.ok().inspect(|_| consensus.note_answer(leader.id, sent)),
+        () = consensus.leader_changed(Some(leader.id), timeout) => None,
+    }
+}
+
+impl Service {
+    /// Replies to a follower, on the leader.
+    pub(crate) async fn read_index(
+        &self,
+        call: &Call,
+        witness: Witness,
+    ) -> Result<ReadIndex, Error> {
+        let _admitted = self.lifecycle.begin_request()?;
+        self.permit(call.sender, Need::Token).await?;
+        let consensus = &self.replica()?.consensus;
+        let index = read::confirmed(call, consensus.read_index(witness)).await?;
+        let clock = consensus.clock();
+        Ok(ReadIndex { index, clock })
+    }
+}

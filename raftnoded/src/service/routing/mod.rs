@@ -1,0 +1,4 @@
+//! The ways to the leader.
+
+pub(super) mod follower;
+pub(super) mod route;

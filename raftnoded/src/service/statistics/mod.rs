@@ -1,0 +1,3 @@
+//! Statistics of requests.
+
+pub(super) mod slow;
