@@ -15,7 +15,7 @@ use crate::service::{
     Call, Service,
     access::{Need, Permit},
     requests::read::{Read, ReadView, Reading},
-    rules::{AnyQuery, Label, Place, Plan, QueryPayload, QueryRules},
+    rules::{AnyQuery, Footprint, Label, Plan, QueryPayload, QueryRules},
 };
 
 /// A read of the leases in a namespace that a user may see, at a time of the cluster.
@@ -33,7 +33,9 @@ impl<F: Sync> QueryPayload for ReadLeases<F> {
         rights: |_, _| Ok(()),
         parts: |_| 0,
         plan: |leases| leases.plan,
-        activity: |leases| Label::query(OperationKind::Read, Place::Namespace(&leases.namespace)),
+        activity: |leases| {
+            Label::query(OperationKind::Read, Footprint::Namespace(&leases.namespace))
+        },
     };
 }
 

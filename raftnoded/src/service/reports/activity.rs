@@ -29,7 +29,7 @@ use crate::service::{
     Call, Identity, Replica, Service,
     access::Need,
     internal,
-    rules::{self, AnyQuery, Label, Place},
+    rules::{self, AnyQuery, Footprint, Label},
 };
 
 /// The maximum number of namespaces that are counted. Others count when there is room again.
@@ -63,7 +63,7 @@ fn is_write(kind: OperationKind) -> bool {
 /// Returns the kind and the namespace in which a step counts.
 fn counted_in(step: &Step) -> (OperationKind, Option<&str>) {
     let label = rules::of_step(step).activity();
-    (label.kind, label.place.first().0)
+    (label.kind, label.footprint.first().0)
 }
 
 /// The requests since the start of the process.
@@ -91,24 +91,27 @@ impl Counts {
     fn add(&self, took: Duration, work: Work<'_>, exists: impl Fn(&str) -> bool) {
         let add =
             |kind: OperationKind, count| self.operations[kind as usize].record_many(took, count);
-        let Label { kind, place, .. } = work.label();
-        match place {
-            Place::Cluster | Place::Namespace(_) | Place::Keys(_, []) => add(kind, 1),
-            Place::Keys(name, _) => {
+        let Label {
+            kind, footprint, ..
+        } = work.label();
+        match footprint {
+            Footprint::Cluster | Footprint::Namespace(_) | Footprint::Keys(_, []) => add(kind, 1),
+            Footprint::Keys(name, _) => {
                 add(kind, 1);
                 self.add_to(name, is_write(kind), 1, &exists);
             }
-            Place::Txn(txn) => {
+            Footprint::Txn(txn) => {
                 add(kind, 1);
-                let mut names: Vec<&str> =
-                    Place::all_in(txn).filter_map(|it| it.first().0).collect();
+                let mut names: Vec<&str> = Footprint::all_in(txn)
+                    .filter_map(|it| it.first().0)
+                    .collect();
                 names.sort_unstable();
                 names.dedup();
                 for name in names {
                     self.add_to(name, true, 1, &exists);
                 }
             }
-            Place::Steps(steps) => {
+            Footprint::Steps(steps) => {
                 for steps in steps.chunk_by(|a, b| counted_in(a) == counted_in(b)) {
                     let (kind, name) = counted_in(&steps[0]);
                     add(kind, steps.len());
@@ -117,7 +120,7 @@ impl Counts {
                     }
                 }
             }
-            Place::Gets(gets) => {
+            Footprint::Gets(gets) => {
                 add(OperationKind::Get, gets.len());
                 for gets in gets.chunk_by(|a, b| a.namespace == b.namespace) {
                     self.add_to(&gets[0].namespace, false, gets.len(), &exists);
@@ -270,12 +273,12 @@ fn line(entry: EntryInfo) -> LogLine {
         Ok(command) => {
             let mut label = rules::of_command(command).activity();
             // Every write of a Redis client is a run, so a step says more: the first that writes.
-            if let Place::Steps(steps) = label.place {
+            if let Footprint::Steps(steps) = label.footprint {
                 let labels = || steps.iter().map(|step| rules::of_step(step).activity());
                 let written = labels().find(|it| is_write(it.kind));
                 label = written.or_else(|| labels().next()).unwrap_or(label);
             }
-            (label.name, label.place.first())
+            (label.name, label.footprint.first())
         }
         Err(name) => (*name, (None, None)),
     };

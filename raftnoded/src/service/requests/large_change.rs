@@ -24,7 +24,7 @@ use crate::service::{
     Replica,
     budget::threads::Threads,
     context::lifecycle::Lifecycle,
-    rules::{Place, of_step},
+    rules::{Footprint, of_step},
 };
 
 /// How often a member looks for the large changes of an earlier leader, and retries a step.
@@ -123,7 +123,7 @@ async fn decide<'a>(
 
 /// Returns whether a step names a key of a large change. It may miss further keys, such as those of a script.
 pub(crate) fn is_locked_by(large: &LargeChange, step: &Step) -> bool {
-    matches!(of_step(step).activity().place, Place::Keys(namespace, keys)
+    matches!(of_step(step).activity().footprint, Footprint::Keys(namespace, keys)
         if keys.iter().any(|key| large.locks(namespace, KeyRange::of_key(key))))
 }
 

@@ -277,7 +277,7 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
         }
         Plan::InView(id) => {
             let view = views.get(id).ok_or(Error::ViewNotFound)?;
-            let (namespace, _) = query.rules().activity().place.first();
+            let (namespace, _) = query.rules().activity().footprint.first();
             if namespace.is_some_and(|it| reading.replica.hub.erasures().outdate(it, view.revision))
             {
                 return Err(Error::ViewNotFound);

@@ -12,8 +12,8 @@ use common::{
 use raftnoded_base::limits::MAX_GRANTS;
 
 use super::{
-    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
-    Shape,
+    Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload,
+    QueryRules, Shape,
 };
 use crate::service::limits::{check_ttl, invalid};
 
@@ -72,7 +72,7 @@ impl CommandPayload for ChangeAccess {
                 Self::CreateToken(_) => "create token",
                 Self::RemoveToken(_) => "revoke token",
             };
-            Label::write(name, Place::Cluster)
+            Label::write(name, Footprint::Cluster)
         },
     };
 }

@@ -10,7 +10,7 @@ use common::{
 };
 
 use super::{
-    CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules, Shape,
+    CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules, Shape,
 };
 use crate::service::limits::{check_key, check_lifetime, check_size, invalid};
 
@@ -33,7 +33,7 @@ impl CommandPayload for AddItems {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |add| Label::write("bloom add", Place::key(&add.namespace, &add.key)),
+        activity: |add| Label::write("bloom add", Footprint::key(&add.namespace, &add.key)),
     };
 }
 
@@ -60,7 +60,7 @@ impl CommandPayload for LoadFilter {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |load| Label::write("bloom load", Place::key(&load.namespace, &load.key)),
+        activity: |load| Label::write("bloom load", Footprint::key(&load.namespace, &load.key)),
     };
 }
 
@@ -70,7 +70,7 @@ impl QueryPayload for ReadBlocks {
         rights: |read, user| user.read(&read.namespace, &read.key),
         parts: |_| 0,
         plan: |read| read.view.map_or(Plan::Lookup, Plan::InView),
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+        activity: |_| Label::query(OperationKind::Read, Footprint::Cluster),
     };
 }
 

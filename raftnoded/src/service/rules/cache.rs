@@ -7,7 +7,8 @@ use common::{
 use raftnoded_base::limits::MAX_NOTED_KEYS;
 
 use super::{
-    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules, Shape,
+    Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
+    Shape,
 };
 use crate::service::limits::{check_key_bytes, check_name, invalid};
 
@@ -20,7 +21,7 @@ impl CommandPayload for SetEviction {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.namespace)),
-        activity: |set| Label::write("set eviction", Place::Namespace(&set.namespace)),
+        activity: |set| Label::write("set eviction", Footprint::Namespace(&set.namespace)),
     };
 }
 
@@ -32,7 +33,7 @@ impl CommandPayload for SetEvictionPolicy {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.namespace)),
-        activity: |set| Label::write("set eviction", Place::Namespace(&set.namespace)),
+        activity: |set| Label::write("set eviction", Footprint::Namespace(&set.namespace)),
     };
 }
 
@@ -54,7 +55,7 @@ impl CommandPayload for Box<NoteReads> {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |reads| Label::write("note reads", Place::Namespace(&reads.namespace)),
+        activity: |reads| Label::write("note reads", Footprint::Namespace(&reads.namespace)),
     };
 }
 

@@ -16,8 +16,8 @@ use raftnoded_base::limits::MAX_REPLY;
 use raftnoded_state::state_machine::cost::estimate::DataUse;
 
 use super::{
-    AnyCommand, AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place,
-    Plan, QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
+    AnyCommand, AnyQuery, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Footprint,
+    Label, Plan, QueryPayload, QueryRules, Rights, Shape, Uses, of_step,
 };
 use crate::service::limits::{
     check_fixed, check_key, check_key_bytes, check_lifetime, check_name, check_size, fields_size,
@@ -316,7 +316,7 @@ impl CommandPayload for Box<OnCollection<Lookup>> {
         activity: |lookup| {
             Label::query(
                 OperationKind::Read,
-                Place::key(&lookup.namespace, &lookup.key),
+                Footprint::key(&lookup.namespace, &lookup.key),
             )
         },
     };
@@ -395,7 +395,7 @@ impl CommandPayload for Box<OnCollection<Mutation>> {
         activity: |mutation| {
             Label::write(
                 mutation.kind.as_str(),
-                Place::key(&mutation.namespace, &mutation.key),
+                Footprint::key(&mutation.namespace, &mutation.key),
             )
         },
     };
@@ -439,7 +439,7 @@ impl QueryPayload for ReadSteps {
                 Plan::Elements
             }
         },
-        activity: |read| Label::query(OperationKind::Read, Place::Steps(&read.0)),
+        activity: |read| Label::query(OperationKind::Read, Footprint::Steps(&read.0)),
     };
 }
 
@@ -459,7 +459,12 @@ impl QueryPayload for ReadElements {
         rights: |read, user| user.read(&read.namespace, &read.key),
         parts: |_| 0,
         plan: |read| read.view.map_or(Plan::Lookup, Plan::InView),
-        activity: |read| Label::query(OperationKind::Read, Place::key(&read.namespace, &read.key)),
+        activity: |read| {
+            Label::query(
+                OperationKind::Read,
+                Footprint::key(&read.namespace, &read.key),
+            )
+        },
     };
 }
 
@@ -487,7 +492,7 @@ impl CommandPayload for SetLargeHashes {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.namespace)),
-        activity: |set| Label::write("set large hashes", Place::Namespace(&set.namespace)),
+        activity: |set| Label::write("set large hashes", Footprint::Namespace(&set.namespace)),
     };
 }
 
@@ -497,6 +502,6 @@ impl QueryPayload for HasLargeHashes {
         rights: |query, user| user.describe(&query.namespace),
         parts: |_| 0,
         plan: |_| Plan::Lookup,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+        activity: |_| Label::query(OperationKind::Read, Footprint::Cluster),
     };
 }

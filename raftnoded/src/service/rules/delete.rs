@@ -3,7 +3,7 @@
 use common::types::{Delete, DeletePrefix, MAX_DELETE_BYTES, OperationKind};
 use raftnoded_state::state_machine::cost::estimate::DataUse;
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::{check_fixed, check_key_bytes, check_name, check_prefix};
 
 impl CommandPayload for Delete {
@@ -33,8 +33,8 @@ impl CommandPayload for Delete {
         prerequisite: |_| None,
         audit: |_| None,
         activity: |delete| {
-            let place = Place::Keys(&delete.namespace, &delete.keys);
-            Label::new("del", OperationKind::Delete, place)
+            let footprint = Footprint::Keys(&delete.namespace, &delete.keys);
+            Label::new("del", OperationKind::Delete, footprint)
         },
     };
 }
@@ -54,8 +54,8 @@ impl CommandPayload for DeletePrefix {
         prerequisite: |_| None,
         audit: |_| None,
         activity: |delete| {
-            let place = Place::key(&delete.namespace, &delete.prefix);
-            Label::new("delete prefix", OperationKind::Delete, place)
+            let footprint = Footprint::key(&delete.namespace, &delete.prefix);
+            Label::new("delete prefix", OperationKind::Delete, footprint)
         },
     };
 }

@@ -7,7 +7,7 @@ use common::{
 };
 use raftnoded_state::state_machine::cost::estimate::DataUse;
 
-use super::{Class, CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{Class, CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::{
     OPERATION_BYTES, check_key, check_key_bytes, check_size, fields_size,
 };
@@ -75,7 +75,7 @@ impl CommandPayload for Edit {
         shape: |_| Shape::Whole,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |edit| Label::write("edit", Place::key(&edit.namespace, &edit.key)),
+        activity: |edit| Label::write("edit", Footprint::key(&edit.namespace, &edit.key)),
     };
 }
 
@@ -103,7 +103,7 @@ impl CommandPayload for Box<AddFloat> {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |add| Label::write("incr", Place::key(&add.namespace, &add.key)),
+        activity: |add| Label::write("incr", Footprint::key(&add.namespace, &add.key)),
     };
 }
 
@@ -125,7 +125,7 @@ impl CommandPayload for Rename {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |rename| Label::write("rename", Place::key(&rename.namespace, &rename.from)),
+        activity: |rename| Label::write("rename", Footprint::key(&rename.namespace, &rename.from)),
     };
 }
 
@@ -150,6 +150,11 @@ impl CommandPayload for Box<MoveKey> {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |step| Label::write("rename", Place::key(&step.from.namespace, &step.from.key)),
+        activity: |step| {
+            Label::write(
+                "rename",
+                Footprint::key(&step.from.namespace, &step.from.key),
+            )
+        },
     };
 }

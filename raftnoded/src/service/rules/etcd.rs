@@ -11,7 +11,7 @@ use raftnoded_base::limits::{MAX_ETCD_LEASE_TTL, MAX_ETCD_PARTS, max_etcd_value}
 use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
 use super::{
-    AnyCommand, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan,
+    AnyCommand, Audit, Checked, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan,
     Prerequisite, QueryPayload, QueryRules, RevokedLease, Rights, Shape, Uses,
 };
 use crate::service::limits::{check_key_bytes, check_name, check_size, check_ttl, invalid};
@@ -49,7 +49,7 @@ impl CommandPayload for CreateToken {
             let subject = format!("user {user}, etcd namespace {namespace}");
             Some(Audit::before("create token", subject))
         },
-        activity: |_| Label::write("create token", Place::Cluster),
+        activity: |_| Label::write("create token", Footprint::Cluster),
     };
 }
 
@@ -125,7 +125,7 @@ impl CommandPayload for Write {
             Some(Audit::after("compact etcd namespace", subject))
         },
         activity: |write| {
-            let whole = Place::Namespace(&write.namespace);
+            let whole = Footprint::Namespace(&write.namespace);
             match &write.action {
                 Action::Txn(txn) => label_of(&write.namespace, txn),
                 Action::Compact(_) => Label::write("compact", whole),
@@ -192,13 +192,15 @@ pub(in crate::service) fn label_of<'a>(namespace: &'a str, txn: &'a Txn) -> Labe
         Operation::Delete(delete) => Some(&delete.keys.key),
         Operation::Branch(branch) => branch.compare.first().map(|(keys, _)| &keys.key),
     });
-    let place = key.map_or(Place::Namespace(namespace), |it| Place::key(namespace, it));
+    let footprint = key.map_or(Footprint::Namespace(namespace), |it| {
+        Footprint::key(namespace, it)
+    });
     match &txn.0[..] {
-        [Operation::Put(_)] => Label::new("put", OperationKind::Put, place),
-        [Operation::Delete(_)] => Label::new("del", OperationKind::Delete, place),
-        [Operation::Range(it)] if it.keys.is_one() => Label::query(OperationKind::Get, place),
-        [Operation::Range(_)] => Label::query(OperationKind::List, place),
-        _ if txn.only_reads() => Label::query(OperationKind::Read, place),
-        _ => Label::new("txn", OperationKind::Txn, place),
+        [Operation::Put(_)] => Label::new("put", OperationKind::Put, footprint),
+        [Operation::Delete(_)] => Label::new("del", OperationKind::Delete, footprint),
+        [Operation::Range(it)] if it.keys.is_one() => Label::query(OperationKind::Get, footprint),
+        [Operation::Range(_)] => Label::query(OperationKind::List, footprint),
+        _ if txn.only_reads() => Label::query(OperationKind::Read, footprint),
+        _ => Label::new("txn", OperationKind::Txn, footprint),
     }
 }

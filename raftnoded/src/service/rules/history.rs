@@ -14,8 +14,8 @@ use common::{
 use raftnoded_state::state_machine::KeyRange;
 
 use super::{
-    AnyCommand, Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite,
-    QueryPayload, QueryRules, Shape, of_query,
+    AnyCommand, Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan,
+    Prerequisite, QueryPayload, QueryRules, Shape, of_query,
 };
 use crate::service::limits::{check_key, check_name, check_prefix, check_range, invalid};
 
@@ -32,7 +32,12 @@ impl CommandPayload for Undo {
         shape: |_| Shape::Plain,
         prerequisite: |undo| Some(Prerequisite::Level1Undo(undo)),
         audit: |_| None,
-        activity: |undo| Label::write("undo", Place::key(&undo.namespace, undo.target.prefix())),
+        activity: |undo| {
+            Label::write(
+                "undo",
+                Footprint::key(&undo.namespace, undo.target.prefix()),
+            )
+        },
     };
 }
 
@@ -47,7 +52,7 @@ impl CommandPayload for Revert {
         activity: |revert| {
             Label::write(
                 "undo",
-                Place::key(&revert.namespace, revert.target.prefix()),
+                Footprint::key(&revert.namespace, revert.target.prefix()),
             )
         },
     };
@@ -92,7 +97,7 @@ impl CommandPayload for SetHistory {
         shape: |_| Shape::Plain,
         prerequisite: |_| Some(Prerequisite::Expiry),
         audit: |set| Some(Audit::before("change history", &set.namespace)),
-        activity: |set| Label::write("set history", Place::Namespace(&set.namespace)),
+        activity: |set| Label::write("set history", Footprint::Namespace(&set.namespace)),
     };
 }
 
@@ -111,7 +116,7 @@ impl CommandPayload for PurgeHistory {
         prerequisite: |_| Some(Prerequisite::Expiry),
         // The key may be the secret.
         audit: |purge| Some(Audit::before("purge history", &purge.namespace)),
-        activity: |purge| Label::write("purge history", Place::Namespace(&purge.namespace)),
+        activity: |purge| Label::write("purge history", Footprint::Namespace(&purge.namespace)),
     };
 }
 
@@ -191,18 +196,18 @@ impl QueryPayload for HistoryQuery {
             | Self::Describe(None) => Plan::Scan,
         },
         activity: |history| {
-            let place = match history {
-                Self::At(_, query) => of_query(query).activity().place,
-                Self::Scrub(scrub) => scrub.activity().place,
-                Self::Changes(list) => Place::key(&list.namespace, list.target.prefix()),
-                Self::PlanUndo(undo) => undo.activity().place,
-                Self::PreviewUndo(undo) => undo.activity().place,
-                Self::PreviewDelete(preview) => previewed(preview).activity().place,
-                Self::Diff(diff) => Place::key(&diff.namespace, diff.target.prefix()),
-                Self::FindJob(find) => Place::key(&find.namespace, &find.prefix),
-                Self::JobOutcome(_) | Self::Describe(_) => Place::Cluster,
+            let footprint = match history {
+                Self::At(_, query) => of_query(query).activity().footprint,
+                Self::Scrub(scrub) => scrub.activity().footprint,
+                Self::Changes(list) => Footprint::key(&list.namespace, list.target.prefix()),
+                Self::PlanUndo(undo) => undo.activity().footprint,
+                Self::PreviewUndo(undo) => undo.activity().footprint,
+                Self::PreviewDelete(preview) => previewed(preview).activity().footprint,
+                Self::Diff(diff) => Footprint::key(&diff.namespace, diff.target.prefix()),
+                Self::FindJob(find) => Footprint::key(&find.namespace, &find.prefix),
+                Self::JobOutcome(_) | Self::Describe(_) => Footprint::Cluster,
             };
-            Label::new("history", OperationKind::Read, place)
+            Label::new("history", OperationKind::Read, footprint)
         },
     };
 }

@@ -8,7 +8,7 @@ use common::{
 use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
 use super::{
-    AnyQuery, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
+    AnyQuery, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
     Shape, bloom::check_items,
 };
 use crate::service::limits::{check_key, check_prefix, invalid};
@@ -19,7 +19,7 @@ impl QueryPayload for Get {
         rights: |get, user| user.read(&get.namespace, &get.key),
         parts: |get| 1 + get.items.len(),
         plan: |get| Plan::Key(get),
-        activity: |get| Label::query(OperationKind::Get, Place::key(&get.namespace, &get.key)),
+        activity: |get| Label::query(OperationKind::Get, Footprint::key(&get.namespace, &get.key)),
     };
 }
 
@@ -54,7 +54,7 @@ impl QueryPayload for GetMany {
         },
         parts: |many| many.keys.iter().map(AnyQuery::parts).sum(),
         plan: |_| Plan::Keys,
-        activity: |many| Label::query(OperationKind::Read, Place::Gets(&many.keys)),
+        activity: |many| Label::query(OperationKind::Read, Footprint::Gets(&many.keys)),
     };
 }
 
@@ -69,8 +69,8 @@ impl QueryPayload for List {
         parts: |_| 0,
         plan: |list| list.view.map_or(Plan::Lookup, Plan::InView),
         activity: |list| {
-            let place = Place::key(&list.namespace, &list.prefix);
-            Label::query(OperationKind::List, place)
+            let footprint = Footprint::key(&list.namespace, &list.prefix);
+            Label::query(OperationKind::List, footprint)
         },
     };
 }
@@ -120,8 +120,8 @@ impl QueryPayload for Browse {
         parts: |browse| keys_of(&browse.window).len(),
         plan: |_| Plan::Lookup,
         activity: |browse| {
-            let place = Place::key(&browse.namespace, &browse.prefix);
-            Label::query(OperationKind::List, place)
+            let footprint = Footprint::key(&browse.namespace, &browse.prefix);
+            Label::query(OperationKind::List, footprint)
         },
     };
 }
@@ -140,8 +140,8 @@ impl QueryPayload for Count {
             }
         },
         activity: |count| {
-            let place = Place::key(&count.namespace, &count.prefix);
-            Label::query(OperationKind::Read, place)
+            let footprint = Footprint::key(&count.namespace, &count.prefix);
+            Label::query(OperationKind::Read, footprint)
         },
     };
 }

@@ -17,12 +17,12 @@ pub(crate) struct Label<'a> {
     pub(crate) name: &'static str,
     /// The latencies that it counts in.
     pub(crate) kind: OperationKind,
-    pub(crate) place: Place<'a>,
+    pub(crate) footprint: Footprint<'a>,
 }
 
-/// The target of a request.
+/// The namespaces and keys that a request names.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Place<'a> {
+pub(crate) enum Footprint<'a> {
     /// No single namespace.
     Cluster,
     /// A namespace itself. The request does not count in it.
@@ -39,33 +39,37 @@ pub(crate) enum Place<'a> {
 
 impl<'a> Label<'a> {
     /// Returns the label of a request whose latencies are recorded separately.
-    pub(super) fn new(name: &'static str, kind: OperationKind, place: Place<'a>) -> Self {
-        Self { name, kind, place }
+    pub(super) fn new(name: &'static str, kind: OperationKind, footprint: Footprint<'a>) -> Self {
+        Self {
+            name,
+            kind,
+            footprint,
+        }
     }
 
     /// Returns the label of a command that counts as "other write".
-    pub(super) fn write(name: &'static str, place: Place<'a>) -> Self {
-        Self::new(name, OperationKind::Write, place)
+    pub(super) fn write(name: &'static str, footprint: Footprint<'a>) -> Self {
+        Self::new(name, OperationKind::Write, footprint)
     }
 
     /// Returns the label of a query. It is named after its kind.
-    pub(crate) fn query(kind: OperationKind, place: Place<'a>) -> Self {
-        Self::new(kind.as_str(), kind, place)
+    pub(crate) fn query(kind: OperationKind, footprint: Footprint<'a>) -> Self {
+        Self::new(kind.as_str(), kind, footprint)
     }
 }
 
-impl<'a> Place<'a> {
-    /// Returns the place of one key or prefix.
+impl<'a> Footprint<'a> {
+    /// Returns the footprint of one key or prefix.
     pub(super) fn key(namespace: &'a str, key: &'a Bytes) -> Self {
         Self::Keys(namespace, slice::from_ref(key))
     }
 
-    /// Returns the places in a transaction: its operations, then its comparisons.
+    /// Returns the footprints in a transaction: its operations, then its comparisons.
     pub(crate) fn all_in(txn: &'a Txn) -> impl Iterator<Item = Self> {
         let operations = txn.operations();
         let compared = txn.compare.iter();
         operations
-            .map(|operation| of_operation(operation).activity().place)
+            .map(|operation| of_operation(operation).activity().footprint)
             .chain(compared.map(|it| Self::key(&it.namespace, &it.key)))
     }
 
@@ -75,7 +79,7 @@ impl<'a> Place<'a> {
             Self::Namespace(name) => return (Some(name), None),
             Self::Keys(namespace, keys) => return (Some(namespace), keys.first()),
             Self::Txn(txn) => Self::all_in(txn).next(),
-            Self::Steps(steps) => steps.first().map(|step| of_step(step).activity().place),
+            Self::Steps(steps) => steps.first().map(|step| of_step(step).activity().footprint),
             Self::Cluster | Self::Gets(_) => None,
         };
         first.map_or((None, None), Self::first)

@@ -5,7 +5,7 @@ use common::types::{
 };
 
 use super::{
-    Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite, QueryPayload,
+    Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, Prerequisite, QueryPayload,
     QueryRules, RevokedLease, Shape,
 };
 use crate::service::limits::check_ttl;
@@ -22,7 +22,7 @@ impl CommandPayload for GrantLease {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("lease grant", Place::Cluster),
+        activity: |_| Label::write("lease grant", Footprint::Cluster),
     };
 }
 
@@ -34,7 +34,7 @@ impl CommandPayload for KeepAliveLease {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("lease keep-alive", Place::Cluster),
+        activity: |_| Label::write("lease keep-alive", Footprint::Cluster),
     };
 }
 
@@ -46,7 +46,7 @@ impl CommandPayload for RevokeLease {
         shape: |_| Shape::Plain,
         prerequisite: |revoke| Some(Prerequisite::Revocation(RevokedLease::Native(revoke.id))),
         audit: |_| None,
-        activity: |_| Label::write("lease revoke", Place::Cluster),
+        activity: |_| Label::write("lease revoke", Footprint::Cluster),
     };
 }
 

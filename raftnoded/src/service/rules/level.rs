@@ -6,7 +6,7 @@ use common::{
 };
 use raftnoded_state::state_machine::SUPPORTED_LEVEL;
 
-use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::invalid;
 
 /// The payload of [`RaiseLevel`](common::protocol::Command::RaiseLevel).
@@ -24,6 +24,6 @@ impl CommandPayload for FeatureLevel {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |level| Some(Audit::before("finish upgrade", format!("level {level}"))),
-        activity: |_| Label::write("upgrade finish", Place::Cluster),
+        activity: |_| Label::write("upgrade finish", Footprint::Cluster),
     };
 }

@@ -2,7 +2,7 @@
 
 use common::protocol::Message;
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::{check_prefix, check_size};
 
 impl CommandPayload for Message {
@@ -18,7 +18,10 @@ impl CommandPayload for Message {
         prerequisite: |_| None,
         audit: |_| None,
         activity: |message| {
-            Label::write("publish", Place::key(&message.namespace, &message.channel))
+            Label::write(
+                "publish",
+                Footprint::key(&message.namespace, &message.channel),
+            )
         },
     };
 }

@@ -59,7 +59,7 @@ use super::{
 pub(crate) use any::{AnyCommand, AnyQuery};
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
-pub(crate) use label::{Label, Place};
+pub(crate) use label::{Footprint, Label};
 pub(crate) use shape::{Prerequisite, RevokedLease, Shape};
 
 /// The rules of a command with the payload `P`.
@@ -105,7 +105,7 @@ impl<P> QueryRules<P> {
             rights,
             parts: |_| 0,
             plan,
-            activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+            activity: |_| Label::query(OperationKind::Read, Footprint::Cluster),
         }
     }
 }

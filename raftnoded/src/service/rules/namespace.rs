@@ -10,8 +10,8 @@ use common::{
 use raftnoded_state::state_machine::KeyRange;
 
 use super::{
-    Audit, Class, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules,
-    Shape,
+    Audit, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload,
+    QueryRules, Shape,
 };
 use crate::service::limits::{check_key_ttl, check_name, invalid};
 
@@ -30,7 +30,7 @@ impl CommandPayload for CreateNamespace {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |create| Some(Audit::before("create namespace", &create.name)),
-        activity: |create| Label::write("create namespace", Place::Namespace(&create.name)),
+        activity: |create| Label::write("create namespace", Footprint::Namespace(&create.name)),
     };
 }
 
@@ -50,7 +50,7 @@ impl CommandPayload for SetNamespace {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |set| Some(Audit::before("change namespace", &set.name)),
-        activity: |set| Label::write("set namespace", Place::Namespace(&set.name)),
+        activity: |set| Label::write("set namespace", Footprint::Namespace(&set.name)),
     };
 }
 
@@ -77,7 +77,7 @@ impl CommandPayload for SetNotifications {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("set notifications", Place::Cluster),
+        activity: |_| Label::write("set notifications", Footprint::Cluster),
     };
 }
 
@@ -92,7 +92,7 @@ impl CommandPayload for DeleteNamespace {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |delete| Some(Audit::before("delete namespace", &delete.name)),
-        activity: |delete| Label::write("delete namespace", Place::Namespace(&delete.name)),
+        activity: |delete| Label::write("delete namespace", Footprint::Namespace(&delete.name)),
     };
 }
 
@@ -102,7 +102,7 @@ impl QueryPayload for DescribeNamespace {
         rights: |describe, user| user.describe(&describe.name),
         parts: |_| 0,
         plan: |_| Plan::Lookup,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+        activity: |_| Label::query(OperationKind::Read, Footprint::Cluster),
     };
 }
 

@@ -8,7 +8,7 @@ use common::{
 };
 use raftnoded_state::state_machine::cost::estimate::DataUse;
 
-use super::{AnyCommand, Class, CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{AnyCommand, Class, CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::{check_key, check_lifetime, check_size};
 
 impl CommandPayload for Put {
@@ -30,8 +30,8 @@ impl CommandPayload for Put {
         prerequisite: |_| None,
         audit: |_| None,
         activity: |put| {
-            let place = Place::key(&put.namespace, &put.key);
-            Label::new("put", OperationKind::Put, place)
+            let footprint = Footprint::key(&put.namespace, &put.key);
+            Label::new("put", OperationKind::Put, footprint)
         },
     };
 }
@@ -67,7 +67,7 @@ impl CommandPayload for Touch {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |touch| Label::write("touch", Place::key(&touch.namespace, &touch.key)),
+        activity: |touch| Label::write("touch", Footprint::key(&touch.namespace, &touch.key)),
     };
 }
 
@@ -108,7 +108,7 @@ impl CommandPayload for Increment {
         prerequisite: |_| None,
         audit: |_| None,
         activity: |increment| {
-            Label::write("incr", Place::key(&increment.namespace, &increment.key))
+            Label::write("incr", Footprint::key(&increment.namespace, &increment.key))
         },
     };
 }

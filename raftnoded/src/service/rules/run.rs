@@ -8,7 +8,7 @@ use common::{
 use raftnoded_base::limits::Scale;
 
 use super::{
-    Bounds, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, Shape, of_step,
+    Bounds, CommandPayload, CommandRules, Cost, Footprint, Label, Prerequisite, Shape, of_step,
     put::expires_now,
     txn::{check_comparisons, may_compare},
 };
@@ -42,7 +42,7 @@ impl CommandPayload for Run {
         },
         prerequisite: |run| run.has_scripts().then_some(Prerequisite::Scripts),
         audit: |run| run.steps.iter().find_map(|step| of_step(step).audit()),
-        activity: |run| Label::write("run", Place::Steps(&run.steps)),
+        activity: |run| Label::write("run", Footprint::Steps(&run.steps)),
     };
 }
 
@@ -55,7 +55,7 @@ impl CommandPayload for Requeue {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("requeue", Place::Cluster),
+        activity: |_| Label::write("requeue", Footprint::Cluster),
     };
 }
 
@@ -71,7 +71,7 @@ impl CommandPayload for Bookmark {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("bookmark", Place::Cluster),
+        activity: |_| Label::write("bookmark", Footprint::Cluster),
     };
 }
 

@@ -9,7 +9,8 @@ use common::{
 };
 
 use super::{
-    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, QueryPayload, QueryRules, Shape,
+    Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, QueryPayload, QueryRules,
+    Shape,
 };
 use crate::{backup::check_timing, service::limits::invalid};
 
@@ -52,7 +53,7 @@ impl CommandPayload for ChangeSchedule {
                 | ScheduleChange::Fail { .. } => None,
             }
         },
-        activity: |_| Label::write("backup schedule", Place::Cluster),
+        activity: |_| Label::write("backup schedule", Footprint::Cluster),
     };
 }
 
@@ -83,7 +84,7 @@ impl CommandPayload for Box<ChangeKeptLog> {
                 KeptLogChange::RequestBase => Audit::after("run backup schedule", &log.name),
             })
         },
-        activity: |_| Label::write("backup schedule", Place::Cluster),
+        activity: |_| Label::write("backup schedule", Footprint::Cluster),
     };
 }
 
@@ -104,7 +105,7 @@ impl CommandPayload for Box<SetInventory> {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("backup schedule", Place::Cluster),
+        activity: |_| Label::write("backup schedule", Footprint::Cluster),
     };
 }
 

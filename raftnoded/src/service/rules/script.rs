@@ -8,7 +8,7 @@ use common::{
 use raftnoded_state::state_machine::{KeyRange, cost::estimate::DataUse};
 
 use super::{
-    Audit, CommandPayload, CommandRules, Cost, Label, Place, Prerequisite, Shape, of_step,
+    Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Prerequisite, Shape, of_step,
 };
 use crate::service::limits::{check_name, invalid};
 
@@ -56,7 +56,7 @@ impl CommandPayload for Script {
             static NO_KEY: Bytes = Bytes::new();
             Label::write(
                 script.procedure().unwrap_or("script"),
-                Place::key(&script.namespace, &NO_KEY),
+                Footprint::key(&script.namespace, &NO_KEY),
             )
         },
     };
@@ -75,6 +75,6 @@ impl CommandPayload for Effects {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("script", Place::Cluster),
+        activity: |_| Label::write("script", Footprint::Cluster),
     };
 }

@@ -2,7 +2,7 @@
 
 use common::protocol::Scrub;
 
-use super::{Audit, CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::check_name;
 
 impl CommandPayload for Scrub {
@@ -14,6 +14,6 @@ impl CommandPayload for Scrub {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |scrub| Some(Audit::before("scrub files", &scrub.namespace)),
-        activity: |scrub| Label::write("scrub files", Place::Namespace(&scrub.namespace)),
+        activity: |scrub| Label::write("scrub files", Footprint::Namespace(&scrub.namespace)),
     };
 }

@@ -2,7 +2,7 @@
 
 use common::types::{MAX_SESSION_TTL, MIN_SESSION_TTL, OpenSession};
 
-use super::{CommandPayload, CommandRules, Cost, Label, Place, Shape};
+use super::{CommandPayload, CommandRules, Cost, Footprint, Label, Shape};
 use crate::service::limits::check_ttl;
 
 impl CommandPayload for OpenSession {
@@ -17,6 +17,6 @@ impl CommandPayload for OpenSession {
         shape: |_| Shape::Plain,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |_| Label::write("session", Place::Cluster),
+        activity: |_| Label::write("session", Footprint::Cluster),
     };
 }

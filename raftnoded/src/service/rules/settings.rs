@@ -7,7 +7,7 @@ use common::{
 };
 
 use super::{
-    Audit, CommandPayload, CommandRules, Cost, Label, Place, Plan, Prerequisite, QueryPayload,
+    Audit, CommandPayload, CommandRules, Cost, Footprint, Label, Plan, Prerequisite, QueryPayload,
     QueryRules, Shape, history::check_history,
 };
 use crate::service::limits::{check_key_ttl, check_name, invalid};
@@ -60,7 +60,7 @@ impl CommandPayload for Box<Configure> {
             } else {
                 "set namespace"
             };
-            Label::write(name, Place::Namespace(change.name()))
+            Label::write(name, Footprint::Namespace(change.name()))
         },
     };
 }
@@ -71,7 +71,7 @@ impl QueryPayload for PreviewSettings {
         rights: |preview, user| user.manage(preview.0.name()),
         parts: |_| 0,
         plan: |_| Plan::Scan,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+        activity: |_| Label::query(OperationKind::Read, Footprint::Cluster),
     };
 }
 
@@ -81,6 +81,6 @@ impl QueryPayload for DescribeSettings {
         rights: |describe, user| user.describe(&describe.namespace),
         parts: |_| 0,
         plan: |_| Plan::Lookup,
-        activity: |_| Label::query(OperationKind::Read, Place::Cluster),
+        activity: |_| Label::query(OperationKind::Read, Footprint::Cluster),
     };
 }

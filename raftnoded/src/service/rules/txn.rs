@@ -6,7 +6,8 @@ use common::{
 };
 
 use super::{
-    Bounds, Checked, CommandPayload, CommandRules, Cost, Label, Place, Rights, Shape, of_operation,
+    Bounds, Checked, CommandPayload, CommandRules, Cost, Footprint, Label, Rights, Shape,
+    of_operation,
 };
 use crate::service::limits::{OPERATION_BYTES, check_key, check_size};
 
@@ -34,7 +35,7 @@ impl CommandPayload for Txn {
         shape: |_| Shape::Whole,
         prerequisite: |_| None,
         audit: |_| None,
-        activity: |txn| Label::new("txn", OperationKind::Txn, Place::Txn(txn)),
+        activity: |txn| Label::new("txn", OperationKind::Txn, Footprint::Txn(txn)),
     };
 }
 

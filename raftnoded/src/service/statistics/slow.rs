@@ -28,7 +28,7 @@ impl SlowRequests {
     #[cold]
     pub(crate) fn add(&self, work: Work<'_>, took: Duration) {
         let label = work.label();
-        let (operation, (namespace, _)) = (label.name, label.place.first());
+        let (operation, (namespace, _)) = (label.name, label.footprint.first());
         let bytes = match work {
             Work::Write(command) => Some(
                 state_machine::encode(command, None, Policy::default(), Author::default()).len()

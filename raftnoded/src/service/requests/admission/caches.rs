@@ -12,14 +12,14 @@ use raftnoded_state::state_machine::{self, Class};
 use crate::service::{
     Replica, Service,
     budget::RETRY_AFTER,
-    rules::{self, Cost, Place},
+    rules::{self, Cost, Footprint},
 };
 
 /// Returns whether a write that adds data must wait until histories or caches have shrunk.
 pub(in crate::service) fn must_wait(replica: &Replica, command: &Command, cost: Cost) -> bool {
     let space = replica.raft.voter_space();
-    let place = || rules::of_command(command).activity().place;
-    if space.caches_crowd_a_disk() && has_cache(replica, place()) {
+    let footprint = || rules::of_command(command).activity().footprint;
+    if space.caches_crowd_a_disk() && has_cache(replica, footprint()) {
         return true;
     }
 
@@ -65,7 +65,7 @@ impl Service {
             && self
                 .lifecycle
                 .joined()
-                .is_some_and(|it| has_cache(it, Place::Keys(namespace, &[])))
+                .is_some_and(|it| has_cache(it, Footprint::Keys(namespace, &[])))
     }
 }
 
@@ -83,16 +83,16 @@ pub(super) fn freeing() -> Error {
     }
 }
 
-fn has_cache(replica: &Replica, place: Place<'_>) -> bool {
-    match place {
-        Place::Keys(namespace, _) => {
+fn has_cache(replica: &Replica, footprint: Footprint<'_>) -> bool {
+    match footprint {
+        Footprint::Keys(namespace, _) => {
             let cache = state_machine::describe_cache(&*replica.engine, namespace);
             cache.ok().flatten().is_some_and(|it| it.policy.is_some())
         }
-        Place::Txn(txn) => Place::all_in(txn).any(|it| has_cache(replica, it)),
-        Place::Steps(steps) => steps
+        Footprint::Txn(txn) => Footprint::all_in(txn).any(|it| has_cache(replica, it)),
+        Footprint::Steps(steps) => steps
             .iter()
-            .any(|it| has_cache(replica, rules::of_step(it).activity().place)),
-        Place::Cluster | Place::Namespace(_) | Place::Gets(_) => false,
+            .any(|it| has_cache(replica, rules::of_step(it).activity().footprint)),
+        Footprint::Cluster | Footprint::Namespace(_) | Footprint::Gets(_) => false,
     }
 }
