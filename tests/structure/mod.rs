@@ -13,6 +13,7 @@ const FOLDERS_OF_PARTS: &[&str] = &[
     "raftnoded/raft/src/member",
     "raftnoded/raft/src/membership",
     "raftnoded/src/server/redis",
+    "raftnoded/src/service",
     "raftnoded/state/src/state_machine",
 ];
 

@@ -33,7 +33,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::{
     config::Config,
     data_dir::identity::{DataDirectory, Identity},
-    service::Service,
+    service::{Joined, Service},
 };
 
 /// How long current requests may take when the member stops.
@@ -89,27 +89,30 @@ impl Node {
     /// Runs until `shutdown` is true, or until a fault.
     pub(crate) async fn run(mut self, shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
         common::transport::names::remember();
+
         match self.serve(shutdown.clone()).await {
             Err(failure) if failure.lacks_space() => {
                 tracing::warn!(error = %failure, "restarting for lack of disk space");
                 self.service.drain(Duration::ZERO).await;
                 self.close().await;
                 tokio::time::sleep(RESTART_PAUSE).await;
-                let is_stopped = *shutdown.borrow();
-                (!is_stopped).then_some(Ending::OutOfSpace).ok_or(failure)
+
+                // A member that was asked to stop does not start again, so it reports the failure.
+                if *shutdown.borrow() {
+                    return Err(failure);
+                }
+                Ok(Ending::OutOfSpace)
             }
             ended => ended,
         }
     }
 
-    async fn serve(&mut self, mut shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
-        let is_stopped = shutdown.clone();
-        let stop = async move {
-            if shutdown.wait_for(|stop| *stop).await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        };
+    /// Starts the member, runs it until there is a reason to stop, and stops it.
+    async fn serve(&mut self, shutdown: watch::Receiver<bool>) -> Result<Ending, Failure> {
+        let stop = stop_requested(shutdown.clone());
         tokio::pin!(stop);
+
+        // Start. That may wait for other members or for disk space, so a request to stop interrupts it.
         let (log_failure, mut log_failed) = watch::channel(None);
         let started = tokio::select! {
             () = &mut stop => {
@@ -119,30 +122,40 @@ impl Node {
             }
             started = self.start(log_failure) => started,
         };
+
         let engine = self.engine.clone();
-        let damage = || engine.as_ref()?.damage();
-        let raft = match started {
-            Ok(raft) => raft,
+        let state_damage = || engine.as_ref()?.damage();
+        let joined = match started {
+            Ok(joined) => joined,
             Err(failure) => {
-                // openraft passes on only the text of an error of the log.
+                // Prefer the log's own failure, because openraft passes on only its text.
                 let failure = log_failed.borrow().clone().unwrap_or(failure);
-                self.damage_files().begin(&damage().ok_or(failure)?)?;
+
+                // A damaged state is no reason to give up, because the next start repairs it.
+                let damage = state_damage().ok_or(failure)?;
+                self.damage_files().begin(&damage)?;
                 return Ok(Ending::Damaged);
             }
         };
+        let raft = &joined.replica.raft;
+        let consensus = raft.consensus();
+
         let ready = self.ready.clone();
         let observing = move |member| observe(member, ready.clone());
-        let consensus = raft.consensus();
         let observer = restarting("logging elections", consensus, observing);
-        // Until the end: a backup that is interrupted removes what it has uploaded.
-        let _backups = restarting("backups", &self.service, Service::make_backups);
+        // This task lives through the stop, so that an interrupted backup can remove what it has uploaded.
+        let _backups = joined.spawn_backups();
 
+        // Run. A request to stop and damage give no failure, because the member then stops in order.
         let is_log_damaged = || *consensus.log().damage_flag().borrow();
         let failure = tokio::select! {
             () = stop => None,
             reason = consensus.must_stop() => Some(self.stopped_by(reason)),
-            never = self.note_members(&raft) => match never {},
-            failure = consensus.stopped() => (damage().is_none() && !is_log_damaged()).then_some(failure),
+            never = self.note_members(raft) => match never {},
+            failure = consensus.stopped() => {
+                let is_damaged = state_damage().is_some() || is_log_damaged();
+                (!is_damaged).then_some(failure)
+            }
             () = repair::damage_found(engine.as_deref()) => None,
             () = raft.reclaimer().resume_store() => {
                 raft.handover().hand_over().await;
@@ -151,15 +164,18 @@ impl Node {
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
         };
         drop(observer);
-        // A failed write to the log is often the cause of the other failures.
+
+        // Report a failed write to the log first, because it is often the cause of the other failures.
         if let Some(failure) = &*log_failed.borrow() {
             return Err(failure.clone());
         }
         if let Some(failure) = failure {
             return Err(failure);
         }
-        let damage = damage();
-        let must_restart = !*is_stopped.borrow();
+
+        // Stop. If nobody has asked for that, the reason is damage.
+        let damage = state_damage();
+        let must_restart = !*shutdown.borrow();
         if must_restart {
             let damage = damage.as_deref().unwrap_or("the log cannot be read");
             tracing::error!(damage, "stopping for a repair");
@@ -167,65 +183,96 @@ impl Node {
             tracing::info!("stopping");
             systemd::stopping();
         }
-        let has_led = consensus.leads();
-        let draining = self.service.drain(DRAIN_TIMEOUT);
-        let handing_over = async {
-            raft.handover().hand_over().await;
-            // The damage may have stopped consensus. The others elect a leader as soon as this port is closed.
-            if must_restart {
-                self.peers.shutdown().await;
-            }
-        };
-        tokio::join!(draining, handing_over);
-        // The next leader may be stopping, too.
-        if !must_restart && (has_led || consensus.leads()) {
-            self.service.finish_shipping().await;
-        }
-        self.close().await;
-        consensus.shutdown().await.map_err(Failure::log)?;
-        self.note_end(consensus.log());
+        self.stop_in_order(&joined, must_restart).await?;
+
+        // Prepare the repair, which the next start runs.
         if let Some(damage) = damage {
             self.damage_files().begin(&damage)?;
         } else if is_log_damaged() {
-            // The state may be the last copy of a lost entry.
+            // Save the state, because it may have the last copy of a lost entry.
             if let Err(error) = raft.file_check().save_state().await {
                 tracing::warn!(%error, "cannot save the state before a repair");
             }
         }
-        if !*is_stopped.borrow() {
+
+        // Look again, because a request to stop may have arrived during the steps above.
+        if !*shutdown.borrow() {
             return Ok(Ending::Damaged);
         }
         tracing::info!("stopped");
         Ok(Ending::Stopped)
     }
 
+    /// Finishes the running requests, hands leadership over, closes the ports, and stops consensus.
+    async fn stop_in_order(&mut self, joined: &Joined, must_restart: bool) -> Result<(), Failure> {
+        let raft = &joined.replica.raft;
+        let consensus = raft.consensus();
+        let has_led = consensus.leads();
+
+        let draining = self.service.drain(DRAIN_TIMEOUT);
+        let handing_over = async {
+            raft.handover().hand_over().await;
+
+            // Damage may have stopped consensus, and with it the handover. So close the port for members now: the
+            // others elect a leader as soon as they notice that.
+            if must_restart {
+                self.peers.shutdown().await;
+            }
+        };
+        tokio::join!(draining, handing_over);
+
+        // Upload the rest of the log from here, because the next leader may be stopping, too.
+        if !must_restart && (has_led || consensus.leads()) {
+            joined.finish_shipping().await;
+        }
+
+        self.close().await;
+        consensus.shutdown().await.map_err(Failure::log)?;
+        self.note_end(consensus.log());
+        Ok(())
+    }
+
+    /// Closes the ports and their connections.
     async fn close(&self) {
         self.clients.close().await;
         self.peers.shutdown().await;
     }
 }
 
+/// Waits until `shutdown` is true. If its sender is dropped before that, it never returns.
+async fn stop_requested(mut shutdown: watch::Receiver<bool>) {
+    if shutdown.wait_for(|stop| *stop).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
 /// Logs every new leader, and tells the service manager the state.
 async fn observe(consensus: Arc<Consensus>, ready: watch::Sender<bool>) {
-    let (mut last, mut told) = ((None, 0), String::new());
+    let mut logged = (None, 0);
+    let mut told = String::new();
+
     loop {
         let state = systemd::describe(&consensus);
         if state != told {
             systemd::status(&state);
             told = state;
         }
+
         let view = consensus.view();
         if view.leader.is_some() {
             ready.send_if_modified(|ready| !std::mem::replace(ready, true));
         }
+
         let (term, index) = (view.term, view.last_log);
-        if (view.leader, term) != last {
+        if (view.leader, term) != logged {
             match view.leader {
                 Some(leader) => tracing::info!(leader, term, index, "leader elected"),
                 None => tracing::warn!(term, index, "no leader"),
             }
-            last = (view.leader, term);
+            logged = (view.leader, term);
         }
+
+        // The state can also change without a new leader, so look again each second.
         let timeout = Duration::from_secs(1);
         consensus.leader_changed(view.leader, timeout).await;
     }

@@ -4,6 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use futures::FutureExt;
 use raftnoded_base::{
+    engine::Engine,
     process::{
         disk::{self, Capacity},
         failure::{DATA, Failure},
@@ -24,7 +25,7 @@ use super::{Node, repair, systemd, tokens, upkeep};
 use crate::{
     config::{Fsync, Store},
     data_dir::{compat, identity::Membership, open},
-    service::{Replica, Stage, adds_data},
+    service::{Joined, Replica, Stage, adds_data},
 };
 
 /// A failed attempt to open the files may leave small ones. So attempts need some free space, and get rarer.
@@ -37,24 +38,20 @@ impl Node {
     pub(super) async fn start(
         &mut self,
         log_failure: watch::Sender<Option<Failure>>,
-    ) -> Result<Arc<RaftMember>, Failure> {
+    ) -> Result<Arc<Joined>, Failure> {
         let membership = self.find_cluster().await?;
         let open::Opened { log, engine, files } = self.open(&membership, log_failure).await?;
         if membership.alone {
-            // A restored state has no members yet.
-            let is_new = state_machine::membership(&*engine)?.is_none() && !log.has_entries();
-            if let Some(applied) = state_machine::applied(&*engine)?.filter(|_| is_new) {
-                let begun = log.begin_after(applied, membership.node_id, self.member_info());
-                begun.await.map_err(Failure::log)?;
-            }
+            self.begin_log_after_restore(&log, &*engine, &membership)
+                .await?;
         }
-        let pristine = log.is_pristine();
+        let is_pristine = log.is_pristine();
+
+        // The state machine applies entries to the engine, and gives their events to the hub.
         let applied = state_machine::applied(&*engine)?.map_or(0, |position| position.index);
-        let limit = self.config.max_memory.0;
-        let memory = MemorySpace::new(Arc::clone(&engine), limit, memory::available());
-        let max_value_bytes = self.config.max_value_bytes.0 as usize;
-        let messages = memory.pools().for_messages(max_value_bytes);
-        let hub = Hub::new(self.config.watch_history.0 as usize, applied).with_messages(messages);
+        let max_memory = self.config.max_memory.0;
+        let memory = MemorySpace::new(Arc::clone(&engine), max_memory, memory::available());
+        let hub = self.new_hub(&memory, applied);
         let machine = Machine::new(
             Arc::clone(&engine),
             membership.cluster_id,
@@ -63,6 +60,8 @@ impl Node {
             clock::monotonic(),
             hub.clone(),
         )?;
+
+        // Start consensus. The member may learn at once that it must not take part.
         let space = FreeSpace::new(Arc::clone(&self.disk), log.clone(), memory, adds_data);
         let settings = self.raft_settings(&membership);
         let raft = RaftMember::start(settings, log, machine, files, space, &self.peers).await?;
@@ -70,43 +69,81 @@ impl Node {
         if let Some(reason) = consensus.must_stop().now_or_never() {
             return Err(self.stopped_by(reason));
         }
+
+        // A founder writes the first membership into its new log. A member that joins gets it from the leader.
         let founders = match membership.alone {
             true => vec![self.member_info()],
             false => membership.founders,
         };
-        if pristine && !founders.is_empty() {
+        if is_pristine && !founders.is_empty() {
             consensus.initialize(founders).await?;
         }
-        compat::sweep(self.directory.path(), Arc::clone(&raft));
+        self.spawn_upkeep(&raft, &engine);
+
+        // Hand the replica to the service, which runs requests from now on.
+        let dead_tokens = tokens::dead(
+            self.directory.path(),
+            &*engine,
+            self.keys.as_deref(),
+            self.has_new_ca,
+        )?;
+        let joined = self.service.join(Replica {
+            cluster_id: membership.cluster_id,
+            raft: Arc::clone(&raft),
+            consensus: Arc::clone(consensus),
+            dead_tokens,
+            engine,
+            hub,
+        });
+        self.tasks.extend(joined.spawn_tasks());
+
+        systemd::status(&systemd::describe(consensus));
+        self.service.lifecycle().set_ready();
+        Ok(joined)
+    }
+
+    /// A restored state has data, but no members and no log yet. Begins the log after that state, with this member as
+    /// the only one. Does nothing for any other state.
+    async fn begin_log_after_restore(
+        &self,
+        log: &LogStore,
+        engine: &dyn Engine,
+        membership: &Membership,
+    ) -> Result<(), Failure> {
+        let is_new = state_machine::membership(engine)?.is_none() && !log.has_entries();
+        let Some(applied) = state_machine::applied(engine)?.filter(|_| is_new) else {
+            return Ok(());
+        };
+
+        let beginning = log.begin_after(applied, membership.node_id, self.member_info());
+        beginning.await.map_err(Failure::log)?;
+        Ok(())
+    }
+
+    /// Creates the hub for the events after the entry `applied`.
+    fn new_hub(&self, memory: &MemorySpace, applied: u64) -> Hub {
+        let max_value_bytes = self.config.max_value_bytes.0 as usize;
+        let messages = memory.pools().for_messages(max_value_bytes);
+        let history_bytes = self.config.watch_history.0 as usize;
+
+        Hub::new(history_bytes, applied).with_messages(messages)
+    }
+
+    /// Spawns the tasks that look after the state and the files.
+    fn spawn_upkeep(&mut self, raft: &Arc<RaftMember>, engine: &Arc<dyn Engine>) {
+        compat::sweep(self.directory.path(), Arc::clone(raft));
+
         let damaged = self.damage_files();
-        self.tasks.extend(upkeep::start(&raft, &engine));
+        self.tasks.extend(upkeep::start(raft, engine));
         self.tasks.extend(raft.spawn_background_tasks(SetAside {
             by_repair: damaged.aside(),
             by_recoveries: self.directory.kept_by_recoveries(),
         }));
+
+        let free_space = raft.consensus().free_space();
         let discard = move |space| repair::discard_later(damaged.clone(), space);
-        self.tasks.push(restarting(
-            "deleting damaged files",
-            consensus.free_space(),
-            discard,
-        ));
-        self.service.join(Replica {
-            cluster_id: membership.cluster_id,
-            raft: Arc::clone(&raft),
-            consensus: Arc::clone(consensus),
-            dead_tokens: tokens::dead(
-                self.directory.path(),
-                &*engine,
-                self.keys.as_deref(),
-                self.has_new_ca,
-            )?,
-            engine,
-            hub,
-        });
-        self.tasks.extend(self.service.spawn_tasks());
-        systemd::status(&systemd::describe(consensus));
-        self.service.lifecycle().set_ready();
-        Ok(raft)
+        self.tasks
+            .push(restarting("deleting damaged files", free_space, discard));
     }
 
     fn raft_settings(&self, membership: &Membership) -> Settings {
@@ -124,7 +161,7 @@ impl Node {
             append_in_flight: config.append_in_flight as usize,
             compaction: Compaction {
                 incremental: self.identity.store == Store::Rocksdb
-                    || simulated::machine().is_some_and(|it| it.compacts_often),
+                    || simulated::machine().is_some_and(|machine| machine.compacts_often),
                 snapshot_every: capacity.spare(config.snapshot_every.0),
                 retain: capacity.spare(config.log_retain.0),
             },
@@ -139,6 +176,8 @@ impl Node {
     ) -> Result<open::Opened, Failure> {
         self.service.lifecycle().set_stage(Stage::Loading);
         let mut pause = disk::RETRY_EVERY;
+
+        // Open the log. A damaged one is repaired from the other members, but only once.
         let mut has_repaired = false;
         let (files, log) = loop {
             let failure = match self.open_log(membership, log_failure.clone()).await {
@@ -162,8 +201,10 @@ impl Node {
                 None => has_repaired = true,
             }
         };
-        // Before a repair of the state, which could hide that entries are missing.
+
+        // Check the log before the state is opened, because a repair of the state could hide that entries are missing.
         self.check_log(membership, &log).await?;
+
         let engine = loop {
             match self.open_state(membership, &files, &log).await {
                 Ok(engine) => break engine,
@@ -172,6 +213,7 @@ impl Node {
                 Err(failure) => self.await_space(failure, &mut pause).await?,
             }
         };
+
         self.engine = Some(Arc::clone(&engine));
         Ok(open::Opened { log, engine, files })
     }
@@ -195,6 +237,7 @@ impl Node {
         let on_failure = Box::new(move |error: &io::Error| {
             log_failure.send_replace(Some(Failure::log(error)));
         });
+
         self.blocking(move || {
             let files = open::snapshot_files(&path)?;
             marks.settle()?;
@@ -223,14 +266,17 @@ impl Node {
         if !failure.lacks_space() {
             return Err(failure);
         }
+
         tracing::warn!(error = %failure, "waiting for disk space");
         systemd::status("waits for disk space");
         self.service.lifecycle().set_stage(Stage::WaitingForSpace);
+
         tokio::time::sleep(*pause).await;
         *pause = MAX_PAUSE.min(*pause * 2);
         while self.disk.free() < MIN_FREE {
             tokio::time::sleep(disk::RETRY_EVERY).await;
         }
+
         self.service.lifecycle().set_stage(Stage::Loading);
         Ok(())
     }

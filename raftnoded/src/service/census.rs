@@ -102,7 +102,7 @@ impl Census {
     }
 
     /// Returns a client for another member, with the rights of this one.
-    pub(super) fn client_for(&self, member: &Member) -> Client {
+    pub(crate) fn client_for(&self, member: &Member) -> Client {
         let mut config = ClientConfig::new([member.client_address.as_str()]);
         config.credentials = self.credentials.clone();
         Client::new(config)

@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use raftnoded_base::process::deadline;
 use tokio::{sync::watch, time::sleep};
 
-use super::{Replica, context::lifecycle::Lifecycle};
+use super::context::{lifecycle::Lifecycle, replica::Replica};
 
 /// The pause between two verdicts, and the shorter one while clients wait for the member to start.
 const JUDGE_EVERY: Duration = Duration::from_millis(100);
@@ -154,7 +154,7 @@ pub(crate) struct Fitness {
 }
 
 impl Fitness {
-    pub(in crate::service) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
+    pub(crate) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
         Self {
             lifecycle: Arc::clone(lifecycle),
             verdict: watch::Sender::new(Some(Unfit::Starting)),
@@ -256,7 +256,7 @@ impl Fitness {
     }
 
     /// Publishes a new verdict, and returns it.
-    pub(in crate::service) fn judge(&self) -> Option<Unfit> {
+    pub(crate) fn judge(&self) -> Option<Unfit> {
         let mut record = self.record.lock();
         let verdict = self.examine(&mut record);
         let is_sick = matches!(
@@ -322,6 +322,19 @@ impl Fitness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_member_that_stops_sends_its_waiting_clients_away() {
+        let lifecycle = Arc::new(Lifecycle::new("a".to_owned()));
+        let fitness = Fitness::new(&lifecycle);
+        assert_eq!(fitness.unfit(), Some(Unfit::Starting));
+
+        lifecycle.close();
+        assert_eq!(fitness.judge(), Some(Unfit::Stopping));
+
+        let waiting = fitness.wait(Stay::until(None), std::future::pending::<()>());
+        assert_eq!(waiting.await, Err(Dismissal::Unfit(Unfit::Stopping)));
+    }
 
     #[test]
     fn pauses_delay_a_verdict_but_do_not_prevent_it() {

@@ -17,7 +17,7 @@ use common::{
 };
 use raftnoded_state::hub::Credit;
 
-use super::Service;
+use super::member::service::Service;
 
 /// The sender of a step that may store a job, as far as the step shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

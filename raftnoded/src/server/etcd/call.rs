@@ -203,7 +203,7 @@ impl Call {
     /// Returns a set of watches for this call.
     pub(super) fn watches(&self) -> Result<Watches, Error> {
         let tenant = (self.sender, &*self.namespace);
-        Watches::new(self.service(), tenant, self.account())
+        self.service().etcd_watches(tenant, self.account())
     }
 
     /// Applies a command. Returns its reply, and the memory to send it.
@@ -243,7 +243,7 @@ impl Call {
         txn: Txn,
         consistency: Consistency,
     ) -> Result<(Reply, Reserved), Status> {
-        let _memory = Service::admit_etcd(self.account(), &txn)?;
+        let _memory = service::etcd::admit(self.account(), &txn)?;
         if !txn.only_reads() {
             return self.write(Action::Txn(txn)).await;
         }

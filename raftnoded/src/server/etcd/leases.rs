@@ -72,7 +72,8 @@ pub(super) async fn revoke(call: Call, body: Incoming) -> Result<Response, Statu
         let context = call.context();
         let left = call
             .service()
-            .describe_etcd_lease(&context, &call.namespace, id, false);
+            .etcd_leases()?
+            .describe(&context, &call.namespace, id, false);
         if left.await?.is_none_or(|lease| !lease.remaining.is_zero()) {
             reply.revision = call.service().etcd_revision();
             break;
@@ -133,9 +134,8 @@ pub(super) async fn time_to_live(call: Call, body: Incoming) -> Result<Response,
     let (LeaseTimeToLiveRequest { ID: id, keys }, _) = call.receive_plain(body).await?;
     let (service, namespace) = (call.service(), &call.namespace);
     let read = || async {
-        service
-            .describe_etcd_lease(&call.context(), namespace, id, keys)
-            .await
+        let leases = service.etcd_leases()?;
+        leases.describe(&call.context(), namespace, id, keys).await
     };
     let needed = |found: &Option<LeaseState>| {
         let keys = found.iter().flat_map(|it| &it.keys);
@@ -158,9 +158,8 @@ pub(super) async fn time_to_live(call: Call, body: Incoming) -> Result<Response,
 pub(super) async fn list(call: Call, body: Incoming) -> Result<Response, Status> {
     let (Empty {}, _) = call.receive_plain(body).await?;
     let read = || async {
-        call.service()
-            .etcd_leases(&call.context(), &call.namespace)
-            .await
+        let leases = call.service().etcd_leases()?;
+        leases.list(&call.context(), &call.namespace).await
     };
     let needed = |ids: &Vec<LeaseId>| ids.len() * ID_BYTES;
     let (ids, memory) = call.account().read(call.deadline(), read, needed).await?;

@@ -32,10 +32,18 @@ use tokio::{
     task::{JoinHandle, spawn_blocking},
 };
 
-use super::Accounts;
+use super::accounts::Accounts;
 use crate::{
     backup,
-    service::{Caller, Identity, LocalNode, Protocol, context::lifecycle::Lifecycle, internal},
+    service::{
+        context::{
+            internal,
+            lifecycle::Lifecycle,
+            node::LocalNode,
+            sender::{Caller, Identity, Protocol},
+        },
+        rules::Audit,
+    },
 };
 
 /// A client gets one line per interval for its successful logins. Over HTTP, each request is a login.
@@ -45,34 +53,6 @@ const LOGIN_INTERVAL: Duration = Duration::from_secs(3600);
 const MAX_CLIENTS: usize = 100_000;
 
 type Client = (TokenId, Option<IpAddr>, Protocol);
-
-/// The content of the audit lines of a request.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Audit {
-    action: &'static str,
-    subject: String,
-    /// Whether a file gets a line before the request runs.
-    is_announced: bool,
-}
-
-impl Audit {
-    /// Audits a change before and after it. If the first line cannot be written, the change is rejected.
-    pub(crate) fn before(action: &'static str, subject: impl ToString) -> Self {
-        Self {
-            is_announced: true,
-            ..Self::after(action, subject)
-        }
-    }
-
-    /// Audits only the result, so that the request works on a full disk.
-    pub(crate) fn after(action: &'static str, subject: impl ToString) -> Self {
-        Self {
-            action,
-            subject: subject.to_string(),
-            is_announced: false,
-        }
-    }
-}
 
 /// The audit lines of a member.
 pub(crate) struct AuditLog {
@@ -294,10 +274,10 @@ impl AuditLog {
     fn line_of(&self, sender: Identity, audit: Audit) -> Box<Line> {
         let account = self.accounts.of(sender);
         let account = account.as_ref();
-        let user = account.map_or("(operator of a member)", |it| &*it.name);
+        let user = account.map_or("(operator of a member)", |account| &*account.name);
         Box::new(Line {
             user: Some(user.to_owned()),
-            token: account.map(|it| it.token.to_string()),
+            token: account.map(|account| account.token.to_string()),
             action: audit.action,
             subject: audit.subject,
             result: "started".to_owned(),

@@ -1,18 +1,21 @@
 //! Records a new backup in the inventory of its schedule, and deletes what the schedule no longer keeps.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use common::{Error, protocol::Inventory, types::BackupFile};
 use futures::{StreamExt, stream};
 
-use super::stock::Records;
+use super::stock::{Records, Stocktaker};
 use crate::{
     backup::{
         Archive, Mark, Storage, StorageError, inventory,
         log::{self, LogFile},
         retention::{self, Policy},
     },
-    service::{Replica, Service},
+    service::context::replica::Replica,
 };
 
 /// After this long, the deletion of old backups ends at the next error.
@@ -24,11 +27,23 @@ const DELETES: usize = 8;
 /// The pause before the inventory is stored again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-impl Service {
+/// Deletes what a schedule no longer keeps.
+pub(crate) struct Cleanup {
+    replica: Arc<Replica>,
+    stocktaker: Arc<Stocktaker>,
+}
+
+impl Cleanup {
+    pub(crate) fn new(replica: &Arc<Replica>, stocktaker: &Arc<Stocktaker>) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            stocktaker: Arc::clone(stocktaker),
+        })
+    }
+
     /// Cleans up after a backup was verified in a storage. Returns the first error.
     pub(super) async fn clean_up(
         &self,
-        replica: &Replica,
         storage: &Storage,
         records: &Records,
         verified: &BackupFile,
@@ -41,13 +56,13 @@ impl Service {
 
         // The inventory forgets old files before they go, so they are never taken for lost. An operator may have
         // changed it during the backup.
-        let current = Records::read(replica, name).map_err(|error| error.to_string())?;
+        let current = Records::read(&self.replica, name).map_err(|error| error.to_string())?;
         let old = match current.inventory.url == records.inventory.url {
             true => &current.inventory,
             false => return Ok(()),
         };
         let inventory = inventory::revise(old, &listed, policy, verified, verified.date);
-        let stored = self.insist_on_inventory(replica, name, &inventory).await;
+        let stored = self.insist_on_inventory(name, &inventory).await;
         stored.map_err(|error| error.to_string())?;
 
         let (expired, start_of_log) = plan(policy, &listed, &inventory, Mark::of(verified));
@@ -60,14 +75,13 @@ impl Service {
     }
 
     /// Stores an inventory, even if that has to wait for an election.
-    async fn insist_on_inventory(
-        &self,
-        replica: &Replica,
-        name: &str,
-        inventory: &Inventory,
-    ) -> Result<(), Error> {
+    async fn insist_on_inventory(&self, name: &str, inventory: &Inventory) -> Result<(), Error> {
         loop {
-            match self.store_inventory(replica, name, inventory.clone()).await {
+            match self
+                .stocktaker
+                .store_inventory(name, inventory.clone())
+                .await
+            {
                 result @ (Ok(())
                 | Err(
                     Error::Rejected(_) | Error::Invalid { .. } | Error::TooLarge { .. },

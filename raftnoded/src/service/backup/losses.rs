@@ -14,10 +14,14 @@ use common::{
 };
 use parking_lot::Mutex;
 
-use super::{is_local, sharing::Sighting, stock::Records};
+use super::{
+    sharing::{Sharing, Sighting},
+    stock::{Records, Stocktaker},
+    storages::is_local,
+};
 use crate::{
     backup::inventory,
-    service::{Replica, Service},
+    service::{census::Census, context::replica::Replica},
 };
 
 /// How often the leader looks whether a check is due.
@@ -44,7 +48,7 @@ struct Checked {
 
 /// The latest check of each schedule.
 #[derive(Default)]
-pub(in crate::service) struct Losses(Mutex<BTreeMap<String, Checked>>);
+pub(crate) struct Losses(Mutex<BTreeMap<String, Checked>>);
 
 impl Losses {
     fn note(&self, records: Records, check: StorageCheck) {
@@ -75,7 +79,7 @@ impl Losses {
         (check.missing_last.is_some() || check.gap_after.is_some()).then_some(*ended)
     }
 
-    pub(in crate::service) fn problems(&self, replica: &Replica) -> Vec<Problem> {
+    pub(crate) fn problems(&self, replica: &Replica) -> Vec<Problem> {
         let mut problems = Vec::new();
 
         self.0.lock().retain(
@@ -140,21 +144,45 @@ pub(super) fn summary(losses: &[String]) -> String {
     }
 }
 
-impl Service {
+/// Looks for [`Losses`].
+pub(crate) struct LossCheck {
+    replica: Arc<Replica>,
+    census: Arc<Census>,
+    losses: Arc<Losses>,
+    stocktaker: Arc<Stocktaker>,
+    sharing: Arc<Sharing>,
+}
+
+impl LossCheck {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        census: &Arc<Census>,
+        losses: &Arc<Losses>,
+        stocktaker: &Arc<Stocktaker>,
+        sharing: &Arc<Sharing>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            census: Arc::clone(census),
+            losses: Arc::clone(losses),
+            stocktaker: Arc::clone(stocktaker),
+            sharing: Arc::clone(sharing),
+        })
+    }
+
     /// Returns what the storage of a schedule lacks, as this member sees it.
-    pub(in crate::service) async fn check_storage(
+    pub(crate) async fn check_storage(
         &self,
-        replica: &Replica,
         request: &CheckStorage,
     ) -> Result<StorageCheck, Error> {
-        let stock = self.take_stock(replica, &request.schedule).await?;
+        let stock = self.stocktaker.take_stock(&request.schedule).await?;
 
         // An empty mount point here is no loss.
         if let Some(last) = &stock.records.last
             && !stock.listed.has(last)
-            && let Sighting::By(other) = self.ask_others_for(replica, &stock.records, last).await
+            && let Sighting::By(other) = self.sharing.ask_others_for(&stock.records, last).await
         {
-            let reason = self.blind_reason(&other);
+            let reason = self.sharing.blind_reason(&other);
             return Err(Error::StorageFailed { reason });
         }
 
@@ -164,14 +192,15 @@ impl Service {
             gap_after: stock.gap_after_last(),
             files: (stock.listed.backups.len() + stock.listed.log.len()) as u64,
         };
-        self.backup_losses.note(stock.records, check.clone());
+        self.losses.note(stock.records, check.clone());
 
         if request.accept_loss {
-            self.check_level(Feature::Inventories.level())?;
+            self.replica.check_level(Feature::Inventories.level())?;
 
-            let now = replica.consensus.date().millis();
+            let now = self.replica.consensus.date().millis();
             let rest = inventory::accept(stock.inventory, &stock.listed, now);
-            self.store_inventory(replica, &request.schedule, rest)
+            self.stocktaker
+                .store_inventory(&request.schedule, rest)
                 .await?;
         }
         Ok(check)
@@ -184,11 +213,12 @@ impl Service {
 
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let Some(replica) = self.lifecycle.leading() else {
+            if !self.replica.consensus.leads() {
                 checked = None;
                 continue;
-            };
-            let Ok(records) = Records::read(replica, &name) else {
+            }
+
+            let Ok(records) = Records::read(&self.replica, &name) else {
                 return;
             };
 
@@ -201,7 +231,7 @@ impl Service {
                 continue;
             }
 
-            let files = self.check_anywhere(replica, &records).await;
+            let files = self.check_anywhere(&records).await;
             let pages = u32::try_from(files / PAGE_FILES + 1).unwrap_or(u32::MAX);
             let pause = match is_local(&records.schedule.settings.url) {
                 true => LOCAL_EVERY * pages,
@@ -212,18 +242,18 @@ impl Service {
     }
 
     /// Checks a storage from here, or else from another member that can. Returns the number of its files.
-    async fn check_anywhere(&self, replica: &Replica, records: &Records) -> u64 {
+    async fn check_anywhere(&self, records: &Records) -> u64 {
         let request = CheckStorage {
             schedule: records.schedule.name.clone(),
             accept_loss: false,
         };
-        let error = match self.check_storage(replica, &request).await {
+        let error = match self.check_storage(&request).await {
             Ok(check) => return check.files,
             Err(error) => error,
         };
 
-        let own = replica.consensus.node_id();
-        for member in replica.consensus.members() {
+        let own = self.replica.consensus.node_id();
+        for member in self.replica.consensus.members() {
             if member.id == own {
                 continue;
             }
@@ -232,7 +262,7 @@ impl Service {
                 client.check_storage_from(member.client_address.as_str(), request.clone(), TIMEOUT);
             if let Ok(check) = asking.await {
                 let files = check.files;
-                self.backup_losses.note(records.clone(), check);
+                self.losses.note(records.clone(), check);
                 return files;
             }
         }

@@ -35,10 +35,23 @@ use raftnoded_state::state_machine;
 use tokio::sync::mpsc;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
-use super::{Pinned, pin, stock::Records, verification::read_backup};
+use super::{
+    cleanup::Cleanup,
+    sharing::Sharing,
+    state::{Pinned, hash_at, pin},
+    stock::Records,
+    storages::{Storages, Unreachable},
+    verification::read_backup,
+};
 use crate::{
-    backup::{self, Kind, Storage, StorageError},
-    service::{Call, Identity, Replica, Service, internal},
+    backup::{self, Kind, StorageError},
+    service::{
+        context::{
+            call::Call, internal, lifecycle::Lifecycle, node::LocalNode, replica::Replica,
+            sender::Identity,
+        },
+        requests::write::Writes,
+    },
 };
 
 /// How often a member looks for backups that are due.
@@ -72,11 +85,10 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 const CATCH_UP: Duration = Duration::from_secs(60);
 
 /// The timeout of a change of the schedule.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long failed requests to the storage are repeated, for a backup and for a user who waits.
+/// How long failed requests to the storage are repeated for a backup.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3 * 60);
-pub(super) const SHORT_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The number of chunks that wait for the upload.
 const CHUNKS: usize = 4;
@@ -90,18 +102,54 @@ const MAX_SKEW: Duration = Duration::from_secs(60);
 /// How long a backup waits for large deletes and undos.
 const LARGE_CHANGE_TIMEOUT: Duration = Duration::from_secs(900);
 
-impl Service {
+/// Makes the scheduled backups.
+pub(crate) struct Scheduler {
+    node: Arc<LocalNode>,
+    lifecycle: Arc<Lifecycle>,
+    replica: Arc<Replica>,
+    writes: Arc<Writes>,
+    storages: Arc<Storages>,
+    unreachable: Arc<Unreachable>,
+    sharing: Arc<Sharing>,
+    cleanup: Arc<Cleanup>,
+}
+
+impl Scheduler {
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "a part gets each part that it uses"
+    )]
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        lifecycle: &Arc<Lifecycle>,
+        replica: &Arc<Replica>,
+        writes: &Arc<Writes>,
+        storages: &Arc<Storages>,
+        unreachable: &Arc<Unreachable>,
+        sharing: &Arc<Sharing>,
+        cleanup: &Arc<Cleanup>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            lifecycle: Arc::clone(lifecycle),
+            replica: Arc::clone(replica),
+            writes: Arc::clone(writes),
+            storages: Arc::clone(storages),
+            unreachable: Arc::clone(unreachable),
+            sharing: Arc::clone(sharing),
+            cleanup: Arc::clone(cleanup),
+        })
+    }
+
     /// Makes the backups that are due. Never returns.
-    pub(crate) async fn make_backups(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut running: HashMap<String, AbortOnDropHandle<()>> = HashMap::new();
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let Some(replica) = self.lifecycle.joined() else {
-                continue;
-            };
+
             running.retain(|_, task| !task.is_finished());
             // If the state cannot be read, the member stops elsewhere.
-            let mut schedules = state_machine::schedules(&*replica.engine).unwrap_or_default();
+            let mut schedules = state_machine::schedules(&*self.replica.engine).unwrap_or_default();
             // Schedules that keep failing take turns.
             schedules.sort_by_key(|it| it.failures.last().map(|failure| failure.at));
             for schedule in schedules {
@@ -112,17 +160,18 @@ impl Service {
                 if running.len() < limit
                     && !running.contains_key(&schedule.name)
                     && let Some(due) = turn(
-                        replica,
+                        &self.replica,
                         &schedule,
-                        self.unreachable_storage.contains(&schedule.name),
+                        self.unreachable.contains(&schedule.name),
                     )
                 {
-                    let (service, name) = (Arc::clone(&self), schedule.name.clone());
+                    let (scheduler, name) = (Arc::clone(&self), schedule.name.clone());
                     // A second request may replace this one before the claim.
-                    let log = state_machine::kept_log(&*replica.engine, &name).unwrap_or_default();
+                    let log =
+                        state_machine::kept_log(&*self.replica.engine, &name).unwrap_or_default();
                     let is_manual = schedule.requested == Some(due)
                         && log.is_none_or(|log| log.requested != due);
-                    let backup = async move { service.back_up(&name, due, is_manual).await };
+                    let backup = async move { scheduler.back_up(&name, due, is_manual).await };
                     let task = tokio::spawn(backup);
                     running.insert(schedule.name, AbortOnDropHandle::new(task));
                 }
@@ -133,12 +182,10 @@ impl Service {
     /// Claims a backup and makes it, unless another member was faster.
     async fn back_up(&self, name: &str, due: u64, is_manual: bool) {
         // A member that stops waits until the upload is aborted.
-        let (Ok(_admitted), Some(replica)) =
-            (self.lifecycle.begin_request(), self.lifecycle.joined())
-        else {
+        let Ok(_admitted) = self.lifecycle.begin_request() else {
             return;
         };
-        let member = replica.consensus.node_id();
+        let member = self.replica.consensus.node_id();
         let claim = ScheduleChange::Claim { member, due };
         let Ok(schedule) = self.change_schedule(name, claim).await else {
             return;
@@ -149,14 +196,13 @@ impl Service {
         tracing::info!(schedule = name, "backup started");
         let (sent, stop) = (AtomicU64::new(0), self.lifecycle.stopping().child_token());
         // `object_store` panics at some replies and credentials.
-        let making =
-            AssertUnwindSafe(self.make(replica, &schedule, &running, is_manual, &sent, &stop));
+        let making = AssertUnwindSafe(self.make(&schedule, &running, is_manual, &sent, &stop));
         let panicked = |_| Err("an internal error occurred; see the log of the member".to_owned());
         let mut making =
             std::pin::pin!(making.catch_unwind().map(|it| it.unwrap_or_else(panicked)));
         // A log may be useless until it has this base.
         let is_urgent =
-            state_machine::kept_log(&*replica.engine, name).is_ok_and(|log| log.is_some());
+            state_machine::kept_log(&*self.replica.engine, name).is_ok_and(|log| log.is_some());
         let made = tokio::select! {
             made = &mut making => made,
             reason = self.renew(name, running.claim, &sent, is_urgent) => {
@@ -200,7 +246,7 @@ impl Service {
 
             // A backup has quiet phases, so only a separate test tells that the storage hangs.
             let before = std::mem::replace(&mut bytes, sent.load(Ordering::Relaxed));
-            if bytes != before || !self.unreachable_storage.hangs(name) {
+            if bytes != before || !self.unreachable.hangs(name) {
                 last_sign_of_life = Instant::now();
             } else if (is_urgent && bytes == 0) || last_sign_of_life.elapsed() > STALL_TIMEOUT {
                 return "the storage does not respond".to_owned();
@@ -218,7 +264,6 @@ impl Service {
     /// could not be deleted.
     async fn make(
         &self,
-        replica: &Replica,
         schedule: &Schedule,
         running: &RunningBackup,
         is_manual: bool,
@@ -226,7 +271,8 @@ impl Service {
         stop: &CancellationToken,
     ) -> Result<(BackupFile, Option<String>), String> {
         let until = Instant::now() + CATCH_UP;
-        if !replica
+        if !self
+            .replica
             .consensus
             .wait_for_applied(running.claim, until)
             .await
@@ -234,7 +280,7 @@ impl Service {
             return Err("the member is too far behind the leader".to_owned());
         }
         let describe = |error: StorageError| error.to_string();
-        let storage = self.open_folder(replica, schedule, RETRY_TIMEOUT);
+        let storage = self.storages.open_folder(schedule, RETRY_TIMEOUT);
         let storage = storage.await.map_err(describe)?;
         let Pinned {
             writer,
@@ -242,20 +288,19 @@ impl Service {
             date,
             estimated_bytes,
             ..
-        } = pin(replica, Instant::now() + LARGE_CHANGE_TIMEOUT)
+        } = pin(&self.replica, Instant::now() + LARGE_CHANGE_TIMEOUT)
             .await
             .map_err(|error| error.to_string())?;
-        let records = Records::read(replica, &schedule.name).map_err(|error| error.to_string())?;
+        let records =
+            Records::read(&self.replica, &schedule.name).map_err(|error| error.to_string())?;
         if records.schedule.settings != schedule.settings {
             return Err("the schedule was changed".to_owned());
         }
         let (mut writer, kind) = match records.policy.keep_log {
-            Some(_) => (writer, Kind::Base(hash_at(replica, revision).await?)),
+            Some(_) => (writer, Kind::Base(hash_at(&self.replica, revision).await?)),
             None => (writer.for_backup(), Kind::Plain),
         };
-        let is_proven = self
-            .check_before_backup(replica, &records, &storage)
-            .await?;
+        let is_proven = self.sharing.check_before_backup(&records, &storage).await?;
         // They may take the space that this backup needs.
         let cleaned = storage.remove_unfinished(revision).await;
         let name = backup::file_name(date, revision, &self.node.name, kind, is_manual);
@@ -284,7 +329,7 @@ impl Service {
         let verified = match verified {
             // Equal states have equal streams, so this is the file that was sent.
             Ok((header, summary))
-                if header.cluster_id == replica.cluster_id
+                if header.cluster_id == self.replica.cluster_id
                     && header
                         .applied
                         .is_some_and(|applied| applied.index == revision)
@@ -304,13 +349,13 @@ impl Service {
                 bytes: verified?.bytes,
             };
             if !is_proven {
-                self.require_shared(replica, &records, &file).await?;
+                self.sharing.require_shared(&records, &file).await?;
             }
             Ok(file)
         };
         match accepting.await {
             Ok(file) => {
-                let deleting = self.clean_up(replica, &storage, &records, &file);
+                let deleting = self.cleanup.clean_up(&storage, &records, &file);
                 let deleted = stop.run_until_cancelled(deleting).await.unwrap_or(Ok(()));
                 Ok((file, deleted.and(cleaned.map_err(describe)).err()))
             }
@@ -323,68 +368,14 @@ impl Service {
         }
     }
 
-    /// Opens the folder of a schedule.
-    pub(super) async fn open_folder(
-        &self,
-        replica: &Replica,
-        schedule: &Schedule,
-        retry_timeout: Duration,
-    ) -> Result<Storage, StorageError> {
-        let cluster = self.open_cluster(replica, &schedule.settings.url, retry_timeout);
-        Ok(cluster.await?.folder(&schedule.name))
-    }
-
-    /// Opens the folder of this cluster below a URL.
-    pub(super) async fn open_cluster(
-        &self,
-        replica: &Replica,
-        url: &str,
-        retry_timeout: Duration,
-    ) -> Result<Storage, StorageError> {
-        let directory = self.node.config.backup_dir.clone();
-        let storage = Storage::open_below(url.to_owned(), directory, retry_timeout).await?;
-        Ok(storage.folder(&format!("{:032x}", replica.cluster_id)))
-    }
-
-    /// Returns the name of the file with which this member tests a storage.
-    pub(super) fn test_file(&self) -> String {
-        format!("test-{}", self.node.name)
-    }
-
     async fn change_schedule(&self, name: &str, change: ScheduleChange) -> Result<Schedule, Error> {
         let call = Call::new(Identity::Cluster, TIMEOUT);
         let name = name.to_owned();
         let command = ChangeSchedule { name, change }.into();
-        let Outcome::Schedule(schedule) = self.write(&call, &command).await? else {
+        let Outcome::Schedule(schedule) = self.writes.write(&call, &command).await? else {
             return Err(internal("the leader replied to another command"));
         };
         Ok(*schedule)
-    }
-
-    /// Checks that this member can use the URL of a schedule.
-    pub(crate) async fn test_storage(&self, replica: &Replica, url: &str) -> Result<(), Error> {
-        let storage = self.open_cluster(replica, url, SHORT_RETRY_TIMEOUT).await?;
-        Ok(storage.test(&self.test_file()).await?)
-    }
-
-    /// Opens the folder of a schedule for a user who waits.
-    pub(crate) async fn folder_of(
-        &self,
-        replica: &Replica,
-        schedule: &str,
-    ) -> Result<Storage, Error> {
-        let schedule = state_machine::schedule(&*replica.engine, schedule)?;
-        Ok(self
-            .open_folder(replica, &schedule, SHORT_RETRY_TIMEOUT)
-            .await?)
-    }
-}
-
-impl From<StorageError> for Error {
-    fn from(error: StorageError) -> Self {
-        Self::StorageFailed {
-            reason: error.to_string(),
-        }
     }
 }
 
@@ -426,13 +417,6 @@ fn earliest(schedule: &Schedule, member: u64, due: u64, pause: u64, now: u64) ->
 
 fn millis(time: Duration) -> u64 {
     time.as_millis() as u64
-}
-
-/// Returns the hash of an entry, if the log of this member has it.
-pub(super) async fn hash_at(replica: &Replica, index: u64) -> Result<Option<u32>, String> {
-    let entries = replica.consensus.log().read_raw(index, index + 1, 0).await;
-    let entries = entries.map_err(|error| format!("cannot read the log of the member: {error}"))?;
-    Ok(entries.first().map(backup::log::hash))
 }
 
 /// Returns the schedules of a cluster.

@@ -4,7 +4,7 @@
 //! later ones and the log after it, onto the disk of one member. So a backup counts only if its folder has the one before
 //! it, or if another member finds the new one. Then the last backup marks the real storage.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use common::{
     protocol::{ShipLog, ShipTask, Shipped},
@@ -12,10 +12,13 @@ use common::{
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 
-use super::{is_local, stock::Records};
+use super::{stock::Records, storages::is_local};
 use crate::{
     backup::Storage,
-    service::{Replica, Service},
+    service::{
+        census::Census,
+        context::{node::LocalNode, replica::Replica},
+    },
 };
 
 /// How long another member may take to look for a file.
@@ -34,14 +37,28 @@ pub(super) enum Sighting {
     NotAsked,
 }
 
-impl Service {
+/// Asks the other members what they find in a folder.
+pub(crate) struct Sharing {
+    node: Arc<LocalNode>,
+    replica: Arc<Replica>,
+    census: Arc<Census>,
+}
+
+impl Sharing {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        replica: &Arc<Replica>,
+        census: &Arc<Census>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            replica: Arc::clone(replica),
+            census: Arc::clone(census),
+        })
+    }
+
     /// Asks the other members whether they find a backup in the folder of a schedule.
-    pub(super) async fn ask_others_for(
-        &self,
-        replica: &Replica,
-        records: &Records,
-        file: &BackupFile,
-    ) -> Sighting {
+    pub(super) async fn ask_others_for(&self, records: &Records, file: &BackupFile) -> Sighting {
         let schedule = &records.schedule;
         if !is_local(&schedule.settings.url) {
             return Sighting::NotAsked;
@@ -49,7 +66,7 @@ impl Service {
 
         // A listing of the log looks for its base first.
         let request = &ShipLog {
-            cluster: replica.cluster_id,
+            cluster: self.replica.cluster_id,
             schedule: schedule.name.clone(),
             url: schedule.settings.url.clone(),
             base: Some(file.clone()),
@@ -57,8 +74,8 @@ impl Service {
                 since: file.revision,
             },
         };
-        let mut others = replica.consensus.members();
-        others.retain(|member| member.voter && member.id != replica.consensus.node_id());
+        let mut others = self.replica.consensus.members();
+        others.retain(|member| member.voter && member.id != self.replica.consensus.node_id());
         if others.is_empty() {
             return Sighting::NotAsked;
         }
@@ -85,7 +102,6 @@ impl Service {
     /// Checks a storage before a backup. Returns whether it has the last backup, which proves that it is the right one.
     pub(super) async fn check_before_backup(
         &self,
-        replica: &Replica,
         records: &Records,
         storage: &Storage,
     ) -> Result<bool, String> {
@@ -96,7 +112,7 @@ impl Service {
             return Ok(true);
         }
 
-        match self.ask_others_for(replica, records, last).await {
+        match self.ask_others_for(records, last).await {
             Sighting::By(other) => Err(self.blind_reason(&other)),
             Sighting::Denied | Sighting::Unknown | Sighting::NotAsked => Ok(false),
         }
@@ -105,11 +121,10 @@ impl Service {
     /// Fails unless another member finds a new backup.
     pub(super) async fn require_shared(
         &self,
-        replica: &Replica,
         records: &Records,
         file: &BackupFile,
     ) -> Result<(), String> {
-        match self.ask_others_for(replica, records, file).await {
+        match self.ask_others_for(records, file).await {
             Sighting::By(_) | Sighting::NotAsked => Ok(()),
             // A first backup draws nothing away from another folder. Without a log, it is useful even on one member.
             Sighting::Unknown if records.last.is_none() => Ok(()),

@@ -1,5 +1,7 @@
 //! What the storage of a schedule holds, beside what it should hold. All checks and the retention start from this.
 
+use std::{sync::Arc, time::Duration};
+
 use common::{
     Error,
     protocol::{Command, Feature, Inventory, InventoryItem, Lineage, SetInventory},
@@ -7,15 +9,21 @@ use common::{
 };
 use raftnoded_state::state_machine;
 
-use super::schedules::{SHORT_RETRY_TIMEOUT, TIMEOUT};
+use super::storages::{SHORT_RETRY_TIMEOUT, Storages, Unreachable};
 use crate::{
     backup::{
         Archive, Storage,
         inventory::{self, Loss},
         retention::Policy,
     },
-    service::{Call, Identity, Replica, Service},
+    service::{
+        context::{call::Call, replica::Replica, sender::Identity},
+        requests::write::Writes,
+    },
 };
+
+/// The timeout of a change of the inventory.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// All that the cluster knows about the files of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,31 +120,52 @@ impl Stock {
     }
 }
 
-impl Service {
+/// Lists storages, and keeps their inventories.
+pub(crate) struct Stocktaker {
+    replica: Arc<Replica>,
+    writes: Arc<Writes>,
+    storages: Arc<Storages>,
+    unreachable: Arc<Unreachable>,
+}
+
+impl Stocktaker {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        writes: &Arc<Writes>,
+        storages: &Arc<Storages>,
+        unreachable: &Arc<Unreachable>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            writes: Arc::clone(writes),
+            storages: Arc::clone(storages),
+            unreachable: Arc::clone(unreachable),
+        })
+    }
+
     /// Lists the storage of a schedule.
-    pub(super) async fn take_stock(&self, replica: &Replica, name: &str) -> Result<Stock, Error> {
-        /// A schedule whose backups follow each other faster than a listing must not hold a request for ever.
+    pub(super) async fn take_stock(&self, name: &str) -> Result<Stock, Error> {
+        /// A schedule whose backups follow each other faster than a listing must not hold a request forever.
         const ATTEMPTS: u32 = 3;
 
         for _ in 0..ATTEMPTS {
-            let before = Records::read(replica, name)?;
+            let before = Records::read(&self.replica, name)?;
             let listing = async {
-                let storage = self.open_folder(replica, &before.schedule, SHORT_RETRY_TIMEOUT);
+                let storage = self
+                    .storages
+                    .open_folder(&before.schedule, SHORT_RETRY_TIMEOUT);
                 let storage = storage.await?;
                 Ok((storage.archive().await?, storage))
             };
-            let (listed, storage) = self
-                .unreachable_storage
-                .unless_it_hangs(name, listing)
-                .await?;
+            let (listed, storage) = self.unreachable.unless_it_hangs(name, listing).await?;
 
             // A backup may have added and deleted files during the listing.
-            let records = Records::read(replica, name)?;
+            let records = Records::read(&self.replica, name)?;
             if (&records.last, &records.inventory) != (&before.last, &before.inventory) {
                 continue;
             }
 
-            let now = replica.consensus.date().millis();
+            let now = self.replica.consensus.date().millis();
             let inventory = match &records.last {
                 Some(last) => {
                     inventory::revise(&records.inventory, &listed, records.policy, last, now)
@@ -158,12 +187,11 @@ impl Service {
     }
 
     /// Returns the periods that the storage of a schedule can restore, newest first.
-    pub(in crate::service) async fn restorable_periods(
+    pub(crate) async fn restorable_periods(
         &self,
-        replica: &Replica,
         name: &str,
     ) -> Result<Vec<RestorablePeriod>, Error> {
-        let stock = self.take_stock(replica, name).await?;
+        let stock = self.take_stock(name).await?;
 
         // A backup that is lost may still be listed, with another size.
         let mut unusable = stock.inventory.damaged.clone();
@@ -180,17 +208,16 @@ impl Service {
     /// Stores the inventory of a schedule. A cluster at an earlier feature level keeps none.
     pub(super) async fn store_inventory(
         &self,
-        replica: &Replica,
         name: &str,
         inventory: Inventory,
     ) -> Result<(), Error> {
-        if !replica.consensus.has(Feature::Inventories) {
+        if !self.replica.consensus.has(Feature::Inventories) {
             return Ok(());
         }
 
         let name = name.to_owned();
         let command = Command::SetInventory(Box::new(SetInventory { name, inventory }));
         let call = Call::new(Identity::Cluster, TIMEOUT);
-        self.write(&call, &command).await.map(drop)
+        self.writes.write(&call, &command).await.map(drop)
     }
 }

@@ -3,6 +3,8 @@
 //! Damaged files go into the inventory. So `health` reports them until the schedule no longer needs them, and the
 //! retention does not rely on them.
 
+use std::sync::Arc;
+
 use common::{
     Error,
     protocol::Inventory,
@@ -11,14 +13,18 @@ use common::{
 use raftnoded_state::state_machine::{self, FormatError, Header, SnapshotError, Summary};
 use tokio_util::io::SyncIoBridge;
 
-use super::{losses::summary, stock::Stock};
+use super::{
+    losses::summary,
+    shipping::request_base,
+    stock::{Stock, Stocktaker},
+};
 use crate::{
     backup::{
         Archive, Kind, Mark, Storage, is_base,
         log::{self, LogContent, LogFile},
         retention,
     },
-    service::{Replica, Service},
+    service::{context::replica::Replica, requests::write::Writes},
 };
 
 /// Why a file has failed its check.
@@ -203,23 +209,42 @@ fn contradiction(listed: &Archive, file: &LogFile, content: &LogContent) -> Opti
     differing.map(|(revision, _)| revision)
 }
 
-impl Service {
+/// Verifies stored backups on request.
+pub(crate) struct Verifier {
+    replica: Arc<Replica>,
+    writes: Arc<Writes>,
+    stocktaker: Arc<Stocktaker>,
+}
+
+impl Verifier {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        writes: &Arc<Writes>,
+        stocktaker: &Arc<Stocktaker>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            writes: Arc::clone(writes),
+            stocktaker: Arc::clone(stocktaker),
+        })
+    }
+
     /// Verifies one backup with the log after it. By default, it verifies the newest one and the whole time of the log.
-    pub(in crate::service) async fn verify_stored(
+    pub(crate) async fn verify_stored(
         &self,
-        replica: &Replica,
         request: &VerifyBackupRequest,
     ) -> Result<VerifyBackupReply, Error> {
         let failed = |reason| Error::StorageFailed { reason };
         let name = &request.schedule;
-        let stock = self.take_stock(replica, name).await?;
-        let scope = scope(&stock, request, replica.consensus.date().millis()).map_err(failed)?;
+        let stock = self.stocktaker.take_stock(name).await?;
+        let scope =
+            scope(&stock, request, self.replica.consensus.date().millis()).map_err(failed)?;
         let file = scope.backups[0].clone();
 
         // Read all files.
         let mut reading = Reading {
             stock: &stock,
-            cluster_id: replica.cluster_id,
+            cluster_id: self.replica.cluster_id,
             damaged: Vec::new(),
         };
         let valid = reading.backup(&file).await.map_err(failed)?;
@@ -229,7 +254,7 @@ impl Service {
         for file in &scope.log {
             reading.log(file).await.map_err(failed)?;
         }
-        let after = self.record_damage(replica, &scope, &reading).await?;
+        let after = self.record_damage(&scope, &reading).await?;
 
         // Report the backup itself, then its log, and then all else that the schedule promises.
         let Some(valid) = valid else {
@@ -252,15 +277,10 @@ impl Service {
     }
 
     /// Puts the damaged files into the inventory, and takes those out that are sound again. Returns the new stock.
-    async fn record_damage(
-        &self,
-        replica: &Replica,
-        scope: &Scope,
-        reading: &Reading<'_>,
-    ) -> Result<Stock, Error> {
+    async fn record_damage(&self, scope: &Scope, reading: &Reading<'_>) -> Result<Stock, Error> {
         // Reading takes long, and backups continue.
         let name = &reading.stock.records.schedule.name;
-        let mut stock = self.take_stock(replica, name).await?;
+        let mut stock = self.stocktaker.take_stock(name).await?;
         let before = stock.inventory.damaged.clone();
 
         let was_read = |name: &String| {
@@ -275,7 +295,9 @@ impl Service {
 
         // A verification must also work without a leader.
         if *damaged != before {
-            let storing = self.store_inventory(replica, name, stock.inventory.clone());
+            let storing = self
+                .stocktaker
+                .store_inventory(name, stock.inventory.clone());
             if let Err(error) = storing.await {
                 tracing::warn!(schedule = name, %error, "cannot record damaged backups");
             }
@@ -290,7 +312,7 @@ impl Service {
         }
 
         let schedule = &stock.records.schedule.name;
-        match self.request_base(schedule).await {
+        match request_base(&self.writes, schedule).await {
             true => format!("{reason}. The members now make a new backup"),
             false => format!("{reason}. `raftctl backup run {schedule}` makes a new backup"),
         }

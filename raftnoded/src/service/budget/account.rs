@@ -24,7 +24,7 @@ use super::{
     Budget, POOLS, Purpose, RETRY_AFTER, SMALL,
     memory::{HOLDERS, acquire, permits},
 };
-use crate::service::Protocol;
+use crate::service::context::sender::Protocol;
 
 /// The memory for replies that one connection with concurrent requests may use.
 pub(super) const SHARE_BYTES: usize = 12 << 20;

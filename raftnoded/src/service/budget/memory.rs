@@ -15,7 +15,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::service::Protocol;
+use crate::service::context::sender::Protocol;
 
 /// A request that has waited this long is reported. Shorter waits are normal under load.
 pub(super) const LONG_WAIT: Duration = Duration::from_secs(1);

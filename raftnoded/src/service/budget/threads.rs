@@ -13,7 +13,7 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::service::internal;
+use crate::service::context::internal;
 
 /// At most a number of threads. They start when they are needed, and end when they are idle.
 pub(crate) struct Threads {

@@ -23,7 +23,7 @@ use tokio_util::{
     task::{TaskTracker, task_tracker::TaskTrackerToken},
 };
 
-use crate::service::Replica;
+use super::replica::Replica;
 
 /// A stage of the start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,8 +72,8 @@ impl Lifecycle {
     }
 
     /// Sets the replica. Later calls change nothing.
-    pub(crate) fn join(&self, replica: Replica) {
-        let _ = self.replica.set(Arc::new(replica));
+    pub(crate) fn join(&self, replica: &Arc<Replica>) {
+        let _ = self.replica.set(Arc::clone(replica));
     }
 
     /// Returns the replica, once there is one.
@@ -83,9 +83,26 @@ impl Lifecycle {
 
     /// Returns the replica, or why there is none yet.
     pub(crate) fn replica(&self) -> Result<&Arc<Replica>, Error> {
-        self.replica.get().ok_or_else(|| Error::NoLeader {
+        self.replica.get().ok_or_else(|| self.not_started())
+    }
+
+    /// Returns the error for a request that needs a replica, while there is none.
+    pub(crate) fn not_started(&self) -> Error {
+        Error::NoLeader {
             reason: self.why_not_started(),
-        })
+        }
+    }
+
+    /// Returns the error for a write, a read or a watch while there is no replica. `limits` is the result of checking
+    /// the request's limits.
+    ///
+    /// The order is that of a member that has joined: a stop comes first, and then the limits.
+    #[cold]
+    pub(crate) fn refusal(&self, limits: Result<(), Error>) -> Error {
+        if self.is_closed() {
+            return Error::ShuttingDown;
+        }
+        limits.err().unwrap_or_else(|| self.not_started())
     }
 
     /// Notes the stage of the start.
@@ -146,7 +163,9 @@ impl Lifecycle {
 
     /// Returns the replica if this member leads.
     pub(crate) fn leading(&self) -> Option<&Arc<Replica>> {
-        self.replica.get().filter(|it| it.consensus.leads())
+        self.replica
+            .get()
+            .filter(|replica| replica.consensus.leads())
     }
 
     /// Returns whether the member has read its data.
@@ -156,6 +175,7 @@ impl Lifecycle {
 
     /// Starts a request, unless the member is stopping. It runs until the result is dropped.
     pub(crate) fn begin_request(&self) -> Result<TaskTrackerToken, Error> {
+        // Take the token before the check, so that a drain either waits for this request or rejects it.
         let admitted = self.requests.token();
         match self.requests.is_closed() {
             true => Err(Error::ShuttingDown),
@@ -181,5 +201,42 @@ impl Lifecycle {
     /// Returns the token that [`end_requests`](Self::end_requests) cancels.
     pub(crate) fn stopping(&self) -> &CancellationToken {
         &self.stopping
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::service::limits::invalid;
+
+    #[test]
+    fn a_refusal_names_the_stop_then_the_limits_then_the_stage() {
+        let lifecycle = Lifecycle::new("a".to_owned());
+        lifecycle.set_stage(Stage::Loading);
+
+        let reason = "a is starting, and reads its data".to_owned();
+        assert_eq!(lifecycle.refusal(Ok(())), Error::NoLeader { reason });
+        assert_eq!(lifecycle.refusal(Err(invalid("bad"))), invalid("bad"));
+
+        lifecycle.close();
+        assert_eq!(lifecycle.refusal(Err(invalid("bad"))), Error::ShuttingDown);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_drain_rejects_new_requests_and_waits_for_running_ones() {
+        let lifecycle = Lifecycle::new("a".to_owned());
+        let running = lifecycle.begin_request().unwrap();
+
+        lifecycle.close();
+        assert_eq!(lifecycle.begin_request().err(), Some(Error::ShuttingDown));
+
+        let mut draining = Box::pin(lifecycle.end_requests(Duration::from_secs(60)));
+        assert_eq!(draining.as_mut().now_or_never(), None);
+        assert!(lifecycle.stopping().is_cancelled());
+
+        drop(running);
+        assert_eq!(draining.now_or_never(), Some(()));
     }
 }

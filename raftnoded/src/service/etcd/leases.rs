@@ -1,5 +1,7 @@
 //! Reads of leases.
 
+use std::sync::Arc;
+
 use common::{
     Error,
     protocol::etcd::LeaseId,
@@ -12,9 +14,12 @@ use raftnoded_state::state_machine::{
 };
 
 use crate::service::{
-    Call, Service,
-    access::{Need, Permit},
-    requests::read::{Read, ReadView, Reading},
+    access::{
+        need::Need,
+        permit::{Permit, Permits},
+    },
+    context::call::Call,
+    requests::read::{Read, ReadView, Reading, Reads},
     rules::{AnyQuery, Footprint, Label, Plan, QueryPayload, QueryRules},
 };
 
@@ -65,12 +70,25 @@ where
     }
 }
 
-impl Service {
+/// Reads the leases of etcd clients.
+pub(crate) struct Leases {
+    permits: Arc<Permits>,
+    reads: Arc<Reads>,
+}
+
+impl Leases {
+    pub(crate) fn new(permits: &Arc<Permits>, reads: &Arc<Reads>) -> Arc<Self> {
+        Arc::new(Self {
+            permits: Arc::clone(permits),
+            reads: Arc::clone(reads),
+        })
+    }
+
     /// Returns a lease, unless it has ended.
     ///
     /// # Errors
     /// [`Error::Forbidden`] if the sender may not see the lease, or one of its keys.
-    pub(crate) async fn describe_etcd_lease(
+    pub(crate) async fn describe(
         &self,
         call: &Call,
         namespace: &str,
@@ -84,27 +102,26 @@ impl Service {
                 etcd::describe_lease(state, viewer, id, with_keys, now)
             },
         };
-        let reading = self.read_locally(call, Consistency::Linearizable, &request);
+        let reading = self
+            .reads
+            .read_locally(call, Consistency::Linearizable, &request);
         let lease = reading.await?;
-        let permit = self.permit(call.sender, Need::Token).await?;
-        for key in lease.iter().flat_map(|it| &it.keys) {
+        let permit = self.permits.permit(call.sender, Need::Token).await?;
+        for key in lease.iter().flat_map(|lease| &lease.keys) {
             permit.require(&Need::Keys(namespace, &KeyRange::of_key(key)))?;
         }
         Ok(lease)
     }
 
     /// Returns the ids of the leases that the sender may see.
-    pub(crate) async fn etcd_leases(
-        &self,
-        call: &Call,
-        namespace: &str,
-    ) -> Result<Vec<LeaseId>, Error> {
+    pub(crate) async fn list(&self, call: &Call, namespace: &str) -> Result<Vec<LeaseId>, Error> {
         let request = ReadLeases {
             namespace: namespace.to_owned(),
             plan: Plan::Scan,
             read: |state: &dyn Reader, viewer: (&str, Author), _| etcd::leases(state, viewer),
         };
-        self.read_locally(call, Consistency::Linearizable, &request)
+        self.reads
+            .read_locally(call, Consistency::Linearizable, &request)
             .await
     }
 }

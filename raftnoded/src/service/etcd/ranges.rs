@@ -24,12 +24,12 @@ use raftnoded_state::state_machine::{
     etcd::{self, Counts, Limits},
 };
 
-use super::may_be_behind;
+use super::{may_be_behind, revisions::Revisions};
 use crate::service::{
-    Call, Service,
-    access::Permit,
-    budget::{Account, Purpose, Reserved, size},
-    requests::read::{Read, ReadView, Reading, is_too_slow},
+    access::permit::Permit,
+    budget::{ALLOWANCE, Account, Purpose, Reserved, size},
+    context::{call::Call, replica::Replica},
+    requests::read::{Read, ReadView, Reading, Reads, is_too_slow},
     rules::{
         AnyQuery, Plan, QueryPayload, QueryRules,
         etcd::{check_parts, label_of, rights_of},
@@ -97,7 +97,7 @@ impl Read for ReadTxn {
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<Self::Reply, Error> {
-        let (budget, engine) = (&reading.service.budget, &reading.replica.engine);
+        let (budget, engine) = (&reading.resources.budget, &reading.replica.engine);
         // A read of the past may scan a history before it counts that.
         if !self.request.1.reads_past() {
             budget.take_turn().await;
@@ -164,11 +164,37 @@ impl Read for ReadTxn {
     }
 }
 
-impl Service {
+/// Reserves the memory of a decoded transaction. The bytes of a large one are counted as an upload.
+pub(crate) fn admit(account: &Account, txn: &Txn) -> Result<Reserved, Error> {
+    account.reserve_request(size::encoded(txn).min(ALLOWANCE) + txn.parts() * size::PART_BYTES)
+}
+
+/// Runs the transactions of etcd clients that only read.
+pub(crate) struct Ranges {
+    replica: Arc<Replica>,
+    reads: Arc<Reads>,
+    revisions: Arc<Revisions>,
+    counts: Arc<Counts>,
+}
+
+impl Ranges {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        reads: &Arc<Reads>,
+        revisions: &Arc<Revisions>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            reads: Arc::clone(reads),
+            revisions: Arc::clone(revisions),
+            counts: Arc::default(),
+        })
+    }
+
     /// Runs a transaction that only reads, and reserves `growth` times the size of its reply.
     ///
     /// The deadline of the call limits each wait for a leader. The read itself may take until `deadline`.
-    pub(crate) async fn read_etcd(
+    pub(crate) async fn read(
         &self,
         (call, deadline): (&Call, Instant),
         request: (String, Txn),
@@ -181,7 +207,7 @@ impl Service {
             max_bytes: UNRESERVED_BYTES,
             deadline,
             caller: None,
-            counts: Arc::clone(&self.etcd.counts),
+            counts: Arc::clone(&self.counts),
         };
         let read = || self.read_recent(call, consistency, &request);
         let needed = |reply: &protocol::Reply| size::of_etcd(reply) * growth;
@@ -206,15 +232,16 @@ impl Service {
         if consistency.is_stale() {
             // Boxed to keep the request's future small.
             let stale = Box::pin(async {
-                self.await_announced(call).await?;
-                self.read_locally(call, consistency, request).await
+                self.revisions.await_announced(call).await?;
+                self.reads.read_locally(call, consistency, request).await
             });
             match stale.await {
                 Err(error) if may_be_behind(&error) => {}
                 result => return result,
             }
         }
-        self.read_locally(call, Consistency::Linearizable, request)
+        self.reads
+            .read_locally(call, Consistency::Linearizable, request)
             .await
     }
 
@@ -227,7 +254,7 @@ impl Service {
         mut size: u64,
         (account, growth): (&Account, usize),
     ) -> Result<Reply, Error> {
-        let memory = self.replica()?.consensus.free_space().memory();
+        let memory = self.replica.consensus.free_space().memory();
         loop {
             // Writes may add to it until the next attempt.
             request.max_bytes = size.saturating_add(size / 8);

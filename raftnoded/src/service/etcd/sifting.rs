@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use raftnoded_state::state_machine::{self, KeyRange, Sieve};
 use tokio::sync::{Notify, oneshot};
 
-use super::WatchOptions;
-use crate::service::Service;
+use super::watches::WatchOptions;
+use crate::service::{budget::Budget, context::replica::Replica};
 
 struct Request {
     options: Arc<WatchOptions>,
@@ -18,14 +18,56 @@ struct Request {
     reply: oneshot::Sender<Sieve>,
 }
 
-/// The watches that wait for a scan, by namespace.
-#[derive(Default)]
-pub(super) struct Sifting {
+/// Runs the shared scans.
+pub(crate) struct Sifting {
+    replica: Arc<Replica>,
+    budget: Arc<Budget>,
+    /// The watches that wait for a scan, by namespace.
     waiting: Mutex<BTreeMap<Arc<str>, Vec<Request>>>,
     added: Notify,
 }
 
 impl Sifting {
+    pub(crate) fn new(replica: &Arc<Replica>, budget: &Arc<Budget>) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            budget: Arc::clone(budget),
+            waiting: Mutex::default(),
+            added: Notify::new(),
+        })
+    }
+
+    /// Runs the scans. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            self.added.notified().await;
+            let waiting = std::mem::take(&mut *self.waiting.lock());
+            for (namespace, mut requests) in waiting {
+                requests.retain(|request| !request.reply.is_closed());
+                let Some(from) = requests.iter().map(|request| request.from).min() else {
+                    continue;
+                };
+                let scanning = self.budget.scans.run(|| {
+                    let view = self.replica.engine.snapshot();
+                    move || {
+                        let ranges = Vec::from_iter(
+                            requests
+                                .iter()
+                                .map(|request| KeyRange::from(&request.options.keys)),
+                        );
+                        let sieves = state_machine::sift(&*view, &namespace, &ranges, from)
+                            .unwrap_or_default();
+                        for (request, sieve) in requests.into_iter().zip(sieves) {
+                            let _ = request.reply.send(sieve);
+                        }
+                    }
+                });
+                // Each watch meets the error again when it reads its events.
+                let _ = scanning.await;
+            }
+        }
+    }
+
     /// Asks for the sieve of a watch. If the scan fails, there is no reply.
     pub(super) fn request(
         &self,
@@ -45,37 +87,5 @@ impl Sifting {
             });
         self.added.notify_one();
         sieve
-    }
-}
-
-impl Service {
-    /// Runs the scans. Never returns.
-    pub async fn sift_histories(self: Arc<Self>) {
-        let sifting = &self.etcd.sifting;
-        while let Some(replica) = self.lifecycle.joined() {
-            sifting.added.notified().await;
-            let waiting = std::mem::take(&mut *sifting.waiting.lock());
-            for (namespace, mut requests) in waiting {
-                requests.retain(|it| !it.reply.is_closed());
-                let Some(from) = requests.iter().map(|it| it.from).min() else {
-                    continue;
-                };
-                let scanning = self.budget.scans.run(|| {
-                    let view = replica.engine.snapshot();
-                    move || {
-                        let ranges = Vec::from_iter(
-                            requests.iter().map(|it| KeyRange::from(&it.options.keys)),
-                        );
-                        let sieves = state_machine::sift(&*view, &namespace, &ranges, from)
-                            .unwrap_or_default();
-                        for (request, sieve) in requests.into_iter().zip(sieves) {
-                            let _ = request.reply.send(sieve);
-                        }
-                    }
-                });
-                // Each watch meets the error again when it reads its events.
-                let _ = scanning.await;
-            }
-        }
     }
 }

@@ -37,12 +37,13 @@ use tokio::{
 };
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::may_be_behind;
+use super::{may_be_behind, revisions::Revisions, sifting::Sifting};
 use crate::service::{
-    Call, Identity, Replica, Service,
-    access::Need,
+    access::{need::Need, permit::Permits},
     budget::{Account, Purpose, Reserved},
-    requests::watch::{BOUNDS, Watched},
+    context::{call::Call, lifecycle::Lifecycle, replica::Replica, sender::Identity},
+    requests::watch::{BOUNDS, Watched, Watcher},
+    routing::catch_up::CatchUp,
 };
 
 /// The size of a page from a history. Each page scans the rest of the history, so it is large.
@@ -164,10 +165,43 @@ struct Requested {
     at: Instant,
 }
 
+/// The parts that all streams of [`Watches`] share.
+pub(crate) struct Streams {
+    lifecycle: Arc<Lifecycle>,
+    replica: Arc<Replica>,
+    catch_up: Arc<CatchUp>,
+    permits: Arc<Permits>,
+    watcher: Arc<Watcher>,
+    revisions: Arc<Revisions>,
+    sifting: Arc<Sifting>,
+}
+
+impl Streams {
+    pub(crate) fn new(
+        lifecycle: &Arc<Lifecycle>,
+        replica: &Arc<Replica>,
+        catch_up: &Arc<CatchUp>,
+        permits: &Arc<Permits>,
+        watcher: &Arc<Watcher>,
+        revisions: &Arc<Revisions>,
+        sifting: &Arc<Sifting>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            lifecycle: Arc::clone(lifecycle),
+            replica: Arc::clone(replica),
+            catch_up: Arc::clone(catch_up),
+            permits: Arc::clone(permits),
+            watcher: Arc::clone(watcher),
+            revisions: Arc::clone(revisions),
+            sifting: Arc::clone(sifting),
+        })
+    }
+}
+
 /// The watches of one stream. Call [`next`](Self::next) until it has no update, and then [`wait`](Self::wait). Add and
 /// remove watches only between the two.
 pub(crate) struct Watches {
-    service: Arc<Service>,
+    streams: Arc<Streams>,
     replica: Arc<Replica>,
     sender: Identity,
     namespace: Arc<str>,
@@ -194,16 +228,16 @@ pub(crate) struct Watches {
 impl Watches {
     /// Starts a stream without watches.
     pub(crate) fn new(
-        service: &Arc<Service>,
+        streams: &Arc<Streams>,
         (sender, namespace): (Identity, &str),
         account: &Account,
     ) -> Result<Self, Error> {
         // A member that stops ends the stream, and does not wait for it.
-        drop(service.lifecycle.begin_request()?);
+        drop(streams.lifecycle.begin_request()?);
         let (queue, woken) = mpsc::unbounded_channel();
         Ok(Self {
-            replica: Arc::clone(service.replica()?),
-            service: Arc::clone(service),
+            replica: Arc::clone(&streams.replica),
+            streams: Arc::clone(streams),
             sender,
             namespace: namespace.into(),
             account: account.clone(),
@@ -242,14 +276,15 @@ impl Watches {
         if subject.options.start > 0 {
             // The client may have compacted it. A member that lags for longer sends the events instead.
             let _ = self
-                .service
+                .streams
+                .revisions
                 .await_announced(&Call::new(self.sender, TICK))
                 .await;
         }
         let find_start = || {
             let state = self.replica.engine.snapshot();
             // The state may be a little ahead of the applied index.
-            let revision = state_machine::revision(&*state)?.max(self.service.etcd_revision());
+            let revision = state_machine::revision(&*state)?.max(self.streams.revisions.latest());
             let wanted = Some(subject.options.start).filter(|it| *it > 0);
             let start =
                 etcd::start_of_watch(&*state, &self.namespace, wanted.unwrap_or(revision + 1));
@@ -257,13 +292,13 @@ impl Watches {
         };
         let mut found = find_start();
         if found.as_ref().is_err_and(may_be_behind) {
-            self.service.catch_up().await?;
+            self.streams.catch_up.wait().await?;
             found = find_start();
         }
         let (revision, start) = match found {
             Err(error @ Error::Compacted { .. }) => {
                 self.updates.push_back(Update::Ended { id, error });
-                return Ok(self.service.etcd_revision());
+                return Ok(self.streams.revisions.latest());
             }
             found => found?,
         };
@@ -275,7 +310,7 @@ impl Watches {
             from: start,
             parked: None,
             is_quiet: true,
-            _counted: self.service.watches.token(),
+            _counted: self.streams.watcher.count_watch(),
         };
         self.all.insert(id, watch);
         self.due.push_back(id);
@@ -292,7 +327,7 @@ impl Watches {
     /// Asks for the progress of all watches. There is no answer while one of them starts in the future.
     pub(crate) fn request_progress(&mut self) {
         self.requested = Some(Requested {
-            revision: self.service.etcd_revision(),
+            revision: self.streams.revisions.latest(),
             at: Instant::now(),
         });
     }
@@ -388,7 +423,10 @@ impl Watches {
             return Ok(());
         }
         (self.next_tick, self.ticks) = (Instant::now() + TICK, self.ticks + 1);
-        self.service.permit(self.sender, Need::Token).await?;
+        self.streams
+            .permits
+            .permit(self.sender, Need::Token)
+            .await?;
         if self.ticks.is_multiple_of(PROGRESS_TICKS) {
             for (id, watch) in &mut self.all {
                 let was_quiet = std::mem::replace(&mut watch.is_quiet, true);
@@ -415,7 +453,11 @@ impl Watches {
     async fn check_rights(&self, subject: &Subject) -> Result<(), Error> {
         let Selection { namespace, keys } = subject.selection();
         let need = Need::Keys(namespace, &keys);
-        self.service.permit(self.sender, need).await.map(drop)
+        self.streams
+            .permits
+            .permit(self.sender, need)
+            .await
+            .map(drop)
     }
 
     /// Gives a watch its next events up to the target.
@@ -425,7 +467,7 @@ impl Watches {
         };
         let from = watch.from;
         let reader = PageReader {
-            service: &self.service,
+            watcher: &self.streams.watcher,
             replica: &self.replica,
             name: (&self.queue, id),
         };
@@ -440,12 +482,7 @@ impl Watches {
                         options,
                         sieve,
                     } = &watch.subject;
-                    let request = || {
-                        self.service
-                            .etcd
-                            .sifting
-                            .request(namespace, options, watch.from)
-                    };
+                    let request = || self.streams.sifting.request(namespace, options, watch.from);
                     watch.sifted = sieve.is_none().then(request);
                     self.behind.push_back(id);
                     return Ok(None);
@@ -556,7 +593,7 @@ fn size_of_all(events: &[Event]) -> usize {
 
 /// Reads whole revisions for one watch.
 struct PageReader<'a> {
-    service: &'a Service,
+    watcher: &'a Watcher,
     replica: &'a Replica,
     /// The queue of the stream, and the id of the watch.
     name: (&'a mpsc::UnboundedSender<Woken>, WatchId),
@@ -612,9 +649,7 @@ impl PageReader<'_> {
                     if !may_scan {
                         return Ok(None);
                     }
-                    let reading = self
-                        .service
-                        .read_events(self.replica, &subject, next, compacted);
+                    let reading = self.watcher.read_events(&subject, next, compacted);
                     // Boxed to keep the future of each stream small.
                     match Box::pin(reading).await {
                         // The hub may reach back further than a small history.

@@ -20,7 +20,7 @@ use raftnoded_state::state_machine::{
 };
 
 use super::histories;
-use crate::service::context::lifecycle::Lifecycle;
+use crate::service::context::replica::Replica;
 
 /// The interval between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -56,40 +56,46 @@ pub(crate) struct Usage {
     pub(crate) alarms: Vec<Problem>,
 }
 
-/// The result of the last check.
-pub(crate) struct LatestUsage {
-    lifecycle: Arc<Lifecycle>,
-    usage: Mutex<Usage>,
-}
+/// The result of the last check. It is empty until the member has joined.
+#[derive(Default)]
+pub(crate) struct LatestUsage(Mutex<Usage>);
 
 impl LatestUsage {
-    pub(in crate::service) fn new(lifecycle: &Arc<Lifecycle>) -> Self {
-        Self {
-            lifecycle: Arc::clone(lifecycle),
-            usage: Mutex::default(),
-        }
-    }
-
     pub(crate) fn get(&self) -> Usage {
-        self.usage.lock().clone()
+        self.0.lock().clone()
+    }
+}
+
+/// Keeps the [`LatestUsage`] up to date.
+pub(crate) struct UsageMeter {
+    replica: Arc<Replica>,
+    latest: Arc<LatestUsage>,
+}
+
+impl UsageMeter {
+    pub(crate) fn new(replica: &Arc<Replica>, latest: &Arc<LatestUsage>) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            latest: Arc::clone(latest),
+        })
     }
 
     /// Checks the quotas regularly. Never returns.
-    pub(crate) async fn measure_regularly(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut logged = histories::Logged::default();
         loop {
             let began = Instant::now();
-            if let Some(replica) = self.lifecycle.joined() {
-                let view = replica.engine.snapshot();
-                let now = replica.consensus.clock();
-                let date = replica.consensus.date().millis();
-                let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
-                // If the state cannot be read, the member stops elsewhere.
-                if let Ok(Ok((usage, cuts))) = checked.await {
-                    logged.log(cuts);
-                    *self.usage.lock() = usage;
-                }
+            let view = self.replica.engine.snapshot();
+            let now = self.replica.consensus.clock();
+            let date = self.replica.consensus.date().millis();
+            let checked = tokio::task::spawn_blocking(move || measure(&*view, now, date));
+
+            // If the state cannot be read, the member stops elsewhere.
+            if let Ok(Ok((usage, cuts))) = checked.await {
+                logged.log(cuts);
+                *self.latest.0.lock() = usage;
             }
+
             tokio::time::sleep(INTERVAL.max(began.elapsed() * SHARE)).await;
         }
     }

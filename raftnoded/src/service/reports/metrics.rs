@@ -3,67 +3,79 @@
 //! Every member serves every metric, so that each name in `observability/` can be checked. Metrics that
 //! only the leader knows have no samples on the other members.
 
-use std::{
-    array,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::sync::Arc;
 
 use common::{
     Error, ErrorCode,
     protocol::CacheInfo,
-    types::{Grant, MemberStatus, NamespaceInfo, Problem, ProblemCode, Role, ScheduleInfo},
+    types::{MemberStatus, NamespaceInfo, Problem, ProblemCode, Role, ScheduleInfo},
 };
 use raftnoded_base::process::metrics::{Metrics, samples};
 use raftnoded_raft::UpgradeStep;
 use raftnoded_state::state_machine;
 use strum::VariantArray;
+use tokio_util::task::TaskTracker;
 
+use super::{clients::Clients, status::StatusReport};
 use crate::service::{
-    Identity, Protocol, Service, access::Need, backup::schedules, budget::Gauges,
+    backup::{schedules, shipping::Progress},
+    budget::{Budget, Gauges},
+    context::{lifecycle::Lifecycle, node::LocalNode, sender::Protocol},
+    jobs::quota::LatestUsage,
+    statistics::Statistics,
 };
 
 /// The maximum number of namespaces in one reply. Each adds up to seven time series to Prometheus.
 const MAX_NAMESPACES: usize = 1000;
 
-/// The errors that this member returned, by code.
-pub(crate) struct Errors([AtomicU64; ErrorCode::ALL.len()]);
-
-impl Default for Errors {
-    fn default() -> Self {
-        Self(array::from_fn(|_| AtomicU64::default()))
-    }
+/// Reports the metrics of this member.
+pub(crate) struct MetricsReport {
+    node: Arc<LocalNode>,
+    lifecycle: Arc<Lifecycle>,
+    budget: Arc<Budget>,
+    statistics: Arc<Statistics>,
+    watches: TaskTracker,
+    usage: Arc<LatestUsage>,
+    uploads: Arc<Progress>,
+    clients: Arc<Clients>,
+    status: Arc<StatusReport>,
 }
 
-impl Service {
-    /// Counts the result of a request if it is an error. A redirect to the leader is none.
-    pub(crate) fn count_error<T>(&self, result: &Result<T, Error>) {
-        if let Err(error) = result
-            && error.code() != ErrorCode::NotLeader
-        {
-            self.errors.0[error.code() as usize].fetch_add(1, Relaxed);
-        }
-    }
-
-    /// Returns the metrics of this member for a client.
-    ///
-    /// # Errors
-    /// [`Error::Forbidden`]
-    pub(crate) async fn show_metrics(&self, sender: Identity) -> Result<String, Error> {
-        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
-        Ok(self.metrics())
+impl MetricsReport {
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "a part gets each part that it uses"
+    )]
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        lifecycle: &Arc<Lifecycle>,
+        budget: &Arc<Budget>,
+        statistics: &Arc<Statistics>,
+        watches: &TaskTracker,
+        usage: &Arc<LatestUsage>,
+        uploads: &Arc<Progress>,
+        clients: &Arc<Clients>,
+        status: &Arc<StatusReport>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            lifecycle: Arc::clone(lifecycle),
+            budget: Arc::clone(budget),
+            statistics: Arc::clone(statistics),
+            watches: watches.clone(),
+            usage: Arc::clone(usage),
+            uploads: Arc::clone(uploads),
+            clients: Arc::clone(clients),
+            status: Arc::clone(status),
+        })
     }
 
     /// Returns the metrics of the first [`MAX_NAMESPACES`] namespaces whose names have a prefix.
     ///
     /// # Errors
-    /// [`Error::Forbidden`], or [`Error::NoLeader`] if this member has no cluster yet.
-    pub(crate) async fn show_namespace_metrics(
-        &self,
-        sender: Identity,
-        prefix: &str,
-    ) -> Result<String, Error> {
-        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
-        let view = self.replica()?.engine.snapshot();
+    /// [`Error::NoLeader`] if this member has no cluster yet.
+    pub(crate) async fn of_namespaces(&self, prefix: &str) -> Result<String, Error> {
+        let view = self.lifecycle.replica()?.engine.snapshot();
         let reading = self.budget.scans.run(|| {
             move || {
                 (
@@ -131,7 +143,7 @@ impl Service {
             "raftnode_namespace_requests_total",
             "Requests that this member ran.",
         );
-        for counts in self.counts.namespaces() {
+        for counts in self.statistics.counts().namespaces() {
             let name = counts.name.as_str();
             if is_shown(name) {
                 requests
@@ -143,8 +155,8 @@ impl Service {
     }
 
     /// Returns the metrics of this member in the format of [`raftnoded_base::process::metrics`].
-    pub fn metrics(&self) -> String {
-        let (status, problems) = self.status_and_problems();
+    pub(crate) fn of_member(&self) -> String {
+        let (status, problems) = self.status.status_and_problems();
         let mut metrics = Metrics::default();
         self.add_cluster(&mut metrics, &status);
         add_problems(&mut metrics, &problems);
@@ -158,14 +170,19 @@ impl Service {
             "raftnode_certificate_expiry_timestamp_seconds",
             "Expiry of the certificate in --tls-cert, in seconds since 1970.",
         );
-        if let Some(seconds) = self.certificate().and_then(|it| it.expiry()) {
+        if let Some(seconds) = self
+            .node
+            .certificate
+            .as_ref()
+            .and_then(|given| given.expiry())
+        {
             expiry.add(&[], seconds);
         }
         let mut expiry = metrics.gauge(
             "raftnode_ca_expiry_timestamp_seconds",
             "Expiry of the certificate authority in --ca, in seconds since 1970.",
         );
-        if let Some(seconds) = self.keys().and_then(|it| it.expiry()) {
+        if let Some(seconds) = self.node.keys.as_ref().and_then(|keys| keys.expiry()) {
             expiry.add(&[], seconds);
         }
         metrics.add_process(status.uptime);
@@ -188,11 +205,11 @@ impl Service {
             /// Problems that `raftctl status` explains.
             raftnode_alarms = status.alarms.len();
             /// Voters to which the member cannot connect.
-            raftnode_unreachable_voters = self.unreachable_voters().len();
+            raftnode_unreachable_voters = self.status.unreachable_voters().len();
             /// How far the wall clock is ahead of the date of the cluster, in seconds.
             raftnode_clock_offset_seconds = self.lifecycle.joined().map_or(0.0, |it| it.consensus.date().offset());
             /// 1 if /readyz succeeds.
-            raftnode_ready = u8::from(self.check_ready(false).is_ok());
+            raftnode_ready = u8::from(self.status.check_ready(false).is_ok());
             /// Current Raft term.
             raftnode_term = status.term;
             /// Time since the last contact with a leader, or as the leader with a majority.
@@ -225,7 +242,7 @@ impl Service {
     }
 
     fn add_upgrade(&self, metrics: &mut Metrics) {
-        let details = self.details();
+        let details = self.status.details();
         samples!(metrics.gauge {
             /// Feature level of the cluster.
             raftnode_feature_level = details.level;
@@ -309,7 +326,7 @@ impl Service {
     }
 
     fn add_memory(&self, metrics: &mut Metrics) {
-        let details = self.details();
+        let details = self.status.details();
         samples!(metrics.gauge {
             /// Memory that the data takes, in bytes.
             raftnode_memory_used_bytes = details.memory_bytes;
@@ -349,7 +366,7 @@ impl Service {
             "raftnode_request_duration_seconds",
             "Time from a request to its reply, at the member that ran it.",
         );
-        for (kind, latencies) in self.counts.latencies() {
+        for (kind, latencies) in self.statistics.counts().latencies() {
             let name = kind.as_str().replace(' ', "_");
             requests.add_latencies(&[("operation", &name)], &latencies);
         }
@@ -357,8 +374,8 @@ impl Service {
             "raftnode_request_errors_total",
             "Requests that the member answered with an error. A forwarded request counts at both members.",
         );
-        for (code, count) in ErrorCode::ALL.iter().zip(&self.errors.0) {
-            errors.add(&[("code", code.as_str())], count.load(Relaxed));
+        for code in ErrorCode::ALL.iter() {
+            errors.add(&[("code", code.as_str())], self.statistics.errors(*code));
         }
         let mut connections = metrics.gauge("raftnode_connections", "Open client connections.");
         for protocol in Protocol::VARIANTS {
@@ -454,7 +471,7 @@ impl Service {
         );
         for ScheduleInfo { schedule, .. } in &schedules {
             if let Some(date) =
-                leader.and_then(|it| self.shipping.restorable_until(it, &schedule.name))
+                leader.and_then(|it| self.uploads.restorable_until(it, &schedule.name))
             {
                 reach.add(&[("schedule", schedule.name.as_str())], date / 1000);
             }

@@ -1,43 +1,86 @@
 //! Collects the problems of this member. Its status, its metrics and `raftctl health` all show this list.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use common::{
     transport::names,
     types::{MemberStatus, Problem, ProblemCode, Role, ScrubStatus},
 };
+use parking_lot::Mutex;
 use raftnoded_base::process::{connections::Places, disk::Level, tasks};
 
-use crate::service::{Service, backup::schedules};
+use crate::service::{
+    backup::{losses::Losses, schedules, shipping::Progress, storages::Unreachable},
+    context::{lifecycle::Lifecycle, node::LocalNode},
+    jobs::quota::LatestUsage,
+};
 
 /// How long a member may be without a leader before that is a problem. This is much longer than an election.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Service {
+/// Asks all parts for their problems.
+pub(crate) struct Problems {
+    node: Arc<LocalNode>,
+    lifecycle: Arc<Lifecycle>,
+    usage: Arc<LatestUsage>,
+    unreachable: Arc<Unreachable>,
+    losses: Arc<Losses>,
+    uploads: Arc<Progress>,
+    /// The ports for clients.
+    ports: Mutex<Vec<Places>>,
+}
+
+impl Problems {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        lifecycle: &Arc<Lifecycle>,
+        usage: &Arc<LatestUsage>,
+        unreachable: &Arc<Unreachable>,
+        losses: &Arc<Losses>,
+        uploads: &Arc<Progress>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            lifecycle: Arc::clone(lifecycle),
+            usage: Arc::clone(usage),
+            unreachable: Arc::clone(unreachable),
+            losses: Arc::clone(losses),
+            uploads: Arc::clone(uploads),
+            ports: Mutex::default(),
+        })
+    }
+
+    /// Adds a port whose limit of connections is a problem when it is reached.
+    pub(crate) fn add_port(&self, places: Places) {
+        self.ports.lock().push(places);
+    }
+
     /// Returns the problems of this member, which has this status.
-    pub(in crate::service) fn problems(&self, status: &MemberStatus) -> Vec<Problem> {
+    pub(super) fn collect(&self, status: &MemberStatus) -> Vec<Problem> {
         let usage = self.usage.get();
         let mut problems = usage.notices;
         if !status.durable {
             let message = "--fsync never: a power cut can lose acknowledged writes";
             problems.push(Problem::new(ProblemCode::FsyncOff, message));
         }
+
         if let Some(replica) = self.lifecycle.joined() {
             problems.extend(replica.raft.problems(&status.name));
             problems.extend(erasure(replica.raft.eraser().erase_status(), &status.name));
             problems.extend(lost_contact(status));
             problems.extend(unresolved_name(status));
-            problems.extend(self.unreachable_storage.problems(&status.name));
+            problems.extend(self.unreachable.problems(&status.name));
         } else if let Some(problem) = self.lifecycle.start_problem() {
             problems.push(problem);
         } else if self.node.disk.level() == Level::Exhausted {
             let message = "the disk is full, and the start may wait for space";
             problems.push(Problem::new(ProblemCode::DiskFullAtStart, message));
         }
-        if let Some(certificate) = self.certificate() {
+
+        if let Some(certificate) = &self.node.certificate {
             problems.extend(certificate.problems());
         }
-        if let Some(keys) = self.keys() {
+        if let Some(keys) = &self.node.keys {
             problems.extend(keys.problems());
         }
         problems.extend_from_slice(&self.node.ignored_settings);
@@ -47,11 +90,12 @@ impl Service {
             let message = format!("refuses new connections, because it has {limit}");
             problems.push(Problem::new(ProblemCode::ConnectionLimit, message));
         }
+
         // These concern the whole cluster, so one member is enough to report them.
         if let Some(replica) = self.lifecycle.leading() {
             problems.extend(schedules::problems(replica));
-            problems.extend(self.backup_losses.problems(replica));
-            problems.extend(self.shipping.problems(replica));
+            problems.extend(self.losses.problems(replica));
+            problems.extend(self.uploads.problems(replica));
             problems.extend(usage.alarms);
         }
         problems

@@ -1,32 +1,57 @@
 //! The status of a member.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use common::{
-    Error, compat,
-    types::{Disk, Grant, MemberDetails, MemberStatus, Problem},
+    compat,
+    types::{Disk, MemberDetails, MemberStatus, Problem},
 };
-use raftnoded_base::process::connections::Places;
+
 use raftnoded_raft::UpgradeStep;
 use raftnoded_state::state_machine::SUPPORTED_LEVEL;
 
+use super::problems::Problems;
 use crate::{
     config::Fsync,
     data_dir::formats::formats,
-    service::{Identity, Replica, Service, Unfit, access::Need},
+    service::{
+        budget::Budget,
+        census::Census,
+        context::{lifecycle::Lifecycle, node::LocalNode, replica::Replica},
+        fitness::{Fitness, Unfit},
+    },
 };
 
 /// A log sync that takes longer than this never ends.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
-impl Service {
-    /// Returns the status for a client. Works in every state of the member.
-    pub(crate) async fn show_status(
-        &self,
-        sender: Identity,
-    ) -> Result<(MemberStatus, MemberDetails), Error> {
-        self.permit(sender, Need::Grant(Grant::Monitor)).await?;
-        Ok(self.report())
+/// Reports the status of this member.
+pub(crate) struct StatusReport {
+    node: Arc<LocalNode>,
+    lifecycle: Arc<Lifecycle>,
+    budget: Arc<Budget>,
+    fitness: Arc<Fitness>,
+    census: Arc<Census>,
+    problems: Arc<Problems>,
+}
+
+impl StatusReport {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        lifecycle: &Arc<Lifecycle>,
+        budget: &Arc<Budget>,
+        fitness: &Arc<Fitness>,
+        census: &Arc<Census>,
+        problems: &Arc<Problems>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            lifecycle: Arc::clone(lifecycle),
+            budget: Arc::clone(budget),
+            fitness: Arc::clone(fitness),
+            census: Arc::clone(census),
+            problems: Arc::clone(problems),
+        })
     }
 
     /// Returns the newer fields of the status, except for the problems, which take longer to collect.
@@ -38,12 +63,14 @@ impl Service {
         let pools = self.budget.gauges();
         details.waiting_for_memory = pools.iter().map(|pool| pool.delayed as u64).sum();
         details.unreachable_voters = self.unreachable_voters();
-        details.unfit = self.fitness.unfit().map(|it| it.to_string());
-        details.allowance_ms = self.allowance().as_millis() as u64;
+        details.unfit = self.fitness.unfit().map(|unfit| unfit.to_string());
+
         details.redis_address = self.node.redis_address.clone();
-        details.has_redis_readers = self.census().has_redis_readers();
+        details.has_redis_readers = self.census.has_redis_readers();
+
         if let Some(replica) = self.lifecycle.joined() {
             let erasure = replica.raft.eraser().erase_status();
+            details.allowance_ms = replica.consensus.allowance().as_millis() as u64;
             details.level = replica.consensus.level();
             details.memory_bytes = replica.engine.memory_bytes();
             details.scrubbed = erasure.scrubbed;
@@ -58,9 +85,9 @@ impl Service {
     }
 
     pub(crate) fn unreachable_voters(&self) -> Vec<(u64, String)> {
-        self.lifecycle
-            .joined()
-            .map_or_else(Vec::new, |it| it.raft.links().unreachable_voters())
+        self.lifecycle.joined().map_or_else(Vec::new, |replica| {
+            replica.raft.links().unreachable_voters()
+        })
     }
 
     /// Returns the next step of an upgrade, for clients that know no levels.
@@ -68,11 +95,6 @@ impl Service {
         let step = self.lifecycle.joined()?.raft.upgrade().upgrade_step()?;
         let notice = "all members are upgraded: upgrade raftctl, then run `raftctl upgrade finish`";
         (step == UpgradeStep::Finish).then(|| notice.to_owned())
-    }
-
-    /// Adds a port whose limit of connections the status reports.
-    pub(crate) fn add_port(&self, places: Places) {
-        self.ports.lock().push(places);
     }
 
     /// Returns the status for other parts of the member.
@@ -110,7 +132,7 @@ impl Service {
         if let Some(replica) = self.lifecycle.joined() {
             fill(&mut status, replica);
         }
-        let problems = self.problems(&status);
+        let problems = self.problems.collect(&status);
         compat::describe(&problems, &mut status);
         (status, problems)
     }
@@ -123,7 +145,7 @@ impl Service {
         let waiting = self
             .lifecycle
             .joined()
-            .map(|it| it.consensus.log().waiting());
+            .map(|replica| replica.consensus.log().waiting());
         if let Some(long) = waiting.filter(|waiting| *waiting > SYNC_TIMEOUT) {
             let seconds = long.as_secs();
             return Err(format!("the disk has not responded for {seconds} s"));

@@ -1,13 +1,15 @@
 //! What Redis clients can ask about a member and a database. It comes from the state of this member, and needs no right.
 
+use std::sync::Arc;
+
 use common::{
     Error,
     protocol::{CacheInfo, Notified},
 };
 use raftnoded_state::state_machine;
 
-use super::clients::Traffic;
-use crate::service::Service;
+use super::clients::{Clients, Traffic};
+use crate::service::{context::replica::Replica, jobs::quota::LatestUsage};
 
 /// The figures of `INFO` that are not in the status.
 pub(crate) struct Summary {
@@ -20,16 +22,21 @@ pub(crate) struct Summary {
     pub(crate) notified: Notified,
 }
 
-impl Service {
-    pub(crate) fn summary(&self, namespace: &str) -> Result<Summary, Error> {
-        let mut summary = Summary {
-            traffic: self.clients.traffic(),
+impl Summary {
+    pub(crate) fn collect(
+        clients: &Clients,
+        usage: &LatestUsage,
+        replica: Option<&Arc<Replica>>,
+        namespace: &str,
+    ) -> Result<Self, Error> {
+        let mut summary = Self {
+            traffic: clients.traffic(),
             peak_memory: 0,
             cache: None,
-            caches: self.usage.get().caches,
+            caches: usage.get().caches,
             notified: Notified::default(),
         };
-        if let Some(replica) = self.lifecycle.joined() {
+        if let Some(replica) = replica {
             summary.peak_memory = replica.consensus.free_space().memory().peak();
             summary.cache = state_machine::describe_cache(&*replica.engine, namespace)?;
             summary.notified = state_machine::notified(&*replica.engine, namespace)?;

@@ -16,8 +16,11 @@ use raftnoded_state::{
     state_machine::{self, Event},
 };
 
-use super::watch::{BOUNDS, Watched};
-use crate::service::{Replica, Service, internal};
+use super::watch::{BOUNDS, Watched, nothing_after};
+use crate::service::{
+    budget::Budget,
+    context::{internal, replica::Replica},
+};
 
 /// How long a view waits for its events. Those of a large change come only when that is complete.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -25,37 +28,34 @@ const PATIENCE: Duration = Duration::from_millis(100);
 /// The pause between two searches for them.
 const PAUSE: Duration = Duration::from_millis(1);
 
-impl Service {
-    /// Returns the first of the events that a poll has found, with the values of their bitmaps. It returns none if
-    /// the watch must try again.
-    pub(crate) async fn join_bitmaps(
-        &self,
-        replica: &Replica,
-        request: &WatchRequest,
-        from: Cursor,
-        mut found: Found,
-    ) -> Result<Result<Found, Compacted>, Error> {
-        if request.keys_only || found.events.iter().all(|it| it.unjoined_size() == 0) {
-            return Ok(Ok(found));
-        }
-        shorten(&mut found, from);
-        let view = replica.engine.snapshot();
-        let revision = state_machine::revision(&*view).map_err(internal)?;
-        let later = match later_events(&replica.hub, &request.selection(), &found, revision).await {
-            Ok(Some(later)) => later,
-            Ok(None) => {
-                return Ok(Ok(Found {
-                    events: Vec::new(),
-                    next: from,
-                }));
-            }
-            Err(compacted) => return Ok(Err(compacted)),
-        };
-        let join =
-            move || state_machine::join_bitmaps(&*view, &mut found.events, &later).map(|()| found);
-        let joined = self.budget.scans.run(|| join).await?;
-        joined.map(Ok).map_err(internal)
+/// Returns the first of the events that a poll has found, with the values of their bitmaps. It returns none if
+/// the watch must try again.
+pub(super) async fn join_bitmaps(
+    replica: &Replica,
+    budget: &Budget,
+    request: &WatchRequest,
+    from: Cursor,
+    mut found: Found,
+) -> Result<Result<Found, Compacted>, Error> {
+    if request.keys_only || found.events.iter().all(|event| event.unjoined_size() == 0) {
+        return Ok(Ok(found));
     }
+    shorten(&mut found, from);
+
+    // An event has only the bytes that it changed. Its value is the current bitmap with all later changes taken back,
+    // so collect those up to the revision of the view.
+    let view = replica.engine.snapshot();
+    let revision = state_machine::revision(&*view).map_err(internal)?;
+    let later = match later_events(&replica.hub, &request.selection(), &found, revision).await {
+        Ok(Some(later)) => later,
+        Ok(None) => return Ok(Ok(nothing_after(from))),
+        Err(compacted) => return Ok(Err(compacted)),
+    };
+
+    let join =
+        move || state_machine::join_bitmaps(&*view, &mut found.events, &later).map(|()| found);
+    let joined = budget.scans.run(|| join).await?;
+    joined.map(Ok).map_err(internal)
 }
 
 /// Keeps the events that fit into a reply with their bitmaps, and at least one.
@@ -87,6 +87,7 @@ async fn later_events(
             keys.insert(event.key());
         }
     }
+
     let start = Instant::now();
     let (mut later, mut next) = (Vec::new(), found.next);
     while !keys.is_empty() && next.revision <= revision {
@@ -99,7 +100,7 @@ async fn later_events(
             return Ok(None);
         }
         page.events
-            .retain(|it| it.revision <= revision && keys.contains(it.key()));
+            .retain(|event| event.revision <= revision && keys.contains(event.key()));
         later.append(&mut page.events);
         next = page.next;
     }

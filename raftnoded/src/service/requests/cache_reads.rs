@@ -1,7 +1,7 @@
 //! Tells the leader which keys of caches this member has served, so that those are evicted last.
 //!
-//! A read only joins a queue in memory. A task sends the queue through the log, so all members evict the same keys. A
-//! report that is lost costs only hit rate.
+//! A read only joins a queue in memory. A [job](crate::service::jobs::cache_reports) sends the queue through the log, so
+//! all members evict the same keys. A report that is lost costs only hit rate.
 //!
 //! A reported key costs each member about as much as a write. So reports spend *credit*, which grows slowly with time,
 //! and quickly while the cache evicts. Only then does the order matter.
@@ -18,13 +18,13 @@ use common::{
     types::{Get, Operation, TxnResult},
 };
 use foldhash::HashSet;
-use futures::future::join_all;
+
 use parking_lot::Mutex;
 use raftnoded_base::limits::MAX_NOTED_KEYS;
 use raftnoded_state::state_machine;
-use tokio::{sync::Notify, time::sleep};
+use tokio::sync::Notify;
 
-use crate::service::{Call, Identity, Replica, Service};
+use crate::service::context::replica::Replica;
 
 /// The memory for the queues of all caches. Further keys are ignored until there is room.
 const QUEUE_BYTES: usize = 8 << 20;
@@ -40,11 +40,6 @@ const REPORT_COST: u64 = 100;
 const CREDIT_PER_MILLISECOND: u64 = 1;
 const CREDIT_PER_EVICTION: u64 = 4;
 const MAX_CREDIT: u64 = 16_384;
-
-/// The pause between two rounds of reports.
-const PAUSE: Duration = Duration::from_millis(5);
-
-const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The most names of other namespaces that are remembered. Clients may invent them.
 const MAX_PLAIN: usize = 256;
@@ -132,13 +127,6 @@ struct Namespaces {
     applied: u64,
 }
 
-/// The reads that this member has not reported yet.
-#[derive(Default)]
-pub(crate) struct CacheReads {
-    namespaces: Mutex<Namespaces>,
-    added: Notify,
-}
-
 /// A namespace, a key, and whether the key was found, if the reply tells that.
 type KeyRead<'a> = (&'a str, &'a Bytes, Option<bool>);
 
@@ -169,39 +157,55 @@ fn of_steps<'a>(steps: &'a [Step], results: &'a [StepResult]) -> impl Iterator<I
     })
 }
 
+/// The reads that this member has not reported yet.
+pub(crate) struct CacheReads {
+    replica: Arc<Replica>,
+    namespaces: Mutex<Namespaces>,
+    added: Notify,
+}
+
 impl CacheReads {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            namespaces: Mutex::default(),
+            added: Notify::new(),
+        })
+    }
+
+    /// Waits until a read joins an empty queue.
+    pub(crate) async fn added(&self) {
+        self.added.notified().await;
+    }
+
     /// Notes the keys of a query that this member has answered. A listing is no use of its keys.
-    pub(crate) fn note_query(&self, replica: &Replica, query: &Query, reply: &QueryReply) {
+    pub(crate) fn note_query(&self, query: &Query, reply: &QueryReply) {
         match (query, reply) {
             (Query::Get(get), QueryReply::Entry(found)) => {
-                self.note(
-                    replica,
-                    [(&*get.namespace, &get.key, Some(found.entry.is_some()))],
-                );
+                self.note([(&*get.namespace, &get.key, Some(found.entry.is_some()))]);
             }
             (Query::GetMany(many), QueryReply::Found(found)) => {
                 let all = many.keys.iter().zip(&found.entries);
                 let all = all.filter(|(get, _)| !is_inspection(get));
                 self.note(
-                    replica,
-                    all.map(|(get, it)| (&*get.namespace, &get.key, Some(it.is_some()))),
+                    all.map(|(get, entry)| (&*get.namespace, &get.key, Some(entry.is_some()))),
                 );
             }
             (Query::Steps(steps), QueryReply::Steps(ran)) => {
-                self.note(replica, of_steps(&steps.0, &ran.results))
+                self.note(of_steps(&steps.0, &ran.results))
             }
             _ => {}
         }
     }
 
     /// Notes the keys that a command of this leader has read.
-    pub(crate) fn note_command(&self, replica: &Replica, command: &Command, outcome: &Outcome) {
+    pub(crate) fn note_command(&self, command: &Command, outcome: &Outcome) {
         match (command, outcome) {
             (Command::Run(run), Outcome::Ran(ran)) => {
-                self.note(
-                    replica,
-                    of_steps(&run.steps, ran.results.as_deref().unwrap_or_default()),
-                );
+                self.note(of_steps(
+                    &run.steps,
+                    ran.results.as_deref().unwrap_or_default(),
+                ));
             }
             (Command::Txn(txn), Outcome::Txn(ran)) => {
                 let operations = if ran.succeeded {
@@ -213,32 +217,33 @@ impl CacheReads {
                     .iter()
                     .zip(&ran.results)
                     .filter_map(|both| match both {
-                        (Operation::Get(get), TxnResult::Get(it)) => {
-                            Some((&*get.namespace, &get.key, Some(it.is_some())))
+                        (Operation::Get(get), TxnResult::Get(entry)) => {
+                            Some((&*get.namespace, &get.key, Some(entry.is_some())))
                         }
                         _ => None,
                     });
-                self.note(replica, reads);
+                self.note(reads);
             }
             _ => {}
         }
     }
 
     /// Notes the key of a script's step, if that reads one.
-    pub(crate) fn note_scripted(&self, replica: &Replica, step: &Step) {
-        self.note(replica, of_step(step, None));
+    pub(crate) fn note_scripted(&self, step: &Step) {
+        self.note(of_step(step, None));
     }
 
-    fn note<'a>(&self, replica: &Replica, reads: impl IntoIterator<Item = KeyRead<'a>>) {
+    fn note<'a>(&self, reads: impl IntoIterator<Item = KeyRead<'a>>) {
         let mut reads = reads.into_iter().peekable();
         while let Some(&(name, ..)) = reads.peek() {
             let own = std::iter::from_fn(|| reads.next_if(|read| read.0 == name));
-            if !self.is_cache(replica, name) {
+            if !self.is_cache(name) {
                 own.for_each(drop);
                 continue;
             }
             // These lookups may wait for a disk, so they precede the lock.
-            let exists = |key| state_machine::has_key(&*replica.engine, name, key).unwrap_or(false);
+            let exists =
+                |key| state_machine::has_key(&*self.replica.engine, name, key).unwrap_or(false);
             let own = Vec::from_iter(
                 own.map(|(_, key, is_hit)| (key, is_hit.unwrap_or_else(|| exists(key)))),
             );
@@ -255,8 +260,11 @@ impl CacheReads {
     }
 
     /// Returns whether a namespace takes reports. It then has a queue.
-    fn is_cache(&self, replica: &Replica, name: &str) -> bool {
-        let (applied, all) = (replica.consensus.applied(), &mut *self.namespaces.lock());
+    fn is_cache(&self, name: &str) -> bool {
+        let (applied, all) = (
+            self.replica.consensus.applied(),
+            &mut *self.namespaces.lock(),
+        );
         if all.caches.contains_key(name) {
             return true;
         }
@@ -266,7 +274,7 @@ impl CacheReads {
         if all.plain.contains(name) {
             return false;
         }
-        let cache = describe(replica, name);
+        let cache = describe(&self.replica, name);
         match &cache {
             Some(cache) => drop(all.caches.insert(name.to_owned(), Queue::new(cache))),
             None => drop(all.plain.insert(name.to_owned())),
@@ -275,7 +283,7 @@ impl CacheReads {
     }
 
     /// Takes the reports that are due. Returns `None` if no read waits.
-    fn take(&self, replica: &Replica) -> Option<Vec<NoteReads>> {
+    pub(crate) fn take(&self) -> Option<Vec<NoteReads>> {
         let (now, mut reports, mut is_idle) = (Instant::now(), Vec::new(), true);
         self.namespaces.lock().caches.retain(|name, queue| {
             if queue.is_empty() {
@@ -283,8 +291,8 @@ impl CacheReads {
                 return now - queue.earned.0
                     < Duration::from_millis(MAX_CREDIT / CREDIT_PER_MILLISECOND);
             }
-            let cache = describe(replica, name);
-            reports.extend(cache.and_then(|it| queue.take(name, it.evicted, now)));
+            let cache = describe(&self.replica, name);
+            reports.extend(cache.and_then(|cache| queue.take(name, cache.evicted, now)));
             is_idle = false;
             cache.is_some()
         });
@@ -295,30 +303,7 @@ impl CacheReads {
 /// Describes a cache that takes reports. If the state cannot be read, the member stops elsewhere.
 fn describe(replica: &Replica, name: &str) -> Option<CacheInfo> {
     let cache = state_machine::describe_cache(&*replica.engine, name).ok()?;
-    cache.filter(|it| it.policy.is_some())
-}
-
-impl Service {
-    /// Reports the reads of caches. Never returns.
-    pub async fn report_cache_reads(self: Arc<Self>) {
-        while let Some(replica) = self.lifecycle.joined() {
-            let Some(reports) = self.cache_reads.take(replica) else {
-                self.cache_reads.added.notified().await;
-                continue;
-            };
-            let call = Call::new(Identity::Cluster, TIMEOUT);
-            let commands = Vec::from_iter(
-                reports
-                    .into_iter()
-                    .map(|it| Command::NoteReads(Box::new(it))),
-            );
-            join_all(Vec::from_iter(
-                commands.iter().map(|it| self.write(&call, it)),
-            ))
-            .await;
-            sleep(PAUSE).await;
-        }
-    }
+    cache.filter(|cache| cache.policy.is_some())
 }
 
 #[cfg(test)]
@@ -353,7 +338,7 @@ mod tests {
         let mut reported = |evicted, seconds| {
             let now = start + Duration::from_secs(seconds);
             let all = std::iter::from_fn(|| queue.take("cache", evicted, now));
-            all.map(|it| it.keys.len()).sum::<usize>()
+            all.map(|report| report.keys.len()).sum::<usize>()
         };
         assert!((14_000..16_384).contains(&reported(0, 0)));
         assert!((800..=1000).contains(&reported(0, 1)));

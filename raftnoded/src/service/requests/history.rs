@@ -12,8 +12,8 @@ use raftnoded_state::state_machine::{self, KeyRange, Past, StoreError};
 
 use super::read::{Members, Read, ReadView, Reading, Routed};
 use crate::service::{
-    access::Permit,
-    internal,
+    access::permit::Permit,
+    context::internal,
     rules::{AnyQuery, past_namespace},
 };
 
@@ -41,7 +41,7 @@ impl Read for HistoryQuery {
     async fn run(&self, reading: &Reading<'_>) -> Result<HistoryReply, Error> {
         if let Self::Scrub(_) = self {
             // Boxed to keep the request's future small.
-            let survey = Box::pin(reading.service.erasure.progress(reading.replica));
+            let survey = Box::pin(reading.resources.erasure.progress());
             return Ok(HistoryReply::Scrub(survey.await));
         }
         if let Self::At(..) | Self::PreviewUndo(_) | Self::Diff(_) = self {
@@ -49,7 +49,7 @@ impl Read for HistoryQuery {
         }
         // They predict what only that level does.
         if let Self::PreviewUndo(_) | Self::PreviewDelete(_) = self {
-            reading.service.check_level(self.since().level)?;
+            reading.replica.check_level(self.since().level)?;
         }
         Ok(reading.on_thread(self, || reading.view()).await?)
     }
@@ -99,12 +99,16 @@ impl Read for HistoryQuery {
             Self::FindJob(find) => {
                 let running = state_machine::large_changes(state)?;
                 let keys = KeyRange::with_prefix(&find.prefix);
-                let large = running.iter().find(|it| it.locks(&find.namespace, keys));
+                let large = running
+                    .iter()
+                    .find(|large| large.locks(&find.namespace, keys));
                 HistoryReply::Job(large.map(state_machine::LargeChange::describe))
             }
             Self::JobOutcome(JobOutcome(revision)) => {
                 let reply = state_machine::large_change_outcome(state, *revision, user)?;
-                HistoryReply::JobOutcome(reply.map(|it| Box::new(it.map_err(Error::from))))
+                HistoryReply::JobOutcome(
+                    reply.map(|outcome| Box::new(outcome.map_err(Error::from))),
+                )
             }
             Self::Scrub(_) => return Err(internal("no view has the progress of members").into()),
             Self::Describe(name) => {
@@ -156,21 +160,21 @@ fn read_past(past: &Past<'_>, query: &Query, view: &ReadView) -> Result<QueryRep
             revision,
             staleness,
         }),
-        Query::List(it) => QueryReply::Entries(list(it)?.page),
-        Query::ListTyped(it) => QueryReply::Typed(list(&it.0)?),
+        Query::List(request) => QueryReply::Entries(list(request)?.page),
+        Query::ListTyped(request) => QueryReply::Typed(list(&request.0)?),
         Query::Count(count) => QueryReply::Count(CountReply {
             count: past.count(count)?,
             revision,
             staleness,
         }),
         Query::ReadBlocks(read) => QueryReply::Blocks(past.read_blocks(read, PAGE_BYTES)?),
-        Query::Elements(it) => {
-            let read = |state: &dyn Reader| state_machine::read_elements(state, it, now);
-            QueryReply::Elements(Box::new(past.read_collection(&it.key, read)?))
+        Query::Elements(request) => {
+            let read = |state: &dyn Reader| state_machine::read_elements(state, request, now);
+            QueryReply::Elements(Box::new(past.read_collection(&request.key, read)?))
         }
-        Query::Groups(it) => {
-            let read = |state: &dyn Reader| state_machine::read_groups(state, it, now);
-            QueryReply::Elements(Box::new(past.read_collection(&it.read.key, read)?))
+        Query::Groups(request) => {
+            let read = |state: &dyn Reader| state_machine::read_groups(state, request, now);
+            QueryReply::Elements(Box::new(past.read_collection(&request.read.key, read)?))
         }
         _ => return Err(internal("the query cannot read a past state")),
     })

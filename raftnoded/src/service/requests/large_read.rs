@@ -3,17 +3,17 @@
 
 use common::{
     Error,
-    protocol::{ReadSteps, Step, StepResult, StepsReply},
-    types::Consistency,
+    protocol::{ReadSteps, Step, StepsReply},
 };
 use raftnoded_base::{engine::Reader, limits::Scale};
 use raftnoded_state::state_machine::{self, StoreError};
 
 use super::read::{Read, ReadView, Reading};
-use crate::service::{Call, Service, access::Permit, rules::AnyQuery};
+use crate::service::{access::permit::Permit, rules::AnyQuery};
 
+/// Steps that only read, on one state.
 #[derive(Clone)]
-struct LargeRead {
+pub(crate) struct LargeRead {
     read: ReadSteps,
     scale: Scale,
 }
@@ -45,19 +45,11 @@ impl Read for LargeRead {
     }
 }
 
-impl Service {
-    /// Runs steps that only read, on one state. They return up to
-    /// [`max_local_reply`](raftnoded_base::limits::max_local_reply), and the caller reserves that memory.
-    pub(crate) async fn read_large_steps(
-        &self,
-        call: &Call,
-        steps: Vec<Step>,
-    ) -> Result<Vec<StepResult>, Error> {
-        let request = LargeRead {
+impl LargeRead {
+    pub(crate) fn new(steps: Vec<Step>, scale: Scale) -> Self {
+        Self {
             read: ReadSteps(steps),
-            scale: self.bounds().scale,
-        };
-        let reply = self.read_locally(call, Consistency::Linearizable, &request);
-        Ok(reply.await?.results)
+            scale,
+        }
     }
 }

@@ -6,12 +6,12 @@ use common::{
     Client, Error,
     protocol::{Cache, CacheInfo, CacheInfos, Command, Feature, Query, QueryReply, etcd::Tenants},
     types::{
-        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, OpenViewReply, Rejection,
-        VIEW_IDLE,
+        Consistency, CountReply, Entry, Get, GetManyReply, GetReply, KeptLog, OpenViewReply,
+        Rejection, VIEW_IDLE,
     },
 };
 use raftnoded_base::{
-    engine::Reader,
+    engine::{EngineError, Reader},
     limits::{MAX_VIEWS, PAGE_BYTES},
 };
 use raftnoded_state::state_machine::{self, KeyRange, StoreError};
@@ -23,8 +23,7 @@ use super::{
 use crate::{
     backup,
     service::{
-        access::{Need, Permit},
-        backup::shipping,
+        access::{need::Need, permit::Permit},
         budget::pool::Pool,
         limits::{check_access, check_namespaces},
         rules::{AnyQuery, Plan, of_query},
@@ -69,21 +68,21 @@ impl Read for Query {
     }
 
     async fn run(&self, reading: &Reading<'_>) -> Result<QueryReply, Error> {
-        // These replies show whether a key has expired, so the search for expired keys is rarely needed.
+        // Read the keys first, and look for expired ones only in the reply. That saves the search of the whole state
+        // for expired keys.
         if let Plan::Key(_) | Plan::Keys | Plan::Elements = self.rules().plan() {
             let reply = read_keys(reading, self).await?;
             if reading.is_stale() || !may_show_expired(reading, &reply)? {
-                reading
-                    .service
-                    .cache_reads
-                    .note_query(reading.replica, self, &reply);
+                reading.resources.cache_reads.note_query(self, &reply);
                 return Ok(reply);
             }
-            // A follower cannot log the time, so a second read here could show another expired key.
+
+            // A follower cannot log the time, so a second read here could show another expired key. Ask the leader.
             if reading.source != Source::Leader {
                 return Err(ASK_LEADER);
             }
         }
+
         // Boxed to keep the request's future small.
         Box::pin(run_without_expired(reading, self)).await
     }
@@ -165,10 +164,12 @@ impl Read for Query {
             Query::ListSchedules(_) => {
                 let schedules = state_machine::schedules(state)?;
                 let now = view.date.millis();
-                let described = schedules.into_iter().map(|it| backup::describe(it, now));
+                let described = schedules
+                    .into_iter()
+                    .map(|schedule| backup::describe(schedule, now));
                 QueryReply::Schedules(described.collect())
             }
-            Query::KeptLogs(_) => QueryReply::KeptLogs(shipping::kept_logs(state)?),
+            Query::KeptLogs(_) => QueryReply::KeptLogs(kept_logs(state)?),
             Query::ReadBlocks(read) => {
                 QueryReply::Blocks(state_machine::read_blocks(state, read, PAGE_BYTES)?)
             }
@@ -199,10 +200,12 @@ impl Read for Query {
                     state_machine::preview_settings(state, &preview.0, view.date.millis())?;
                 QueryReply::SettingsPreview(Box::new(preview))
             }
-            Query::LargeHashes(it) => {
-                QueryReply::LargeHashes(state_machine::has_large_hashes(state, &it.namespace)?)
+            Query::LargeHashes(asked) => {
+                QueryReply::LargeHashes(state_machine::has_large_hashes(state, &asked.namespace)?)
             }
-            Query::Browse(it) => QueryReply::Browsed(state_machine::browse(state, it, now)?),
+            Query::Browse(browse) => {
+                QueryReply::Browsed(state_machine::browse(state, browse, now)?)
+            }
             Query::ListAccess(_) => {
                 let list = state_machine::access_list(state, now)?;
                 check_access(&list)?;
@@ -226,6 +229,19 @@ impl Read for Query {
     }
 }
 
+/// Returns the logs that the schedules keep, without their progress.
+fn kept_logs(state: &dyn Reader) -> Result<Vec<KeptLog>, EngineError> {
+    let mut logs = Vec::new();
+    for schedule in state_machine::schedules(state)? {
+        if let Some(record) = state_machine::kept_log(state, &schedule.name)? {
+            let mut log = KeptLog::default();
+            (log.schedule, log.keep) = (schedule.name, record.keep);
+            logs.push(log);
+        }
+    }
+    Ok(logs)
+}
+
 fn shown_caches(state: &dyn Reader, permit: &Permit) -> Result<CacheInfos, StoreError> {
     let mut all = state_machine::caches(state)?;
     all.retain(|name, _| permit.shows(name));
@@ -234,15 +250,12 @@ fn shown_caches(state: &dyn Reader, permit: &Permit) -> Result<CacheInfos, Store
 
 /// Runs a query on a state that hides all expired keys.
 async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
-    let views = &reading.service.views;
+    let views = &reading.resources.views;
     match query.rules().plan() {
         Plan::Key(_) | Plan::Keys | Plan::Elements => {
             reading.hide_expired().await?;
             let reply = read_keys(reading, query).await?;
-            reading
-                .service
-                .cache_reads
-                .note_query(reading.replica, query, &reply);
+            reading.resources.cache_reads.note_query(query, &reply);
             Ok(reply)
         }
         // Members catch up with this query, so it waits for no thread and no write.
@@ -262,12 +275,19 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             reading.hide_expired().await?;
             let mut reply = reading.on_thread(query, || reading.view()).await?;
             if let QueryReply::KeptLogs(logs) = &mut reply {
-                reading.service.shipping.add_progress(reading.replica, logs);
+                reading
+                    .resources
+                    .uploads
+                    .add_progress(reading.replica, logs);
             }
             Ok(reply)
         }
         Plan::OpenView => {
-            debug_assert_eq!(reading.source, Source::Leader);
+            debug_assert_eq!(
+                reading.source,
+                Source::Leader,
+                "only the leader keeps views"
+            );
             reading.hide_expired().await?;
             let view = reading.view()?;
             Ok(QueryReply::View(OpenViewReply {
@@ -278,7 +298,8 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
         Plan::InView(id) => {
             let view = views.get(id).ok_or(Error::ViewNotFound)?;
             let (namespace, _) = query.rules().activity().footprint.first();
-            if namespace.is_some_and(|it| reading.replica.hub.erasures().outdate(it, view.revision))
+            if namespace
+                .is_some_and(|name| reading.replica.hub.erasures().outdate(name, view.revision))
             {
                 return Err(Error::ViewNotFound);
             }
@@ -286,7 +307,12 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             match result.map_err(Error::from) {
                 // A large change never ends in a view. The client waits until a new one would work.
                 Err(Error::Locked { revision })
-                    if reading.service.large_changes.find(revision).await.is_none() =>
+                    if reading
+                        .resources
+                        .large_changes
+                        .find(revision)
+                        .await
+                        .is_none() =>
                 {
                     Err(Error::ViewNotFound)
                 }
@@ -315,12 +341,13 @@ fn admit_dry_run(reading: &Reading<'_>, command: &Command) -> Result<(), Error> 
 
 /// Runs a query that names its keys. It stays on the runtime if that takes little time.
 async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
-    let budget = &reading.service.budget;
+    let budget = &reading.resources.budget;
     let plan = query.rules().plan();
+
     if let Plan::Key(get) = plan {
         budget.take_turn().await;
         match read_key(reading, get) {
-            // It may be a large hash, whose value takes long to assemble.
+            // The key may be a large hash, whose value takes long to assemble. Read it on a thread below.
             Err(Error::Rejected(Rejection::NoValue { .. })) => {}
             found => {
                 let found = found?;
@@ -334,20 +361,23 @@ async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, E
         budget.take_turn().await;
         // A lookup takes as long as copying about this many bytes.
         budget.spend(parts * 1024);
+
         let engine = &reading.replica.engine;
         let view = reading.view_of(engine.quick_snapshot())?;
         let result = view.answer(query, &reading.permit);
         if let Ok(QueryReply::Found(found)) = &result
             && engine.may_block()
         {
-            // It has copied the values that were not in the cache.
+            // The engine has copied the values that were not in its cache, so they count, too.
             let entries = found.entries.iter().flatten();
             budget.spend(entries.map(|entry| entry.value.len()).sum());
         }
+
         if !is_too_slow(&result) {
             return Ok(result?);
         }
     }
+
     // Boxed to keep the request's future small.
     Ok(Box::pin(reading.on_thread(query, || reading.view())).await?)
 }
@@ -355,11 +385,14 @@ async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, E
 /// Reads one key without a view. This does not block for long even with RocksDB, because most keys are in a cache.
 /// Another thread would cost more.
 fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
-    // Before the entry: the state must have everything up to the revision in the reply.
+    // Take the applied index before the lookup, so that the lookup sees all writes up to the revision in the reply.
     let applied = reading.replica.consensus.applied();
     let entry = state_machine::get_live(&*reading.replica.engine, get, reading.now())?;
-    let revision = entry.as_ref().map_or(0, |entry| entry.revision);
-    let revision = revision.max(applied);
+
+    // The lookup may have seen a later write.
+    let written = entry.as_ref().map_or(0, |entry| entry.revision);
+    let revision = written.max(applied);
+
     Ok(GetReply {
         entry,
         revision,
@@ -373,11 +406,14 @@ fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
     reason = "the search for expired keys works for any reply"
 )]
 fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, Error> {
-    let judge =
-        |entries: &[Option<Entry>]| match entries.iter().flatten().filter_map(|it| it.ttl).min() {
+    let judge = |entries: &[Option<Entry>]| {
+        let ttls = entries.iter().flatten().filter_map(|entry| entry.ttl);
+        match ttls.min() {
             Some(ttl) => Ok(ttl.is_zero() || reading.is_date_outdated()?),
             None => Ok(false),
-        };
+        }
+    };
+
     match reply {
         QueryReply::Entry(reply) => judge(std::slice::from_ref(&reply.entry)),
         QueryReply::Found(reply) => judge(&reply.entries),

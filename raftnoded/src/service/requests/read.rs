@@ -1,5 +1,5 @@
 //! The path of all reads: of the current state ([`query`](super::query)) and of the past
-//! ([`history`](super::history)), also for [`etcd`](super::etcd) clients.
+//! ([`history`](super::history)), also for [`etcd`](crate::service::etcd) clients.
 //!
 //! 1. The member chooses a [`Source`], or forwards the read to the leader.
 //! 2. It takes a permit.
@@ -24,23 +24,35 @@ use std::{
 
 use common::{
     Client, Error,
-    types::{Consistency, Staleness},
+    protocol::{ReadIndex, Witness},
+    types::{Consistency, KeptLog, Staleness},
 };
 
-use super::large_change::POLL_EVERY;
-use crate::service::{
-    Call, Replica, Service,
-    access::{Need, Permit},
-    reports::activity::Work,
-    rules::{AnyQuery, Plan},
+use super::{
+    cache_reads::CacheReads,
+    erasure::ErasureSurvey,
+    large_change::{LargeChanges, POLL_EVERY},
+    propose::propose,
 };
+use crate::service::{
+    access::{
+        need::Need,
+        permit::{Permit, Permits},
+    },
+    budget::{Budget, pool::Pool},
+    context::{call::Call, lifecycle::Lifecycle, replica::Replica},
+    routing::{
+        catch_up::CatchUp,
+        follower::FollowerReads,
+        route::{Router, confirmed},
+    },
+    rules::{AnyQuery, Plan},
+    statistics::{Statistics, Work},
+};
+use raftnoded_base::engine::{EngineError, Reader, View};
 #[cfg(feature = "failpoints")]
 use raftnoded_base::process::failpoint::{self, Switch};
-use raftnoded_base::{
-    engine::{EngineError, Reader, View},
-    process::deadline,
-};
-use raftnoded_raft::{Date, FreeSpace, ReadError};
+use raftnoded_raft::{Date, FreeSpace};
 use raftnoded_state::state_machine::{self, StoreError, Upkeep};
 
 /// A request that only reads.
@@ -146,7 +158,7 @@ pub(crate) fn is_too_slow<T>(result: &Result<T, StoreError>) -> bool {
 
 /// One attempt of a read on this member. It has a permit, and the state is recent enough.
 pub(crate) struct Reading<'a> {
-    pub(crate) service: &'a Service,
+    pub(crate) resources: &'a ReadResources,
     pub(crate) replica: &'a Replica,
     pub(crate) permit: Permit,
     pub(crate) source: Source,
@@ -159,7 +171,61 @@ pub(crate) struct Reading<'a> {
     is_permitted_scan: AtomicBool,
 }
 
-impl Service {
+/// Adds to the description of kept logs what only the running uploads know. The backups are a higher layer.
+pub(crate) trait UploadProgress: Send + Sync {
+    fn add_progress(&self, replica: &Replica, logs: &mut [KeptLog]);
+}
+
+/// What a query may use besides the state.
+pub(crate) struct ReadResources {
+    pub(crate) budget: Arc<Budget>,
+    /// The views that clients have opened.
+    pub(crate) views: Pool<ReadView>,
+    pub(crate) cache_reads: Arc<CacheReads>,
+    pub(crate) large_changes: Arc<LargeChanges>,
+    pub(crate) erasure: Arc<ErasureSurvey>,
+    pub(crate) uploads: Arc<dyn UploadProgress>,
+}
+
+/// Runs reads.
+pub(crate) struct Reads {
+    lifecycle: Arc<Lifecycle>,
+    replica: Arc<Replica>,
+    statistics: Arc<Statistics>,
+    router: Arc<Router>,
+    catch_up: Arc<CatchUp>,
+    permits: Arc<Permits>,
+    follower_reads: FollowerReads,
+    resources: ReadResources,
+}
+
+impl Reads {
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "a part gets each part that it uses"
+    )]
+    pub(crate) fn new(
+        lifecycle: &Arc<Lifecycle>,
+        replica: &Arc<Replica>,
+        statistics: &Arc<Statistics>,
+        router: &Arc<Router>,
+        catch_up: &Arc<CatchUp>,
+        permits: &Arc<Permits>,
+        follower_reads: FollowerReads,
+        resources: ReadResources,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            lifecycle: Arc::clone(lifecycle),
+            replica: Arc::clone(replica),
+            statistics: Arc::clone(statistics),
+            router: Arc::clone(router),
+            catch_up: Arc::clone(catch_up),
+            permits: Arc::clone(permits),
+            follower_reads,
+            resources,
+        })
+    }
+
     /// Runs a read on this member, or at the leader. See [`Data::read`](common::api::Data::read).
     pub(crate) async fn read<R: Routed>(
         &self,
@@ -169,21 +235,26 @@ impl Service {
     ) -> Result<R::Reply, Error> {
         let _admitted = self.lifecycle.begin_request()?;
         request.rules().limits()?;
-        let replica = self.replica()?;
-        if let Some(source) = self.local_source(replica, call, consistency, request).await {
-            let result = self.read_here(replica, call, request, source).await;
+
+        // Answer from the state of this member, if that is possible without leading.
+        if let Some(source) = self.local_source(call, consistency, request).await {
+            let result = self.read_here(call, request, source).await;
             if source.is_final(&result) {
-                self.count(replica, call, Work::Read(request.rules()));
+                self.statistics
+                    .count(&self.replica, call, Work::Read(request.rules()));
                 return result;
             }
         }
-        self.route(
-            call,
-            Work::Read(request.rules()),
-            move || self.read_here(replica, call, request, Source::Leader),
-            move |leader| request.forward(leader, consistency),
-        )
-        .await
+
+        // Otherwise the leader answers, which may be this member.
+        self.router
+            .route(
+                call,
+                Work::Read(request.rules()),
+                move || self.read_here(call, request, Source::Leader),
+                move |leader| request.forward(leader, consistency),
+            )
+            .await
     }
 
     /// Runs a read on this member, however long it takes to catch up. A reply that no frame could hold needs that.
@@ -197,43 +268,61 @@ impl Service {
     ) -> Result<R::Reply, Error> {
         let _admitted = self.lifecycle.begin_request()?;
         request.rules().limits()?;
-        let replica = self.replica()?;
+
         loop {
             let attempt = async {
-                let consensus = &replica.consensus;
+                let consensus = &self.replica.consensus;
                 let source = match consistency {
                     Consistency::Stale { max_age } => Source::Stale { max_age },
                     _ if consensus.leads() && !consensus.has_lost_quorum() => Source::Leader,
                     Consistency::Linearizable => match self.as_follower(call).await {
                         Some(source) => source,
                         None => {
-                            // Boxed to keep the request's future small.
-                            Box::pin(self.catch_up_until(call.deadline)).await?;
+                            // The shortcut has failed, and the read cannot be forwarded. Catch up the slow way, which
+                            // does not tell the leader's clock. Boxed to keep the request's future small.
+                            Box::pin(self.catch_up.wait_until(call.deadline)).await?;
                             Source::Follower { clock: 0 }
                         }
                     },
                 };
-                self.read_here(replica, call, request, source).await
+                self.read_here(call, request, source).await
             };
+
             match attempt.await {
                 Err(error)
                     if error.is_retryable()
                         && call.has_time()
                         && self.lifecycle.begin_request().is_ok() => {}
                 result => {
-                    self.count(replica, call, Work::Read(request.rules()));
+                    self.statistics
+                        .count(&self.replica, call, Work::Read(request.rules()));
                     return result;
                 }
             }
+
             // Boxed to keep the request's future small.
             Box::pin(tokio::time::sleep(POLL_EVERY)).await;
         }
     }
 
+    /// Returns the read index to a follower. Only the leader can.
+    pub(crate) async fn read_index(
+        &self,
+        call: &Call,
+        witness: Witness,
+    ) -> Result<ReadIndex, Error> {
+        let _admitted = self.lifecycle.begin_request()?;
+        self.permits.permit(call.sender, Need::Token).await?;
+
+        let consensus = &self.replica.consensus;
+        let index = confirmed(call, consensus.read_index(witness)).await?;
+        let clock = consensus.clock();
+        Ok(ReadIndex { index, clock })
+    }
+
     /// Returns how this member can answer a read without being the leader.
     async fn local_source(
         &self,
-        replica: &Replica,
         call: &Call,
         consistency: Consistency,
         request: &impl Routed,
@@ -241,45 +330,57 @@ impl Service {
         if let Consistency::Stale { max_age } = consistency {
             return (request.members() != Members::Leader).then_some(Source::Stale { max_age });
         }
+
         #[cfg(feature = "failpoints")]
         if failpoint::is_on(Switch::LocalReads) && matches!(request.rules().plan(), Plan::Key(_)) {
             return Some(Source::Follower { clock: 0 });
         }
-        if !call.may_read_here || replica.consensus.leads() || request.members() != Members::Any {
+
+        if !call.may_read_here
+            || self.replica.consensus.leads()
+            || request.members() != Members::Any
+        {
             return None;
         }
         self.as_follower(call).await
     }
 
-    /// Waits until this follower has applied the read index, unless anything is in the way.
+    /// Waits until this follower has applied the read index. Returns `None` if anything is in the way.
+    ///
+    /// This comes before the permit, because a member that lags may not know the latest rights.
     async fn as_follower(&self, call: &Call) -> Option<Source> {
-        // This comes before the permit, because a member that lags may not know the latest rights.
-        let waiting = self.follower_reads.get()?.wait();
-        let clock = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
-        let clock = clock.await.ok()??;
+        let waiting = self.follower_reads.wait();
+        let waiting = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
+
+        let clock = waiting.await.ok()??;
         Some(Source::Follower { clock })
     }
 
     /// Runs a read on the state of this member, until the rights of the sender stay the same during an attempt.
     async fn read_here<R: Read>(
         &self,
-        replica: &Replica,
         call: &Call,
         request: &R,
         source: Source,
     ) -> Result<R::Reply, Error> {
+        let replica = &*self.replica;
         loop {
             let permit = self
+                .permits
                 .permit(call.sender, Need::Read(request.rules()))
                 .await?;
-            // An open view was recent enough when it was opened.
+
+            // The leader makes sure that it still leads, and has applied all committed entries. A read of an open view
+            // skips that, because the view was recent enough when it was opened.
             if source == Source::Leader
                 && !matches!(request.rules().plan(), Plan::InView(_) | Plan::CloseView(_))
             {
                 confirmed(call, replica.consensus.read_barrier()).await?;
             }
+
+            // Run the query.
             let reading = Reading {
-                service: self,
+                resources: &self.resources,
                 replica,
                 permit,
                 source,
@@ -292,15 +393,25 @@ impl Service {
                 is_permitted_scan: AtomicBool::new(false),
             };
             let result = request.run(&reading).await;
+
+            // The result stands unless the rights have changed during the read.
             if !reveals_data(&result) || reading.permit.is_current(replica).await {
                 return result;
             }
+
+            // A long scan might meet another change in each attempt. So its result stands if the sender had the right
+            // in the view, and still has it.
             if reading.is_permitted_scan.load(Relaxed) {
                 // Boxed to keep the request's future small.
-                Box::pin(self.permit(call.sender, Need::Read(request.rules()))).await?;
+                Box::pin(
+                    self.permits
+                        .permit(call.sender, Need::Read(request.rules())),
+                )
+                .await?;
                 return result;
             }
-            // No permit is current while a follower loads a snapshot, so the leader may be much faster.
+
+            // No permit is current while a follower loads a snapshot. So leave the next attempt to the leader.
             if let Source::Follower { .. } = source {
                 return Err(ASK_LEADER);
             }
@@ -321,6 +432,11 @@ fn reveals_data<T>(result: &Result<T, Error>) -> bool {
 impl Reading<'_> {
     /// Returns whether the client accepts a stale reply.
     pub(crate) fn is_stale(&self) -> bool {
+        debug_assert_eq!(
+            self.age.is_some(),
+            matches!(self.source, Source::Stale { .. }),
+            "exactly the stale reads have an age"
+        );
         self.age.is_some()
     }
 
@@ -346,7 +462,7 @@ impl Reading<'_> {
         })
     }
 
-    /// The same, for a state that was just taken from the engine.
+    /// Returns a view of a state that was just taken from the engine.
     pub(crate) fn view_of(&self, state: View) -> Result<ReadView, Error> {
         let revision = state_machine::revision(&*state)?;
         Ok(ReadView {
@@ -365,14 +481,18 @@ impl Reading<'_> {
         request: &R,
         view: impl FnOnce() -> Result<ReadView, Error>,
     ) -> Result<R::Reply, StoreError> {
-        let threads = self.service.budget.threads_for(request.rules().plan());
+        let threads = self.resources.budget.threads_for(request.rules().plan());
         let replying = threads.run(|| {
-            let (view, permit, request) = (view(), self.permit.clone(), request.clone());
+            let view = view();
+            let (permit, request) = (self.permit.clone(), request.clone());
+
+            // Note whether the view has the rights of the permit. A scan then need not start again if they change.
             if let (Plan::Scan, Ok(view)) = (request.rules().plan(), &view) {
                 let access = state_machine::access_revision(&*view.state);
-                let is_same = access.is_ok_and(|it| it == permit.author().access);
+                let is_same = access.is_ok_and(|revision| revision == permit.author().access);
                 self.is_permitted_scan.store(is_same, Relaxed);
             }
+
             move || view?.answer(&request, &permit)
         });
         replying.await?
@@ -410,24 +530,25 @@ impl Reading<'_> {
         if self.is_stale() {
             return Ok(());
         }
+
+        // Keys may expire at a date, so a new leader first waits until it knows the date of the cluster.
         if self.source == Source::Leader {
             self.replica.consensus.date().known().await;
         }
         if !self.is_tick_due()? {
             return Ok(());
         }
+
         if self.source != Source::Leader {
             return Err(ASK_LEADER);
         }
+
+        // This entry removes no key. It only carries the time.
         let tick = Upkeep::Expire { limit: 0 }.encode();
-        match self
-            .service
-            .propose(&self.permit, self.call, tick, None, drop)
-            .await
-        {
-            // Without writes, expired keys stay visible with a TTL of zero.
+        match propose(self.replica, &self.permit, self.call, tick, None, drop).await {
+            // A cluster that accepts no writes must still answer reads. Expired keys then show a TTL of zero.
             Ok(_) | Err(Error::ReadOnly { .. }) => Ok(()),
-            // Readers do not care whether it was written.
+            // A reader does not care whether the entry was written, so it may simply retry.
             Err(Error::OutcomeUnknown { reason }) => Err(Error::NoLeader { reason }),
             Err(error) => Err(error),
         }
@@ -445,29 +566,12 @@ fn age(replica: &Replica, max_age: Option<Duration>) -> Result<Age, Error> {
     }
 }
 
-/// Waits until a majority has confirmed this leader.
-pub(crate) async fn confirmed<T>(
-    call: &Call,
-    confirming: impl Future<Output = Result<T, ReadError>>,
-) -> Result<T, Error> {
-    tokio::select! {
-        biased;
-        confirmed = confirming => confirmed.map_err(|error| match error {
-            ReadError::NotLeader | ReadError::NoQuorum => Error::NotLeader { leader: None },
-            ReadError::Stopped => Error::ShuttingDown,
-        }),
-        () = deadline::passed(call.reply_deadline()) => Err(Error::NoLeader {
-            reason: "no majority confirmed the leader".to_owned(),
-        }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use common::types::Rejection;
 
     use super::*;
-    use crate::service::internal;
+    use crate::service::context::internal;
 
     fn missing_namespace() -> Result<(), Error> {
         let namespace = "secret".to_owned();

@@ -2,18 +2,14 @@
 
 use std::sync::Arc;
 
-use common::{
-    Error,
-    protocol::{Feature, Step},
-    types::Grant,
-};
+use common::{Error, protocol::Step, types::Grant};
 use raftnoded_base::process::memory;
 use raftnoded_state::{
     hub::Hub,
     state_machine::{Interpreter, KeyRange, NetEffect},
 };
 
-use super::admission::NetAdmission;
+use super::{admission::NetAdmission, cache_reads::CacheReads};
 use crate::{
     redis::{
         commands::Limits,
@@ -21,15 +17,22 @@ use crate::{
         script::{Scripts, Supervisor},
     },
     service::{
-        Service,
-        access::{Need, Permit},
-        check_name, rules,
+        access::{
+            need::Need,
+            permit::{Permit, Permits},
+        },
+        context::{node::LocalNode, replica::Replica},
+        limits::{Bounds, check_name},
+        rules,
     },
 };
 
-/// Checks the calls of the scripts in one request, and its net effect.
+/// Checks the calls of the scripts in one request, and its net effect. It runs on another thread.
 struct Checks {
-    service: Arc<Service>,
+    bounds: Bounds,
+    replica: Arc<Replica>,
+    permits: Arc<Permits>,
+    cache_reads: Arc<CacheReads>,
     permit: Permit,
     admission: NetAdmission,
 }
@@ -44,36 +47,36 @@ impl Supervisor for Checks {
     }
 
     fn free_memory(&self) -> u64 {
-        let replica = self.service.replica();
-        let free = replica.map_or(0, |it| it.consensus.free_space().memory().free());
+        let free = self.replica.consensus.free_space().memory().free();
         free.min(memory::mappable())
     }
 
     fn limits(&self) -> &dyn Limits {
-        self.service.bounds()
+        &self.bounds
     }
 
     fn hub(&self) -> Option<&Hub> {
-        self.service.hub().ok()
+        Some(&self.replica.hub)
     }
 
     fn calendar(&self) -> Calendar {
-        self.service.calendar()
+        self.replica.calendar()
     }
 
     /// The log entry has the access revision of the permit, so a later change of the rights repeats the script.
     fn check(&mut self, step: &Step) -> Result<(), Error> {
-        self.service.check_level(step.since().level)?;
-        self.service
+        self.replica.check_level(step.since().level)?;
+        self.permits
             .check_permit(&self.permit, &Need::Steps(std::slice::from_ref(step)))?;
+
         let cost = rules::of_step(step).cost(&mut |_| {});
-        let replica = self.service.replica()?;
-        self.service.cache_reads.note_scripted(replica, step);
-        self.admission.add(replica.consensus.free_space(), cost)
+        self.cache_reads.note_scripted(step);
+        self.admission
+            .add(self.replica.consensus.free_space(), cost)
     }
 
     fn admit(&mut self, effect: NetEffect) -> Result<(), Error> {
-        let space = self.service.replica()?.consensus.free_space();
+        let space = self.replica.consensus.free_space();
         self.admission.admit(space, effect)
     }
 
@@ -82,7 +85,7 @@ impl Supervisor for Checks {
     }
 
     fn check_listing(&self, namespace: &str, prefix: &[u8]) -> Result<(), Error> {
-        self.service.check_permit(
+        self.permits.check_permit(
             &self.permit,
             &Need::Keys(namespace, &KeyRange::with_prefix(prefix)),
         )
@@ -93,32 +96,45 @@ impl Supervisor for Checks {
     }
 }
 
-impl Service {
-    /// Returns the state that the scripts on this member share.
-    pub(crate) fn scripts(&self) -> &Scripts {
-        &self.scripts
+/// Creates the interpreters that rehearse requests.
+pub(crate) struct Rehearsals {
+    node: Arc<LocalNode>,
+    replica: Arc<Replica>,
+    scripts: Arc<Scripts>,
+    permits: Arc<Permits>,
+    cache_reads: Arc<CacheReads>,
+}
+
+impl Rehearsals {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        replica: &Arc<Replica>,
+        scripts: &Arc<Scripts>,
+        permits: &Arc<Permits>,
+        cache_reads: &Arc<CacheReads>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            replica: Arc::clone(replica),
+            scripts: Arc::clone(scripts),
+            permits: Arc::clone(permits),
+            cache_reads: Arc::clone(cache_reads),
+        })
     }
 
-    /// Returns the date of the cluster, for the commands of Redis.
-    pub(crate) fn calendar(&self) -> Calendar {
-        self.lifecycle
-            .joined()
-            .map_or_else(Calendar::default, |it| Calendar {
-                date: it.consensus.date().clone(),
-                stores_dates: it.consensus.has(Feature::Dates),
-            })
-    }
-
-    /// Returns the interpreter that rehearses a request.
-    pub(crate) fn interpreter(
+    /// Returns the interpreter that rehearses one request.
+    pub(super) fn interpreter(
         &self,
         permit: &Permit,
         admission: NetAdmission,
-    ) -> Result<Box<dyn Interpreter>, Error> {
-        Ok(self.scripts.interpreter(Box::new(Checks {
-            service: self.own.upgrade().ok_or(Error::ShuttingDown)?,
+    ) -> Box<dyn Interpreter> {
+        self.scripts.interpreter(Box::new(Checks {
+            bounds: self.node.bounds,
+            replica: Arc::clone(&self.replica),
+            permits: Arc::clone(&self.permits),
+            cache_reads: Arc::clone(&self.cache_reads),
             permit: permit.clone(),
             admission,
-        })))
+        }))
     }
 }

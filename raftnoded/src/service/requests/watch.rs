@@ -1,22 +1,30 @@
 //! Watches. Each member can serve them: from its memory, or else from the history of the namespace.
+//!
+//! A watch is a long poll. The request has a [`Cursor`], and the reply has the next events and the cursor after them.
+//! The member keeps nothing between two requests, so the client can continue on any other member.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use common::{
     Error,
-    types::{CollectionKind, Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest},
+    types::{Cursor, MAX_WATCH_WAIT, WatchReply, WatchRequest},
 };
 use raftnoded_state::{
     hub::{Bounds, Compacted, Found, Hub, Selection},
     state_machine::{self, Event, KeyRange, Sieve},
 };
+use tokio_util::task::{TaskTracker, task_tracker::TaskTrackerToken};
 
+use super::bitmap_events::join_bitmaps;
 use crate::service::{
-    Call, Dismissal, Replica, Service, Stay, Unfit, access::Need, internal, limits::check_range,
+    access::{need::Need, permit::Permits},
+    budget::Budget,
+    context::{call::Call, internal, lifecycle::Lifecycle, replica::Replica},
+    fitness::{Dismissal, Fitness, Stay, Unfit},
+    limits::check_range,
 };
 
 /// The limits of a reply.
@@ -43,13 +51,13 @@ pub(crate) trait Watched: Clone + Send + Sync + 'static {
         None
     }
 
-    /// Whether an event no longer has a value that the watcher wants.
+    /// Returns whether an event no longer has a value that the watcher wants.
     fn lacks_values(&self, event: &Event) -> bool;
 
     /// Returns the events of the hub without erased values, unless the watcher needs those.
     fn usable(&self, hub: &Hub, found: Result<Found, Compacted>) -> Result<Found, Compacted> {
         let found = hub.erasures().hide(self.selection().namespace, found?);
-        match found.events.iter().rfind(|it| self.lacks_values(it)) {
+        match found.events.iter().rfind(|event| self.lacks_values(event)) {
             Some(last) => Err(Compacted {
                 oldest: last.revision + 1,
             }),
@@ -73,84 +81,106 @@ impl Watched for WatchRequest {
     }
 }
 
-impl Service {
-    /// Returns the hub once it has every change that was acknowledged before the call.
-    pub(crate) async fn current_hub(&self) -> Result<&Hub, Error> {
-        self.catch_up().await?;
-        let replica = self.replica()?;
-        let applied = replica.consensus.applied();
-        // Events are published right after their entry is applied.
-        while replica.hub.published() < applied {
-            drop(self.lifecycle.begin_request()?);
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        Ok(&replica.hub)
+/// Returns a result without events, which leaves a watch at its cursor.
+pub(super) fn nothing_after(cursor: Cursor) -> Found {
+    Found {
+        events: Vec::new(),
+        next: cursor,
+    }
+}
+
+/// Checks the names in a watch.
+pub(crate) fn check_watch(request: &WatchRequest) -> Result<(), Error> {
+    let selection = request.selection();
+    check_range(selection.namespace, selection.keys)
+}
+
+/// Serves watches.
+pub(crate) struct Watcher {
+    lifecycle: Arc<Lifecycle>,
+    replica: Arc<Replica>,
+    budget: Arc<Budget>,
+    fitness: Arc<Fitness>,
+    permits: Arc<Permits>,
+    /// Counts the watches of all protocols.
+    running: TaskTracker,
+}
+
+impl Watcher {
+    pub(crate) fn new(
+        lifecycle: &Arc<Lifecycle>,
+        replica: &Arc<Replica>,
+        budget: &Arc<Budget>,
+        fitness: &Arc<Fitness>,
+        permits: &Arc<Permits>,
+        running: &TaskTracker,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            lifecycle: Arc::clone(lifecycle),
+            replica: Arc::clone(replica),
+            budget: Arc::clone(budget),
+            fitness: Arc::clone(fitness),
+            permits: Arc::clone(permits),
+            running: running.clone(),
+        })
     }
 
-    /// Returns the hub as it is.
-    pub(crate) fn hub(&self) -> Result<&Hub, Error> {
-        Ok(&self.replica()?.hub)
+    /// Counts a watch until the result is dropped.
+    pub(crate) fn count_watch(&self) -> TaskTrackerToken {
+        self.running.token()
     }
 
-    /// Returns the length of a collection in the state of this member, or 0 for any other key. It checks no rights.
-    pub(crate) fn stale_length(&self, namespace: &str, key: &Bytes, kind: CollectionKind) -> u64 {
-        let length = |replica: &Arc<Replica>| {
-            state_machine::length(&*replica.engine, namespace, key, kind).ok()
-        };
-        self.lifecycle.joined().and_then(length).unwrap_or(0)
-    }
-
-    /// Returns about how many items a group has yet to deliver in the state of this member, or `None` if there is no
-    /// such group. It checks no rights.
-    pub(crate) fn stale_backlog(&self, namespace: &str, key: &[u8], group: &[u8]) -> Option<u64> {
-        state_machine::backlog(&*self.lifecycle.joined()?.engine, namespace, key, group).ok()?
-    }
-
-    /// See [`Data::watch`](common::api::Data::watch).
-    ///
-    /// # Errors
-    /// [`Error`]
-    pub async fn watch(&self, call: &Call, request: WatchRequest) -> Result<WatchReply, Error> {
-        // A member that stops ends the watch, and does not wait for it.
+    /// Waits for the next events after a cursor. See [`Data::watch`](common::api::Data::watch).
+    pub(crate) async fn watch(
+        &self,
+        call: &Call,
+        request: WatchRequest,
+    ) -> Result<WatchReply, Error> {
+        // A member that stops accepts no new watch. But it does not wait for running ones, so keep no token.
         drop(self.lifecycle.begin_request()?);
+        check_watch(&request)?;
+
         let selection = request.selection();
-        check_range(selection.namespace, selection.keys)?;
         let need = || Need::Keys(selection.namespace, &selection.keys);
-        let mut permit = self.permit(call.sender, need()).await?;
+        let mut permit = self.permits.permit(call.sender, need()).await?;
+
         let wait = request.max_wait.min(MAX_WATCH_WAIT);
         let until = call.reply_deadline().min(Instant::now() + wait);
-        let replica = self.replica()?;
+        let _counted = self.count_watch();
+        let stay = Stay::until(None);
+
+        let replica = &*self.replica;
         let mut from = request.from;
-        let (_watching, stay) = (self.watches.token(), Stay::until(None));
         loop {
-            let slice = until.min(Instant::now() + CHECK_INTERVAL);
-            let polling = replica.hub.poll(&selection, from, BOUNDS, slice);
+            // Wait for events in the hub. Each wait is short, so that a watch without events notices a lost right, too.
+            let next_check = until.min(Instant::now() + CHECK_INTERVAL);
+            let polling = replica.hub.poll(&selection, from, BOUNDS, next_check);
             let found = match self.fitness.wait(stay, polling).await {
-                Ok(Ok(found)) => self.join_bitmaps(replica, &request, from, found).await?,
+                Ok(Ok(found)) => join_bitmaps(replica, &self.budget, &request, from, found).await?,
                 Ok(compacted) => compacted,
                 Err(Dismissal::Unfit(Unfit::Stopping)) => return Err(Error::ShuttingDown),
-                Err(_) => Ok(Found {
-                    events: Vec::new(),
-                    next: from,
-                }),
+                Err(_) => Ok(nothing_after(from)),
             };
+
+            // Fall back on the history if the hub no longer has the events, or their values.
             let found = match request.usable(&replica.hub, found) {
                 Ok(found) => found,
-                Err(compacted) => self.read_events(replica, &request, from, compacted).await?,
+                Err(compacted) => self.read_events(&request, from, compacted).await?,
             };
             from = found.next;
+
+            // Check the rights after the read, so that no event is newer than they are.
             while !permit.is_current(replica).await {
-                permit = self.permit(call.sender, need()).await?;
+                permit = self.permits.permit(call.sender, need()).await?;
             }
-            // The client then asks another member.
+
+            // An unfit member replies even without events, so that the client can ask another one.
             let in_contact = self.fitness.unfit().is_none();
             if !found.events.is_empty() || !in_contact || Instant::now() >= until {
-                let events = found.events.iter();
+                let decode = |event: &Event| event.read(request.previous, request.keys_only);
+                let events: Result<_, _> = found.events.iter().map(decode).collect();
                 return Ok(WatchReply {
-                    events: events
-                        .map(|event| event.read(request.previous, request.keys_only))
-                        .collect::<Result<_, _>>()
-                        .map_err(internal)?,
+                    events: events.map_err(internal)?,
                     next: from,
                     in_contact,
                 });
@@ -161,13 +191,13 @@ impl Service {
     /// Reads events from the history of the namespace, because the hub has only those from `oldest` on.
     pub(crate) async fn read_events<W: Watched>(
         &self,
-        replica: &Replica,
         request: &W,
         from: Cursor,
         Compacted { oldest }: Compacted,
     ) -> Result<Found, Error> {
         let reading = self.budget.scans.run(|| {
-            let (view, request) = (replica.engine.snapshot(), request.clone());
+            let view = self.replica.engine.snapshot();
+            let request = request.clone();
             move || {
                 let Selection { namespace, keys } = request.selection();
                 state_machine::events(
@@ -180,30 +210,39 @@ impl Service {
                 )
             }
         });
-        let compacted = |other: u64| Error::Compacted {
-            oldest: oldest.min(other),
+
+        // Each event comes with the cursor after it. If the history lacks the events, too, the error names the oldest
+        // revision that either the hub or the history has.
+        let compacted = |in_history: u64| Error::Compacted {
+            oldest: oldest.min(in_history),
         };
         let (mut events, mut next) = match reading.await?.map_err(Error::from) {
             Ok(found) => found,
             Err(Error::RevisionUnavailable { oldest, .. }) => return Err(compacted(oldest + 1)),
             Err(Error::Locked { .. }) => {
+                // A large change is running. Return no events, so that the watch tries again.
                 tokio::time::sleep(LOCKED_PAUSE).await;
                 (Vec::new(), from)
             }
             Err(Error::NoHistory { .. } | Error::Rejected(_)) => return Err(compacted(oldest)),
             Err(error) => return Err(error),
         };
-        if let Some(gap) = events
+
+        // A watch never skips an event. So return those before the first that lacks a value, and fail at that one.
+        let first_gap = events
             .iter()
-            .position(|(event, _)| request.lacks_values(event))
-        {
-            let Some((_, before)) = events[..gap].last() else {
-                let oldest = events[gap].0.revision + 1;
-                return Err(Error::Compacted { oldest });
+            .position(|(event, _)| request.lacks_values(event));
+        if let Some(gap) = first_gap {
+            let Some((_, before_gap)) = events[..gap].last() else {
+                let (incomplete, _) = &events[gap];
+                return Err(Error::Compacted {
+                    oldest: incomplete.revision + 1,
+                });
             };
-            next = *before;
+            next = *before_gap;
             events.truncate(gap);
         }
+
         let events = events.into_iter().map(|(event, _)| event).collect();
         Ok(Found { events, next })
     }

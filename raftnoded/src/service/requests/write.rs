@@ -1,72 +1,145 @@
-//! Writes: check, propose, reply.
+//! The path of all writes: check, propose, reply.
 //!
-//! Any member checks the limits of a command, and the leader does the rest. The [`rules`] say how commands differ,
-//! and [`admission`] decides whether there is room.
+//! 1. Any member checks the limits of the command. A follower then forwards it, and the leader does the rest.
+//! 2. The leader checks the rights of the sender, and [`admission`] decides whether there is room.
+//! 3. It proposes the command as a log entry, and waits until that is applied.
+//! 4. It audits the result, and replies.
+//!
+//! The [`rules`] say how commands differ, so this file names no single command.
+//!
+//! # Invariants
+//!
+//! - A write that fails before step 3 had no effect.
+//! - The log entry has the access revision of the permit. If the rights have changed when it is applied, it has no
+//!   effect, and the write returns to step 2.
+//! - The room that admission has reserved stays reserved while the leader waits for the entry.
 
-use std::time::Instant;
+use std::{sync::Arc, time::Instant};
 
 use common::{
     Error,
     protocol::{Command, Feature, Outcome},
-    types::{FeatureLevel, Tag},
+    types::Tag,
 };
 use raftnoded_base::limits::{Scale, max_run};
-use raftnoded_raft::{LateAnswer, ProposeError};
-use raftnoded_state::state_machine::{self, Interpreter, Policy, Reply, cost::estimate};
+use raftnoded_state::state_machine::{self, Policy, cost::estimate};
 use sha2::{Digest, Sha256};
 
-use super::admission::{self, Admission};
+use super::{
+    admission::{self, Admission},
+    cache_reads::CacheReads,
+    compat::{check_level1_undo, check_log_segment},
+    large_change::LargeChanges,
+    propose::propose,
+    script::Rehearsals,
+};
 use crate::service::{
-    Call, Replica, Service,
-    access::{Need, Permit},
-    budget::RETRY_AFTER,
+    access::{audit::AuditLog, need::Need, permit::Permits},
+    budget::{Budget, RETRY_AFTER},
+    context::{call::Call, lifecycle::Lifecycle, node::LocalNode, replica::Replica},
     limits::check_size,
-    reports::activity::Work,
+    routing::route::Router,
     rules::{self, Cost, Prerequisite, Shape},
+    statistics::Work,
 };
 
-impl Service {
-    /// See [`Data::write`](common::api::Data::write).
-    ///
-    /// # Errors
-    /// [`Error`]
-    pub async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
+/// Runs writes.
+pub(crate) struct Writes {
+    node: Arc<LocalNode>,
+    lifecycle: Arc<Lifecycle>,
+    replica: Arc<Replica>,
+    budget: Arc<Budget>,
+    router: Arc<Router>,
+    permits: Arc<Permits>,
+    audit: Arc<AuditLog>,
+    rehearsals: Arc<Rehearsals>,
+    cache_reads: Arc<CacheReads>,
+    large_changes: Arc<LargeChanges>,
+}
+
+impl Writes {
+    #[expect(
+        clippy::too_many_arguments,
+        reason = "a part gets each part that it uses"
+    )]
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        lifecycle: &Arc<Lifecycle>,
+        replica: &Arc<Replica>,
+        budget: &Arc<Budget>,
+        router: &Arc<Router>,
+        permits: &Arc<Permits>,
+        audit: &Arc<AuditLog>,
+        rehearsals: &Arc<Rehearsals>,
+        cache_reads: &Arc<CacheReads>,
+        large_changes: &Arc<LargeChanges>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            lifecycle: Arc::clone(lifecycle),
+            replica: Arc::clone(replica),
+            budget: Arc::clone(budget),
+            router: Arc::clone(router),
+            permits: Arc::clone(permits),
+            audit: Arc::clone(audit),
+            rehearsals: Arc::clone(rehearsals),
+            cache_reads: Arc::clone(cache_reads),
+            large_changes: Arc::clone(large_changes),
+        })
+    }
+
+    /// Runs a write on this member, or at the leader. See [`Data::write`](common::api::Data::write).
+    pub(crate) async fn write(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
         let _admitted = self.lifecycle.begin_request()?;
         rules::of_command(command).limits(&self.node.bounds)?;
-        self.route(
-            call,
-            Work::Write(command),
-            move || self.write_here(call, command),
-            move |leader| async move { leader.submit(command).await },
-        )
-        .await
+
+        self.router
+            .route(
+                call,
+                Work::Write(command),
+                move || self.write_here(call, command),
+                move |leader| async move { leader.submit(command).await },
+            )
+            .await
     }
 
     /// Runs a write on this leader. It starts again if the rights change, or a rehearsal is outdated.
     ///
-    /// The rare waits are boxed to keep the request's future small.
+    /// This is one function, and its rare waits are boxed, to keep the request's future small.
     async fn write_here(&self, call: &Call, command: &Command) -> Result<Outcome, Error> {
-        let replica = self.replica()?;
+        let replica = &*self.replica;
         let (cost, uses) = rules::cost_of(command);
+
+        // Exclusive commands run one at a time.
         let turn = if cost.is_exclusive {
             Some(Box::pin(self.budget.exclude(call.reply_deadline())).await?)
         } else {
             None
         };
-        let policy = self.policy(replica, cost);
+
+        let policy = self.policy(cost);
         let may_need_much_memory =
             uses.may_need_much_memory(policy.max_value_bytes, || replica.consensus.level());
+
+        // All attempts share one audit line. The loop breaks only if the command has started a large change.
         let mut line = None;
         let (revision, user) = loop {
-            // Check.
-            let permit = self.permit(call.sender, Need::Write(command)).await?;
+            // Check the rights.
+            let permit = self
+                .permits
+                .permit(call.sender, Need::Write(command))
+                .await?;
             let prerequisite = rules::of_command(command).prerequisite();
             if let Some(Prerequisite::Revocation(lease)) = prerequisite {
-                self.check_revocation(&permit, lease)?;
+                self.permits.check_revocation(&permit, lease)?;
             }
+
             let author = permit.author();
             let tag = tag_of(author.user, call.tag, command);
             let has_scripts = matches!(prerequisite, Some(Prerequisite::Scripts));
+
+            // A write that may add data waits while the leader frees disk space. The request of a script does not show
+            // whether it adds any.
             if (cost.growth.is_some() || has_scripts)
                 && admission::caches::must_wait(replica, command, cost)
             {
@@ -79,51 +152,70 @@ impl Service {
                 ))
                 .await?;
             }
+
+            // Reserve room until the end of this attempt. If only the effect of the write can show whether it fits,
+            // an interpreter rehearses it.
             let (_room, interpreter) =
                 match admission::decide(replica, command, tag, cost, has_scripts) {
                     Admission::Admit(room) => (room, None),
-                    Admission::Rehearse(room, net) => (room, Some(self.interpreter(&permit, net)?)),
+                    Admission::Rehearse(room, net) => {
+                        (room, Some(self.rehearsals.interpreter(&permit, net)))
+                    }
                     Admission::Wait(error) | Admission::Refuse(error) => return Err(error),
                 };
+            debug_assert!(
+                !has_scripts || interpreter.is_some(),
+                "a script enters the log only through a rehearsal"
+            );
+
+            // A few commands must first wait for, or look at, the stored data.
             if let Some(Prerequisite::Expiry) = prerequisite {
                 Box::pin(await_expiry(replica, call)).await?;
             } else if let Some(Prerequisite::Level1Undo(undo)) = prerequisite {
-                Box::pin(self.check_level1_undo(replica, undo)).await?;
+                Box::pin(check_level1_undo(replica, &self.budget, undo)).await?;
             }
             if may_need_much_memory {
-                Box::pin(self.check_memory(replica, command, policy)).await?;
+                Box::pin(self.check_memory(command, policy)).await?;
             }
 
-            // Propose.
+            // Announce the command of an operator in the audit log, before it can have any effect.
             if line.is_none()
                 && let Some(audit) = rules::of_command(command).audit()
             {
                 line = self.audit.begin(call.sender, audit).await?;
             }
+
+            // Propose the entry, and wait until it is applied. If the caller gives up first, the entry may still be
+            // applied, so its result is then audited in the background.
             let entry = state_machine::encode(command, tag, policy, author);
-            let proposed = match self.check_entry(replica, command, entry.len()) {
+            let proposed = match self.check_entry(command, entry.len()) {
                 Ok(()) => {
-                    let audit = |late| self.audit.record_late(call.sender, line.clone(), late);
-                    self.propose(&permit, call, entry, interpreter, audit).await
+                    let audit_late =
+                        |answer| self.audit.record_late(call.sender, line.clone(), answer);
+                    propose(replica, &permit, call, entry, interpreter, audit_late).await
                 }
                 Err(error) => Err(error),
             };
 
-            // Reply.
             let result = match proposed {
+                // The entry had no effect, so it is safe to check and propose it again.
                 Ok(Err(refusal)) if refusal.is_outdated() => continue,
                 Ok(Ok(Outcome::Started(revision))) => break (revision, author.user),
                 Ok(reply) => reply.map_err(Error::from),
                 Err(error) => Err(error),
             };
+
+            // Reply. The keys that the command has read count as used, in case they are in a cache.
             if let Ok(outcome) = &result
                 && uses.returned > 0
             {
-                self.cache_reads.note_command(replica, command, outcome);
+                self.cache_reads.note_command(command, outcome);
             }
             self.audit.record_write(call.sender, line, &result);
             return result;
         };
+
+        // The large change continues in later log entries. Wait for its end without delaying other exclusive commands.
         drop(turn);
         Box::pin(
             self.large_changes
@@ -132,16 +224,17 @@ impl Service {
         .await
     }
 
-    /// Returns the settings of this leader that go into the log with a command.
-    fn policy(&self, replica: &Replica, cost: Cost) -> Policy {
-        let (consensus, bounds) = (&replica.consensus, &self.node.bounds);
+    /// Returns the settings of this leader that go into the log with a command. All members apply it with these.
+    fn policy(&self, cost: Cost) -> Policy {
+        let consensus = &self.replica.consensus;
         let room = || match cost.growth {
             Some(_) => consensus.free_space().room(),
             None => consensus.free_space().room_for_delete(),
         };
+
         Policy {
             create_namespaces: self.node.config.auto_create_namespaces,
-            max_value_bytes: bounds.max_value_bytes as u64,
+            max_value_bytes: self.node.bounds.max_value_bytes as u64,
             room: consensus.has(Feature::Histories).then(room),
             scale: if consensus.has(Feature::ScaledLimits) {
                 consensus.free_space().scale()
@@ -151,91 +244,50 @@ impl Service {
         }
     }
 
-    /// Rejects a request that needs a higher feature level than the cluster has.
-    pub(crate) fn check_level(&self, needed: FeatureLevel) -> Result<(), Error> {
-        let consensus = &self.replica()?.consensus;
-        if consensus.has_level(needed) {
-            return Ok(());
-        }
-        self.check_damage()?;
-        let level = consensus.level();
-        let reason =
-            format!("the request needs feature level {needed}, and the cluster has {level}");
-        Err(Error::UpgradeRequired { reason })
-    }
-
     /// Rejects a command that would take too much memory with the stored data.
-    async fn check_memory(
-        &self,
-        replica: &Replica,
-        command: &Command,
-        policy: Policy,
-    ) -> Result<(), Error> {
+    async fn check_memory(&self, command: &Command, policy: Policy) -> Result<(), Error> {
+        // A divisible command becomes a large change, which works in small pieces.
         let shape = rules::of_command(command).shape();
-        if shape == Shape::Divisible && replica.consensus.has(Feature::Jobs) {
+        if shape == Shape::Divisible && self.replica.consensus.has(Feature::Jobs) {
             return Ok(());
         }
+
         let checking = self.budget.scans.run(|| {
-            let (view, command) = (replica.engine.snapshot(), command.clone());
+            let view = self.replica.engine.snapshot();
+            let command = command.clone();
             move || {
                 let uses = rules::uses_of(&command);
                 estimate::check_memory(&*view, &uses, policy.max_value_bytes)
             }
         });
-        checking.await??.map_or(Ok(()), Err)
+
+        match checking.await?? {
+            Some(refusal) => Err(refusal),
+            None => Ok(()),
+        }
     }
 
     /// Rejects a log entry that a member may be unable to store.
-    fn check_entry(&self, replica: &Replica, command: &Command, size: usize) -> Result<(), Error> {
-        let mut limit = self.node.bounds.max_request_bytes();
-        if size > limit && matches!(rules::of_command(command).shape(), Shape::Run { .. }) {
-            limit = max_run(
-                self.node.bounds.max_value_bytes,
-                replica.consensus.free_space().scale(),
-            );
-        }
-        check_size("request", size, limit)?;
-        self.check_log_segment(replica, size)
-    }
+    fn check_entry(&self, command: &Command, size: usize) -> Result<(), Error> {
+        let bounds = &self.node.bounds;
 
-    /// Proposes an encoded log entry, and waits until it is applied. `late` gets the answer if the wait ends earlier.
-    pub(crate) async fn propose(
-        &self,
-        _: &Permit,
-        call: &Call,
-        entry: Vec<u8>,
-        interpreter: Option<Box<dyn Interpreter>>,
-        late: impl FnOnce(LateAnswer),
-    ) -> Result<Reply, Error> {
-        let until = call.reply_deadline();
-        Err(
-            match self
-                .replica()?
-                .raft
-                .proposals()
-                .propose_with(entry, interpreter, until, late)
-                .await
-            {
-                Ok(reply) => return Ok(reply),
-                Err(ProposeError::NotLeader) => Error::NotLeader { leader: None },
-                Err(ProposeError::Overloaded) => Error::Overloaded {
-                    reason: "too many writes are waiting for the disks".to_owned(),
-                    retry_after: RETRY_AFTER,
-                },
-                Err(error @ ProposeError::NoQuorum) => Error::NoLeader {
-                    reason: error.to_string(),
-                },
-                Err(ProposeError::Rejected(error)) => error,
-                Err(ProposeError::Stopped) => Error::ShuttingDown,
-                Err(ProposeError::Unknown { reason }) => Error::OutcomeUnknown { reason },
-            },
-        )
+        // A run has a higher limit. Only a large entry pays for asking the shape of its command.
+        let mut limit = bounds.max_request_bytes();
+        if size > limit && matches!(rules::of_command(command).shape(), Shape::Run { .. }) {
+            let scale = self.replica.consensus.free_space().scale();
+            limit = max_run(bounds.max_value_bytes, scale);
+        }
+
+        check_size("request", size, limit)?;
+        check_log_segment(&self.replica, &self.node, size)
     }
 }
 
 /// Waits until the keys that have expired are removed.
 async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
     let now = state_machine::clock(&*replica.engine)?;
+
+    // Only log entries remove keys, so check again after each one.
     while state_machine::next_deadline(&*replica.engine)?.is_some_and(|first| first <= now) {
         let next = replica.consensus.applied() + 1;
         let until = call.reply_deadline().min(Instant::now() + RETRY_AFTER);
@@ -246,19 +298,22 @@ async fn await_expiry(replica: &Replica, call: &Call) -> Result<(), Error> {
             });
         }
     }
+
     Ok(())
 }
 
-/// Returns the tag in the log. A program may choose the id of a single write, so users could get the replies
-/// to each other's writes if the id did not depend on the user. A command that only reads needs no id,
-/// and its reply would take the room of others.
+/// Returns the tag that goes into the log. The state machine stores the reply under it, and gives that to a retry.
 fn tag_of(user: u64, tag: Option<Tag>, command: &Command) -> Option<Tag> {
+    // A command that only reads can safely run twice. Drop its id, because its reply would take the room of others.
     if matches!(tag, Some(Tag::Once(_))) && command.only_reads() {
         return None;
     }
+
     let Some(Tag::Once(id)) = tag.filter(|_| user != 0) else {
         return tag;
     };
+
+    // A program may choose the id of a single write. Mix the user into it, so that nobody gets another user's reply.
     let hash = Sha256::new()
         .chain_update(user.to_be_bytes())
         .chain_update(id.to_be_bytes())

@@ -14,14 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use common::{
-    Error,
-    protocol::{ReadIndex, Witness},
-};
+use common::protocol::ReadIndex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::route::Forwarder;
-use crate::service::{Call, Service, access::Need, requests::read};
 #[cfg(feature = "failpoints")]
 use raftnoded_base::process::failpoint::{self, Switch};
 use raftnoded_base::{
@@ -46,7 +42,8 @@ impl FollowerReads {
     /// Starts the task that asks the leader. It ends when the result is dropped.
     pub(crate) fn start(raft: Arc<RaftMember>, keys: Option<&Keys>) -> Self {
         let (queue, waiting) = mpsc::unbounded_channel();
-        // A separate connection, because forwarded writes can fill the other one.
+
+        // Use a separate connection, because forwarded writes can fill the other one.
         let rounds = run_rounds(raft, Forwarder::new(keys), waiting);
         tasks::essential("follower reads", rounds);
         Self(queue)
@@ -60,6 +57,7 @@ impl FollowerReads {
     }
 }
 
+/// Serves the waiting reads in rounds. A round that fails drops its reads, which then go to the leader.
 async fn run_rounds(
     raft: Arc<RaftMember>,
     forwarder: Forwarder,
@@ -68,9 +66,12 @@ async fn run_rounds(
     let consensus = raft.consensus();
     let log_check = raft.log_check();
     let forwarder = &forwarder;
+
+    // The highest read index that this member has not applied in time.
     let missed = &AtomicU64::new(0);
+
     let round = |reads: Vec<Waiting>| async move {
-        // A member that lags delays no further reads until it has reached the index that it missed.
+        // Do not ask while this member still lacks an index that it has missed: the reads would wait in vain.
         if consensus.applied() >= missed.load(Relaxed)
             && !log_check.is_contradicted()
             && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await
@@ -81,10 +82,9 @@ async fn run_rounds(
             } else {
                 index
             };
-            if consensus
-                .wait_for_applied(index, Instant::now() + MAX_LAG)
-                .await
-            {
+
+            let until = Instant::now() + MAX_LAG;
+            if consensus.wait_for_applied(index, until).await {
                 for read in reads {
                     let _ = read.send(clock);
                 }
@@ -93,35 +93,25 @@ async fn run_rounds(
             }
         }
     };
+
     serve_rounds(waiting, || consensus.overlap(), round).await;
 }
 
+/// Asks the leader for the read index. Returns `None` if there is no leader, or if it fails or changes.
 async fn ask(consensus: &Consensus, forwarder: &Forwarder) -> Option<ReadIndex> {
-    let (leader, witness) = (consensus.leader()?, consensus.own_term()?);
+    let leader = consensus.leader()?;
+    // The request names the term of this member, so that the leader can count it towards its majority.
+    let witness = consensus.own_term()?;
+
     let sent = Instant::now();
     let timeout = ASK_TIMEOUT + 2 * consensus.allowance();
     let client = forwarder
         .client(consensus, witness.cluster, &leader.address, sent + timeout)
         .ok()?;
+
     tokio::select! {
         biased;
         reply = client.read_index(witness) => reply.ok().inspect(|_| consensus.note_answer(leader.id, sent)),
         () = consensus.leader_changed(Some(leader.id), timeout) => None,
-    }
-}
-
-impl Service {
-    /// Replies to a follower, on the leader.
-    pub(crate) async fn read_index(
-        &self,
-        call: &Call,
-        witness: Witness,
-    ) -> Result<ReadIndex, Error> {
-        let _admitted = self.lifecycle.begin_request()?;
-        self.permit(call.sender, Need::Token).await?;
-        let consensus = &self.replica()?.consensus;
-        let index = read::confirmed(call, consensus.read_index(witness)).await?;
-        let clock = consensus.clock();
-        Ok(ReadIndex { index, clock })
     }
 }

@@ -5,20 +5,26 @@
 //! through one member at most.
 
 use std::{
-    future::Future,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use common::{Client, ClientConfig, Error, transport::Credentials, types::Leader};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use raftnoded_base::tls::Keys;
-use raftnoded_raft::{Consensus, Timeouts};
+use raftnoded_base::{process::deadline, tls::Keys};
+use raftnoded_raft::{Consensus, ReadError, Timeouts};
 
-use crate::service::{Call, Identity, Replica, Service, reports::activity::Work};
+use crate::service::{
+    context::{call::Call, node::LocalNode, replica::Replica, sender::Identity},
+    statistics::{Statistics, Work},
+};
 
 /// A forwarded request has this much less time, so that its caller still gets an error.
 const MARGIN: Duration = Duration::from_millis(20);
+
+/// The longest pause between two attempts. A leader may regain its majority without any change of the leader.
+const RETRY_EVERY: Duration = Duration::from_millis(50);
 
 /// The address of the leader, and a client for it.
 pub(crate) struct Forwarder {
@@ -45,6 +51,8 @@ impl Forwarder {
         deadline: Instant,
     ) -> Result<Client, Error> {
         let timeout = time_to_forward(deadline)?;
+
+        // Keep the client, and thereby its connection, until the leader has another address.
         let mut current = self.current.lock();
         let client = match &*current {
             Some((known, client)) if known == address => client.clone(),
@@ -61,6 +69,7 @@ impl Forwarder {
                 client
             }
         };
+
         Ok(client.with_timeout(timeout))
     }
 }
@@ -74,15 +83,35 @@ fn time_to_forward(deadline: Instant) -> Result<Duration, Error> {
     }
 }
 
-impl Service {
-    /// Runs a request `here` if this member leads, else `there`, at the leader. If there is no leader,
-    /// it waits for one, and repeats what certainly had no effect, until the deadline.
+/// Runs requests that need the leader.
+pub(crate) struct Router {
+    node: Arc<LocalNode>,
+    replica: Arc<Replica>,
+    statistics: Arc<Statistics>,
+    forwarder: Forwarder,
+}
+
+impl Router {
+    pub(crate) fn new(
+        node: &Arc<LocalNode>,
+        replica: &Arc<Replica>,
+        statistics: &Arc<Statistics>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node: Arc::clone(node),
+            replica: Arc::clone(replica),
+            statistics: Arc::clone(statistics),
+            forwarder: Forwarder::new(node.keys.as_deref()),
+        })
+    }
+
+    /// Runs a request `here` if this member leads, and otherwise `there`, at the leader. If there is no leader,
+    /// it waits for one. It repeats an attempt that certainly had no effect, until the deadline.
     ///
-    /// `here` returns [`Error::NotLeader`] if this member does not lead any more. The request then had no
-    /// effect.
+    /// `here` must return [`Error::NotLeader`] only if this member no longer leads, and the request had no effect.
     ///
-    /// A caller that follows the leader gets [`Error::NotLeader`] instead, even from a leader without
-    /// a majority, because there may be another one.
+    /// A caller that follows the leader gets [`Error::NotLeader`] instead of a forwarded reply. It gets that even from
+    /// a leader without a majority, because there may be another one.
     #[expect(
         clippy::manual_async_fn,
         reason = "an async function stores its arguments twice, and the future must be small"
@@ -101,33 +130,40 @@ impl Service {
         RF: Future<Output = Result<T, Error>> + Send,
     {
         async move {
-            let replica = self.replica()?;
+            let consensus = &self.replica.consensus;
             loop {
-                if replica.consensus.leads() && !replica.consensus.has_lost_quorum() {
+                // Run the request here if this member leads. The member that runs a request counts it.
+                if consensus.leads() && !consensus.has_lost_quorum() {
                     let result = here().await;
                     if !matches!(result, Err(Error::NotLeader { .. })) {
-                        self.count(replica, call, work);
+                        self.statistics.count(&self.replica, call, work);
                         return result;
                     }
                 }
-                let known = replica.consensus.leader();
-                let before = known.as_ref().map(|leader| leader.id);
-                let leader = known.filter(|leader| leader.id != replica.consensus.node_id());
+
+                // Look for another leader. A leader without a majority still names itself, so skip this member.
+                let known = consensus.leader();
+                let known_id = known.as_ref().map(|leader| leader.id);
+                let leader = known.filter(|leader| leader.id != consensus.node_id());
                 if call.follow_leader {
                     return Err(Error::NotLeader { leader });
                 }
+
                 if let Some(leader) = leader {
                     match self.forward(leader, call, work, &there).await {
-                        // The next leader may run it.
+                        // The request had no effect, so the next leader may run it.
                         Err(error) if error.is_retryable() && call.has_time() => {}
                         result => return result,
                     }
                 }
-                self.await_leader(replica, call, before).await?;
+
+                self.await_leader(call, known_id).await?;
             }
         }
     }
 
+    /// Makes one attempt at the leader, with the rights of the sender and the tag of the call.
+    ///
     /// Boxed to keep the request's future small.
     fn forward<'a, T, R, RF>(
         &'a self,
@@ -142,8 +178,7 @@ impl Service {
     {
         let is_read = matches!(work, Work::Read(_));
         Box::pin(async move {
-            let replica = self.replica()?;
-            let (consensus, cluster) = (&replica.consensus, replica.cluster_id);
+            let (consensus, cluster) = (&self.replica.consensus, self.replica.cluster_id);
             let client =
                 self.forwarder
                     .client(consensus, cluster, &leader.address, call.deadline)?;
@@ -151,19 +186,21 @@ impl Service {
                 Identity::Cluster => client,
                 Identity::Token(token) => client.on_behalf_of(token),
             };
-            let left = call.deadline.saturating_duration_since(Instant::now());
+
+            let time_left = call.deadline.saturating_duration_since(Instant::now());
             tokio::select! {
                 biased;
                 reply = there(client.with_tag(call.tag)) => match reply {
-                    // Nothing was sent, so the next leader may run it.
+                    // The client has refused the greeting, and has sent nothing. So the next leader may run the request.
                     Err(Error::OtherCluster { address, .. }) => {
                         let reason = format!("the node at {address} belongs to another cluster");
                         Err(Error::NoLeader { reason })
                     }
                     reply => reply,
                 },
-                // The former leader may hang. Only its reply can tell what became of a write.
-                () = consensus.leader_changed(Some(leader.id), left), if is_read => {
+                // A former leader may hang, so a read gives up on it. A write keeps waiting, because only the reply
+                // can tell whether it was applied.
+                () = consensus.leader_changed(Some(leader.id), time_left), if is_read => {
                     let reason = format!("{} no longer leads", leader.name);
                     Err(Error::NoLeader { reason })
                 }
@@ -171,26 +208,37 @@ impl Service {
         })
     }
 
-    async fn await_leader(
-        &self,
-        replica: &Replica,
-        call: &Call,
-        before: Option<u64>,
-    ) -> Result<(), Error> {
-        let left = call
+    /// Waits a moment for another leader than `known_id`. Fails if the call has no time left.
+    async fn await_leader(&self, call: &Call, known_id: Option<u64>) -> Result<(), Error> {
+        let time_left = call
             .reply_deadline()
             .saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        if time_left.is_zero() {
             return Err(Error::NoLeader {
                 reason: format!("{} knows no leader with a majority", self.node.name),
             });
         }
-        // A leader without a majority remains the known leader, so check again soon.
-        replica
-            .consensus
-            .leader_changed(before, left.min(Duration::from_millis(50)))
-            .await;
+
+        let pause = time_left.min(RETRY_EVERY);
+        self.replica.consensus.leader_changed(known_id, pause).await;
         Ok(())
+    }
+}
+
+/// Waits until a majority has confirmed this leader, at most until the deadline of the call.
+pub(crate) async fn confirmed<T>(
+    call: &Call,
+    confirming: impl Future<Output = Result<T, ReadError>>,
+) -> Result<T, Error> {
+    tokio::select! {
+        biased;
+        confirmed = confirming => confirmed.map_err(|error| match error {
+            ReadError::NotLeader | ReadError::NoQuorum => Error::NotLeader { leader: None },
+            ReadError::Stopped => Error::ShuttingDown,
+        }),
+        () = deadline::passed(call.reply_deadline()) => Err(Error::NoLeader {
+            reason: "no majority confirmed the leader".to_owned(),
+        }),
     }
 }
 

@@ -15,6 +15,7 @@
 
 mod access;
 mod any;
+mod audit;
 mod bloom;
 mod cache;
 mod collection;
@@ -50,13 +51,11 @@ use common::{
 };
 use raftnoded_state::state_machine::Class;
 
-use super::{
-    Bounds,
-    access::audit::Audit,
-    rules::rights::{Checked, Rights},
-};
+use super::limits::Bounds;
+use rights::{Checked, Rights};
 
 pub(crate) use any::{AnyCommand, AnyQuery};
+pub(crate) use audit::Audit;
 pub(crate) use cost::{Cost, Uses, adds_data, cost_of, returned_values, uses_of};
 pub(crate) use history::past_namespace;
 pub(crate) use label::{Footprint, Label};

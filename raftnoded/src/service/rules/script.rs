@@ -1,4 +1,4 @@
-//! Scripts and their effects. The calls of a script are [checked while it runs](crate::service::script).
+//! Scripts and their effects. The calls of a script are [checked while it runs](crate::service::requests::script).
 
 use bytes::Bytes;
 use common::{

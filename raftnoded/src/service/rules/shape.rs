@@ -5,7 +5,7 @@ use common::{
     types::LeaseId,
 };
 
-/// How the leader [admits](crate::service::admission) a write.
+/// How the leader [admits](crate::service::requests::admission) a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
     /// Its cost alone decides.

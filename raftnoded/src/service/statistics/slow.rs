@@ -1,4 +1,4 @@
-//! Troubleshooting: slow requests, and a member's part of a debug bundle.
+//! The latest slow requests.
 //!
 //! Slow requests have no keys, because the key of a web session is its secret.
 
@@ -7,12 +7,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use common::types::{Diagnostics, SlowRequest};
+use common::types::SlowRequest;
 use parking_lot::Mutex;
-use raftnoded_base::process::logging;
+
 use raftnoded_state::state_machine::{self, Author, Policy};
 
-use crate::service::{Service, reports::activity::Work};
+use super::Work;
 
 /// How many slow requests are kept.
 const MAX_SLOW: usize = 256;
@@ -58,16 +58,5 @@ impl SlowRequests {
 
     pub(crate) fn latest(&self) -> Vec<SlowRequest> {
         self.0.lock().iter().cloned().collect()
-    }
-}
-
-impl Service {
-    pub(crate) fn diagnostics(&self) -> Diagnostics {
-        let settings = self.node.config.to_toml();
-        Diagnostics {
-            settings: settings.unwrap_or_else(|error| error.to_string()),
-            metrics: self.metrics(),
-            log: logging::recent(),
-        }
     }
 }

@@ -147,7 +147,7 @@ impl Scheduler {
     /// Handles a request that has met the keys of the large change at `revision`.
     async fn park(&mut self, together: Together, steps: Vec<Step>, revision: u64) {
         let service = &self.service;
-        let running = async { service.upgrade()?.large_changes().find(revision).await }.await;
+        let running = async { service.upgrade()?.large_changes()?.find(revision).await }.await;
         let is_locked = |step: &Step| {
             running
                 .as_ref()

@@ -12,7 +12,7 @@
 mod courier;
 mod shipper;
 mod task;
-mod upload;
+pub(crate) mod upload;
 
 use std::{
     collections::BTreeMap,
@@ -26,16 +26,20 @@ use common::{
 };
 use futures::future::join_all;
 use parking_lot::Mutex;
-use raftnoded_base::engine::{EngineError, Reader};
+
 use raftnoded_state::state_machine;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::is_local;
-use crate::service::{Call, Identity, Replica, Service};
+use super::{losses::Losses, storages::is_local};
+use crate::service::{
+    census::Census,
+    context::{call::Call, replica::Replica, sender::Identity},
+    requests::{read::UploadProgress, write::Writes},
+};
 use shipper::Shipper;
-use task::Task;
-use upload::Links;
+use task::{Task, TaskParts};
+use upload::Uploader;
 
 /// How often a member looks whether it must start or stop a shipper.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -50,16 +54,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LIST_LOCAL_EVERY: Duration = Duration::from_secs(30);
 const LIST_CLOUD_EVERY: Duration = Duration::from_secs(300);
 
-/// The uploads of this member.
+/// How far the uploads of this member are.
 #[derive(Default)]
-pub(in crate::service) struct Shipping {
+pub(crate) struct Progress {
     /// The state of each shipper, by the name of its schedule. Only the leader has any.
     shippers: Mutex<BTreeMap<String, Arc<Mutex<Shipper>>>>,
-    links: Links,
 }
 
-impl Shipping {
-    pub(in crate::service) fn problems(&self, replica: &Replica) -> Vec<Problem> {
+impl Progress {
+    pub(crate) fn problems(&self, replica: &Replica) -> Vec<Problem> {
         let (now, date) = present(replica);
         let shippers = self.shippers.lock();
         let problems = shippers
@@ -69,11 +72,7 @@ impl Shipping {
     }
 
     /// Returns the date up to which a restore has every write.
-    pub(in crate::service) fn restorable_until(
-        &self,
-        replica: &Replica,
-        schedule: &str,
-    ) -> Option<u64> {
+    pub(crate) fn restorable_until(&self, replica: &Replica, schedule: &str) -> Option<u64> {
         let (now, date) = present(replica);
         self.shippers
             .lock()
@@ -81,17 +80,18 @@ impl Shipping {
             .lock()
             .restorable_until(now, date)
     }
+}
 
-    /// Adds what only the leader knows.
-    pub(in crate::service) fn add_progress(&self, replica: &Replica, logs: &mut [KeptLog]) {
+impl UploadProgress for Progress {
+    fn add_progress(&self, replica: &Replica, logs: &mut [KeptLog]) {
         let (now, date) = present(replica);
         let shippers = self.shippers.lock();
         for log in logs {
-            if let Some(shipper) = shippers.get(&log.schedule).map(|it| it.lock()) {
+            if let Some(shipper) = shippers.get(&log.schedule).map(|shipper| shipper.lock()) {
                 log.restorable_until = shipper.restorable_until(now, date);
                 log.problem = shipper
                     .problem(&log.schedule, now, date)
-                    .map(|it| it.message);
+                    .map(|problem| problem.message);
             }
         }
     }
@@ -100,19 +100,6 @@ impl Shipping {
 /// Returns this moment, and its date in the cluster.
 fn present(replica: &Replica) -> (Instant, u64) {
     (Instant::now(), replica.consensus.date().millis())
-}
-
-/// Returns the logs that the schedules keep, without their progress.
-pub(in crate::service) fn kept_logs(state: &dyn Reader) -> Result<Vec<KeptLog>, EngineError> {
-    let mut logs = Vec::new();
-    for schedule in state_machine::schedules(state)? {
-        if let Some(record) = state_machine::kept_log(state, &schedule.name)? {
-            let mut log = KeptLog::default();
-            (log.schedule, log.keep) = (schedule.name, record.keep);
-            logs.push(log);
-        }
-    }
-    Ok(logs)
 }
 
 /// A log that must be uploaded.
@@ -161,33 +148,58 @@ struct Running {
     task: AbortOnDropHandle<()>,
 }
 
-impl Service {
+/// Runs a task for each kept log while this member leads.
+pub(crate) struct Shipping {
+    replica: Arc<Replica>,
+    progress: Arc<Progress>,
+    parts: TaskParts,
+}
+
+impl Shipping {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        census: &Arc<Census>,
+        writes: &Arc<Writes>,
+        losses: &Arc<Losses>,
+        progress: &Arc<Progress>,
+        uploader: &Arc<Uploader>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            progress: Arc::clone(progress),
+            parts: TaskParts {
+                census: Arc::clone(census),
+                writes: Arc::clone(writes),
+                losses: Arc::clone(losses),
+                uploader: Arc::clone(uploader),
+            },
+        })
+    }
+
     /// Uploads the log while this member leads. Never returns.
-    pub(in crate::service) async fn ship_logs(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let mut running = BTreeMap::<Job, Running>::new();
         let mut ending = JoinSet::new();
 
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let Some(replica) = self.lifecycle.joined() else {
-                continue;
-            };
-            let leads = self.lifecycle.leading().is_some();
-            let mut wanted = jobs(replica);
+
+            let leads = self.replica.consensus.leads();
+            let mut wanted = jobs(&self.replica);
 
             let is_kept = |name: &str, url: &str| {
                 wanted
                     .iter()
                     .any(|job| job.schedule == name && job.url == url)
             };
-            self.shipping.links.retain(is_kept);
+            self.parts.uploader.retain_links(is_kept);
             wanted.retain(|_| leads);
 
             // A log that has ended is uploaded once more. After a change of the leader, the next one continues it.
             while ending.try_join_next().is_some() {}
             running.retain(|job, _| {
                 let has_ended = !wanted.contains(job);
-                if has_ended && leads && job.term == replica.consensus.term() {
+                if has_ended && leads && job.term == self.replica.consensus.term() {
                     ending.spawn(Arc::clone(&self).finish_log(job.clone()));
                 }
                 !has_ended
@@ -200,7 +212,8 @@ impl Service {
                     Some(old) => Arc::clone(&old.shipper),
                     None => Arc::new(Mutex::new(job.new_shipper())),
                 };
-                let task = Task::new(&self, replica, job.clone()).run(Arc::clone(&shipper));
+                let task =
+                    Task::new(&self.parts, &self.replica, job.clone()).run(Arc::clone(&shipper));
                 let task = AbortOnDropHandle::new(tokio::spawn(task));
                 running.insert(job, Running { shipper, task });
             }
@@ -208,31 +221,25 @@ impl Service {
             // Publish the progress.
             let unstored = running
                 .values()
-                .map(|it| it.shipper.lock().first_unstored());
-            replica.raft.eraser().set_next_upload(unstored.min());
+                .map(|entry| entry.shipper.lock().first_unstored());
+            self.replica.raft.eraser().set_next_upload(unstored.min());
             let shippers = running.iter();
             let shippers =
-                shippers.map(|(job, it)| (job.schedule.clone(), Arc::clone(&it.shipper)));
-            *self.shipping.shippers.lock() = shippers.collect();
+                shippers.map(|(job, entry)| (job.schedule.clone(), Arc::clone(&entry.shipper)));
+            *self.progress.shippers.lock() = shippers.collect();
         }
     }
 
     /// Uploads the rest of the log before the member stops.
-    pub(crate) async fn finish_shipping(self: &Arc<Self>) {
-        let Some(replica) = self.lifecycle.joined() else {
-            return;
-        };
+    pub(crate) async fn finish(self: &Arc<Self>) {
         let finish = |job| Arc::clone(self).finish_log(job);
-        join_all(jobs(replica).into_iter().map(finish)).await;
+        join_all(jobs(&self.replica).into_iter().map(finish)).await;
     }
 
     /// Uploads the entries that a log lacks now.
     async fn finish_log(self: Arc<Self>, job: Job) {
-        let Some(replica) = self.lifecycle.joined() else {
-            return;
-        };
         let name = job.schedule.clone();
-        let finishing = Task::new(&self, replica, job).finish();
+        let finishing = Task::new(&self.parts, &self.replica, job).finish();
 
         let reason = match tokio::time::timeout(FINISH_TIMEOUT, finishing).await {
             Ok(Ok(())) => return,
@@ -241,21 +248,21 @@ impl Service {
         };
         tracing::warn!(schedule = name, reason, "cannot upload the end of the log");
     }
+}
 
-    /// Requests a base in place of the last one. Returns whether a backup will follow.
-    pub(super) async fn request_base(&self, schedule: &str) -> bool {
-        let command = Command::ChangeKeptLog(Box::new(ChangeKeptLog {
-            name: schedule.to_owned(),
-            change: KeptLogChange::RequestBase,
-        }));
-        let call = Call::new(Identity::Cluster, REQUEST_TIMEOUT);
-        match self.write(&call, &command).await {
-            // A schedule that is paused or keeps no log ignores the request.
-            Ok(reply) => matches!(reply, Outcome::Schedule(it) if it.requested.is_some()),
-            Err(error) => {
-                tracing::debug!(%error, "cannot request a backup");
-                false
-            }
+/// Requests a base in place of the last one. Returns whether a backup will follow.
+pub(super) async fn request_base(writes: &Writes, schedule: &str) -> bool {
+    let command = Command::ChangeKeptLog(Box::new(ChangeKeptLog {
+        name: schedule.to_owned(),
+        change: KeptLogChange::RequestBase,
+    }));
+    let call = Call::new(Identity::Cluster, REQUEST_TIMEOUT);
+    match writes.write(&call, &command).await {
+        // A schedule that is paused or keeps no log ignores the request.
+        Ok(reply) => matches!(reply, Outcome::Schedule(changed) if changed.requested.is_some()),
+        Err(error) => {
+            tracing::debug!(%error, "cannot request a backup");
+            false
         }
     }
 }

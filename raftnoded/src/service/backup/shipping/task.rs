@@ -16,12 +16,18 @@ use raftnoded_state::state_machine;
 use super::{
     Job,
     courier::Courier,
+    request_base,
     shipper::{Action, Event, Facts, Failure, Shipper},
-    upload::FILE_BYTES,
+    upload::{FILE_BYTES, Uploader},
 };
 use crate::{
     backup::{is_base, log::LogFile},
-    service::{Replica, Service, backup::schedules::hash_at},
+    service::{
+        backup::{losses::Losses, state::hash_at},
+        census::Census,
+        context::replica::Replica,
+        requests::write::Writes,
+    },
 };
 
 /// The smallest size that causes an upload, however little log the member retains.
@@ -30,9 +36,18 @@ const MIN_FILE_BYTES: u64 = 256 << 10;
 /// How long another member may take for a request. Further attempts begin much earlier.
 const TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The parts that all tasks use.
+#[derive(Clone)]
+pub(super) struct TaskParts {
+    pub(super) census: Arc<Census>,
+    pub(super) writes: Arc<Writes>,
+    pub(super) losses: Arc<Losses>,
+    pub(super) uploader: Arc<Uploader>,
+}
+
 /// The upload of one log.
 pub(super) struct Task {
-    service: Arc<Service>,
+    parts: TaskParts,
     replica: Arc<Replica>,
     job: Job,
     /// Listings and uploads take different times, and may need different rights.
@@ -41,10 +56,10 @@ pub(super) struct Task {
 }
 
 impl Task {
-    pub(super) fn new(service: &Arc<Service>, replica: &Arc<Replica>, job: Job) -> Self {
+    pub(super) fn new(parts: &TaskParts, replica: &Arc<Replica>, job: Job) -> Self {
         let own = replica.consensus.node_id();
         Self {
-            service: Arc::clone(service),
+            parts: parts.clone(),
             replica: Arc::clone(replica),
             job,
             listings: Courier::new(own),
@@ -106,10 +121,7 @@ impl Task {
             base: None,
             is_base_rejected: false,
             is_backup_coming: true,
-            found_break_at: self
-                .service
-                .backup_losses
-                .found_break_at(&self.job.schedule),
+            found_break_at: self.parts.losses.found_break_at(&self.job.schedule),
         };
 
         // A task whose log has ended is about to be stopped. If the state cannot be read, the member stops elsewhere.
@@ -144,7 +156,7 @@ impl Task {
             Action::List => self.list(shipper.base()).await,
             Action::Upload { first, last } => self.upload(shipper.stored_base(), first, last).await,
             Action::RequestBase => {
-                let is_requested = self.service.request_base(&self.job.schedule).await;
+                let is_requested = request_base(&self.parts.writes, &self.job.schedule).await;
                 Ok(Event::Requested(is_requested))
             }
         };
@@ -238,14 +250,14 @@ impl Task {
             ShipTask::Upload { .. } => &mut self.uploads,
         };
 
-        let (service, consensus) = (&self.service, &self.replica.consensus);
+        let (parts, consensus) = (&self.parts, &self.replica.consensus);
         let members = consensus.members();
         let ids = Vec::from_iter(members.iter().map(|member| member.id));
         let attempt = |id| {
             let other = members
                 .iter()
                 .find(|it| it.id == id && id != consensus.node_id());
-            ask(service, other, request.clone())
+            ask(parts, other, request.clone())
         };
         courier
             .deliver(&ids, attempt)
@@ -268,14 +280,14 @@ impl Task {
 
 /// Sends a request to another member, or else runs it here.
 async fn ask(
-    service: &Arc<Service>,
+    parts: &TaskParts,
     other: Option<&Member>,
     request: ShipLog,
 ) -> Result<Shipped, String> {
     let reply = match other {
-        None => service.ship_log(request).await,
+        None => parts.uploader.ship_log(request).await,
         Some(member) => {
-            let (client, address) = (service.census.client_for(member), &member.client_address);
+            let (client, address) = (parts.census.client_for(member), &member.client_address);
             client
                 .ship_log_from(address.as_str(), request, TIMEOUT)
                 .await

@@ -23,12 +23,11 @@ use crate::{
         log::{LogFile, LogWriter},
     },
     service::{
-        Replica, Service,
         backup::{
-            is_local,
-            schedules::{SHORT_RETRY_TIMEOUT, hash_at},
+            state::hash_at,
+            storages::{SHORT_RETRY_TIMEOUT, Storages, is_local},
         },
-        internal,
+        context::{internal, replica::Replica},
     },
 };
 
@@ -51,7 +50,7 @@ struct Link {
 
 /// The links by the name and the URL of their schedule.
 #[derive(Default)]
-pub(super) struct Links(Mutex<BTreeMap<(String, String), Arc<Link>>>);
+struct Links(Mutex<BTreeMap<(String, String), Arc<Link>>>);
 
 impl Links {
     fn get(&self, request: &ShipLog) -> Arc<Link> {
@@ -64,28 +63,39 @@ impl Links {
         };
         Arc::clone(self.0.lock().entry(key).or_insert_with(new))
     }
-
-    /// Closes the unused links of former schedules.
-    pub(super) fn retain(&self, exists: impl Fn(&str, &str) -> bool) {
-        let mut links = self.0.lock();
-        links.retain(|(name, url), link| Arc::strong_count(link) > 1 || exists(name, url));
-    }
 }
 
-impl Service {
+/// Lists and continues stored logs from this member.
+pub(crate) struct Uploader {
+    replica: Arc<Replica>,
+    storages: Arc<Storages>,
+    links: Links,
+}
+
+impl Uploader {
+    pub(crate) fn new(replica: &Arc<Replica>, storages: &Arc<Storages>) -> Arc<Self> {
+        Arc::new(Self {
+            replica: Arc::clone(replica),
+            storages: Arc::clone(storages),
+            links: Links::default(),
+        })
+    }
+
+    /// Closes the unused links of former schedules. `exists` gets the name and the URL of a schedule.
+    pub(super) fn retain_links(&self, exists: impl Fn(&str, &str) -> bool) {
+        let mut links = self.links.0.lock();
+        links.retain(|(name, url), link| Arc::strong_count(link) > 1 || exists(name, url));
+    }
+
     /// Lists or continues a stored log.
-    pub(in crate::service) async fn ship_log(
-        self: &Arc<Self>,
-        request: ShipLog,
-    ) -> Result<Shipped, Error> {
-        let replica = Arc::clone(self.replica()?);
-        if request.cluster != replica.cluster_id {
+    pub(crate) async fn ship_log(self: &Arc<Self>, request: ShipLog) -> Result<Shipped, Error> {
+        if request.cluster != self.replica.cluster_id {
             return Err(failed("the member belongs to another cluster"));
         }
 
-        let (service, link) = (Arc::clone(self), self.shipping.links.get(&request));
+        let (uploader, link) = (Arc::clone(self), self.links.get(&request));
         let folder_requests = is_local(&request.url).then(|| Arc::clone(&link.folder_requests));
-        let shipping = async move { service.ship_through(&link, &replica, &request).await };
+        let shipping = async move { uploader.ship_through(&link, &request).await };
 
         // The work has its own task, because `object_store` panics at some replies and credentials.
         let Some(folder_requests) = folder_requests else {
@@ -103,16 +113,13 @@ impl Service {
         task.await.map_err(internal)?
     }
 
-    async fn ship_through(
-        &self,
-        link: &Link,
-        replica: &Replica,
-        request: &ShipLog,
-    ) -> Result<Shipped, Error> {
+    async fn ship_through(&self, link: &Link, request: &ShipLog) -> Result<Shipped, Error> {
         let storage = match link.cloud.get() {
             Some(storage) => storage.clone(),
             None => {
-                let opened = self.open_cluster(replica, &request.url, SHORT_RETRY_TIMEOUT);
+                let opened = self
+                    .storages
+                    .open_cluster(&request.url, SHORT_RETRY_TIMEOUT);
                 opened.await?.folder(&request.schedule)
             }
         };
@@ -133,19 +140,13 @@ impl Service {
                 let base = request.base.as_ref().map(|base| base.revision);
                 list(&storage, since, base).await
             }
-            ShipTask::Upload { first, last } => self.upload(&storage, replica, first, last).await,
+            ShipTask::Upload { first, last } => self.upload(&storage, first, last).await,
         }
     }
 
     /// Uploads one file, with the entries from `first` to at most `last`.
-    async fn upload(
-        &self,
-        storage: &Storage,
-        replica: &Replica,
-        first: u64,
-        last: u64,
-    ) -> Result<Shipped, Error> {
-        let consensus = &replica.consensus;
+    async fn upload(&self, storage: &Storage, first: u64, last: u64) -> Result<Shipped, Error> {
+        let consensus = &self.replica.consensus;
         let clock = consensus.clock();
 
         // Only applied entries are certain to stay in the log.
@@ -157,9 +158,9 @@ impl Service {
             return Err(failed("the member is too far behind the leader"));
         }
 
-        let Some(encoded) = encode(replica, first, last).await.map_err(failed)? else {
+        let Some(encoded) = encode(&self.replica, first, last).await.map_err(failed)? else {
             // The leader gives these entries up. It must not do so in an outage, which another member could bridge.
-            storage.test_access(&self.test_file()).await?;
+            storage.test_access(&self.storages.test_file()).await?;
             return Ok(Shipped::Purged);
         };
         storage.write_log(&encoded.file, encoded.chunks).await?;

@@ -10,26 +10,26 @@ use raftnoded_base::process::disk::{Disk, Level};
 use raftnoded_state::state_machine::{self, Class};
 
 use crate::service::{
-    Replica, Service,
     budget::RETRY_AFTER,
+    context::replica::Replica,
     rules::{self, Cost, Footprint},
 };
 
 /// Returns whether a write that adds data must wait until histories or caches have shrunk.
-pub(in crate::service) fn must_wait(replica: &Replica, command: &Command, cost: Cost) -> bool {
+pub(crate) fn must_wait(replica: &Replica, command: &Command, cost: Cost) -> bool {
     let space = replica.raft.voter_space();
     let footprint = || rules::of_command(command).activity().footprint;
     if space.caches_crowd_a_disk() && has_cache(replica, footprint()) {
         return true;
     }
 
-    // Any other write waits only instead of being refused. Those with an overdraft are not.
+    // Any other write waits only if it would otherwise be refused. So a write with an overdraft never waits.
     cost.class == Class::Data
         && (space.caches_fill_a_disk() || replica.consensus.free_space().disk_awaits_deleted())
 }
 
 /// Waits as long as a write [must](must_wait).
-pub(in crate::service) async fn await_eviction(
+pub(crate) async fn await_eviction(
     replica: &Replica,
     disk: &Disk,
     command: &Command,
@@ -43,9 +43,11 @@ pub(in crate::service) async fn await_eviction(
         if is_crowded {
             space.note_waiting_write();
         }
-        // The write needs time, too. If no eviction would help, admission names the real cause.
+
+        // Stop waiting while there is still time for the write itself.
         if Instant::now() + RETRY_AFTER + replica.consensus.timeouts().reply() >= until {
-            // Admission lags behind the disks, so it may refuse a write for which the eviction has just made room.
+            // Admission lags behind the disks, and may refuse a write for which the eviction has just made room. So ask
+            // for a retry, unless no eviction would help. In that case, admission names the real cause.
             let may_pass = is_crowded || disk.level() < Level::Full;
             return match may_pass {
                 true if awaits_deleted => Err(freeing()),
@@ -53,20 +55,15 @@ pub(in crate::service) async fn await_eviction(
                 false => Ok(()),
             };
         }
+
         tokio::time::sleep(RETRY_AFTER).await;
     }
     Ok(())
 }
 
-impl Service {
-    /// Returns whether writes to a namespace may soon have to wait. The disk of this member stands for all.
-    pub(crate) fn may_await_eviction(&self, namespace: &str) -> bool {
-        self.node.disk.level() > Level::Ok
-            && self
-                .lifecycle
-                .joined()
-                .is_some_and(|it| has_cache(it, Footprint::Keys(namespace, &[])))
-    }
+/// Returns whether writes to a namespace may soon have to wait. The disk of this member stands for all.
+pub(crate) fn may_await_eviction(replica: &Replica, disk: &Disk, namespace: &str) -> bool {
+    disk.level() > Level::Ok && has_cache(replica, Footprint::Keys(namespace, &[]))
 }
 
 pub(super) fn evicting() -> Error {
@@ -87,12 +84,15 @@ fn has_cache(replica: &Replica, footprint: Footprint<'_>) -> bool {
     match footprint {
         Footprint::Keys(namespace, _) => {
             let cache = state_machine::describe_cache(&*replica.engine, namespace);
-            cache.ok().flatten().is_some_and(|it| it.policy.is_some())
+            cache
+                .ok()
+                .flatten()
+                .is_some_and(|cache| cache.policy.is_some())
         }
-        Footprint::Txn(txn) => Footprint::all_in(txn).any(|it| has_cache(replica, it)),
+        Footprint::Txn(txn) => Footprint::all_in(txn).any(|part| has_cache(replica, part)),
         Footprint::Steps(steps) => steps
             .iter()
-            .any(|it| has_cache(replica, rules::of_step(it).activity().footprint)),
+            .any(|step| has_cache(replica, rules::of_step(step).activity().footprint)),
         Footprint::Cluster | Footprint::Namespace(_) | Footprint::Gets(_) => false,
     }
 }

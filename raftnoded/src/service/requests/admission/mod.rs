@@ -8,7 +8,7 @@
 //! [`Shape`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
 //! always judged so, because their requests show no cost.
 //!
-//! A Redis client cannot say that a write returns a job, so [`requeue`] infers it.
+//! A Redis client cannot say that a write returns a job, so [`requeue`](crate::service::requeue) infers it.
 //!
 //! Only memory and disks count here. The quotas of namespaces decide the result of a log entry, so the state machine
 //! checks them.
@@ -24,7 +24,7 @@ use raftnoded_raft::{FreeSpace, Reservation};
 use raftnoded_state::state_machine::{self, Class, NetEffect};
 
 use crate::service::{
-    Replica,
+    context::replica::Replica,
     rules::{self, Cost, Shape},
 };
 
@@ -61,6 +61,7 @@ pub(crate) fn decide<'a>(
     cost: Cost,
     has_scripts: bool,
 ) -> Admission<'a> {
+    // Reserve the estimated cost. If that does not fit, the write may get a second chance.
     let space = replica.consensus.free_space();
     let admission = match space.reserve(cost.growth, cost.class) {
         Ok(room) => Admission::Admit(room),
@@ -69,12 +70,16 @@ pub(crate) fn decide<'a>(
         }
         Err(error) => error.into(),
     };
+
+    // A write that may add data retries while memory is being freed, even if it has room.
     let has_room = matches!(admission, Admission::Admit(_));
     if (cost.growth.is_some() || has_scripts)
         && let Err(error) = check_relief(replica, has_room)
     {
         return error.into();
     }
+
+    // The cost of a script is unknown until it runs, so it is always rehearsed.
     if has_scripts && let Admission::Admit(room) = admission {
         return Admission::Rehearse(room, NetAdmission::of_scripts());
     }
@@ -98,13 +103,17 @@ fn decide_when_full(
     cost: Cost,
     full: Error,
 ) -> Result<Admission<'static>, Error> {
+    // There is no second chance if the cluster accepts not even the writes that control it.
     replica.consensus.free_space().accepts(Class::Control)?;
-    // A retry only fetches its reply.
+
+    // A retry of an applied write only fetches its reply, so it needs no room.
     if let Some(tag) = tag
         && state_machine::has_reply(&*replica.engine.snapshot(), tag)?
     {
         return Ok(Admission::Admit(None));
     }
+
+    // A rehearsal can show that the write fits after all, but only if the write is applied as a whole.
     let shape = rules::of_command(command).shape();
     let is_whole = matches!(shape, Shape::Whole | Shape::Run { is_whole: true });
     if is_whole && replica.consensus.has(Feature::Scripts) {
@@ -159,6 +168,7 @@ impl NetAdmission {
     /// Adds the cost of a script's call before it runs. The scratch state takes memory, too, so this may fail.
     pub(crate) fn add(&mut self, space: &FreeSpace, cost: Cost) -> Result<(), Error> {
         self.pending = Cost::of_all([self.pending, cost].into_iter());
+
         if let Some(growth) = self.pending.growth
             && growth > MIN_SCRATCH
             && growth > space.memory().free()
@@ -174,11 +184,16 @@ impl NetAdmission {
         let Some(growth) = growth else {
             return Ok(());
         };
+
         let (bytes, class) = match u64::try_from(effect.growth) {
+            // The growth is negative, so the steps need no room.
             Err(_) => return space.accepts(Class::Control),
+            // The steps keep the size, or have taken a job. They pay their net growth, with the overdraft of workers.
             Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Class::Work),
+            // All other steps pay their estimate.
             Ok(_) => (growth, class),
         };
+
         space.admit(self.admitted + bytes, class)?;
         self.admitted += bytes;
         Ok(())

@@ -1,0 +1,56 @@
+//! The right that a request needs.
+
+use common::{
+    Error,
+    protocol::{Command, Step},
+    types::Grant,
+};
+use raftnoded_state::state_machine::{Account, KeyRange};
+
+use crate::service::rules::{
+    self, AnyQuery,
+    rights::{Checked, Rights},
+};
+
+/// The right that a request needs.
+pub(crate) enum Need<'a> {
+    /// To have a valid token.
+    Token,
+    /// To apply a command.
+    Write(&'a Command),
+    /// To apply steps.
+    Steps(&'a [Step]),
+    /// To run a query.
+    Read(&'a dyn AnyQuery),
+    /// To read some keys of a namespace. The namespace "" stands for all.
+    Keys(&'a str, &'a KeyRange<'a>),
+    /// To write some keys of a namespace.
+    WriteKeys(&'a str, KeyRange<'a>),
+    /// To have a grant without a scope.
+    Grant(Grant),
+}
+
+impl Need<'_> {
+    /// Fails with [`Error::Forbidden`] unless a user has this right.
+    pub(super) fn require_of(&self, account: &Account) -> Result<(), Error> {
+        self.check(&Rights(&account.grants)).map_err(|missing| {
+            let user = account.name.clone();
+            Error::Forbidden { user, missing }
+        })
+    }
+
+    fn check(&self, user: &Rights<'_>) -> Checked {
+        match self {
+            Self::Token => Ok(()),
+            Self::Write(command) => rules::of_command(command).rights(user),
+            Self::Steps(steps) => {
+                let mut rules = steps.iter().map(rules::of_step);
+                rules.try_for_each(|step| step.rights(user))
+            }
+            Self::Read(query) => query.rights(user),
+            Self::Keys(namespace, keys) => user.read(namespace, **keys),
+            Self::WriteKeys(namespace, keys) => user.write(namespace, *keys),
+            Self::Grant(grant) => user.has(grant),
+        }
+    }
+}
