@@ -13,3 +13,5 @@
 pub(super) mod joined;
 pub(super) mod local;
 pub(super) mod service;
+#[cfg(test)]
+mod tests;
