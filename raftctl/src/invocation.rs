@@ -3,6 +3,9 @@
 //! A command reaches the cluster in one of two ways. [`Invocation::connect`] returns a client that follows the leader,
 //! for reads and writes. [`Invocation::survey`] and [`Invocation::ask`] contact each member, so they also work without
 //! a leader.
+//!
+//! Connecting and surveying also save the addresses of the members in the context, if there is one. A *context* is a
+//! saved set of addresses and credentials.
 
 use std::time::Duration;
 
@@ -37,11 +40,13 @@ pub(crate) struct Invocation {
     pub(crate) output: Output,
     /// The name of the context, or else the first endpoint.
     pub(crate) cluster: String,
+    /// The saved context that the command uses, if any.
     pub(crate) context: Option<Saved>,
     pub(crate) endpoints: Vec<String>,
     pub(crate) credentials: Option<Credentials>,
+    /// The time limit for one request.
     pub(crate) timeout: Duration,
-    /// Whether the user set the timeout.
+    /// Whether the user has chosen `timeout`. If not, work on many keys may take longer than it.
     pub(crate) chosen: bool,
     pub(crate) prompt: Prompt,
 }
@@ -54,19 +59,20 @@ impl Invocation {
         prompt: Prompt,
         output: Output,
     ) -> Self {
-        let name = access.context.as_ref().map(|context| &context.name);
-        let cluster = name
+        let context_name = access.context.as_ref().map(|context| &context.name);
+        let cluster = context_name
             .or(access.endpoints.first())
             .cloned()
             .unwrap_or_default();
 
+        // Only the token has selected the context, so the user may expect the default endpoint. Say where requests go.
         if access.is_by_token {
             output.note(format!("using the addresses of the context {cluster:?}"));
         }
 
         Self {
             output,
-            prompt: prompt.about(&cluster, name.is_some()),
+            prompt: prompt.about(&cluster, context_name.is_some()),
             cluster,
             context: access.context,
             endpoints: access.endpoints,
@@ -76,7 +82,8 @@ impl Invocation {
         }
     }
 
-    /// Returns the start of a command that reaches the same cluster as the same user.
+    /// Returns `raftctl` with the options that reach the same cluster as the same user. Suggested commands start with
+    /// it.
     pub(crate) fn program(&self) -> &str {
         self.output.program()
     }
@@ -106,14 +113,43 @@ impl Invocation {
         self.connect_with(|_| {}).await
     }
 
-    /// Connects for a command that accepts a missing key, and notes if the key is a folder.
+    /// Connects for a command that accepts a missing key. If the key is a folder, it tells the user, who would
+    /// otherwise see no sign of the mistake.
     pub(crate) async fn connect_for(&self, at: &KeyArgs) -> Result<Client, Failure> {
         let client = self.connect().await?;
         folder::check(&at.namespace, &at.key, &client, &self.output).await;
         Ok(client)
     }
 
-    /// Starts to look out for changes of types and shapes by a write of these keys. A quiet command does not.
+    /// Connects to the cluster, after `change` has adjusted the settings of the client.
+    pub(crate) async fn connect_with(
+        &self,
+        change: impl FnOnce(&mut ClientConfig),
+    ) -> Result<Client, Failure> {
+        let mut config = self.config();
+        change(&mut config);
+
+        let endpoints = config.endpoints.join(", ");
+        self.output.verbose(&format!("connecting to {endpoints}"));
+        let client = Client::connect(config).await?;
+
+        let members = client.members().into_iter();
+        self.remember(members.map(|member| member.client_address).collect());
+        Ok(client)
+    }
+
+    /// Saves the addresses of the members in the context, so that a later command finds the cluster after a change of
+    /// members. It only logs a failure, because a read-only file must not fail the command.
+    fn remember(&self, addresses: Vec<String>) {
+        if let Some(context) = &self.context
+            && let Err(failure) = context.follow(addresses)
+        {
+            self.output.verbose(&failure.to_string());
+        }
+    }
+
+    /// Starts to read these keys before a write, so that [`Invocation::report`] can tell what the write has changed.
+    /// Returns `None` for a quiet command, which prints no such notes.
     pub(crate) async fn look_out(
         &self,
         client: &Client,
@@ -133,7 +169,8 @@ impl Invocation {
         Some(Lookout::start(target, keys).await)
     }
 
-    /// Notes the types and shapes that a write has changed.
+    /// Tells the user which types and shapes the write at `revision` has changed. `lookout` is the result of
+    /// [`Invocation::look_out`].
     pub(crate) async fn report(
         &self,
         lookout: Option<Lookout>,
@@ -147,33 +184,6 @@ impl Invocation {
         }
     }
 
-    /// Connects to the cluster with other settings.
-    pub(crate) async fn connect_with(
-        &self,
-        change: impl FnOnce(&mut ClientConfig),
-    ) -> Result<Client, Failure> {
-        let mut config = self.config();
-        change(&mut config);
-
-        let endpoints = config.endpoints.join(", ");
-        self.output.verbose(&format!("connecting to {endpoints}"));
-        let client = Client::connect(config).await?;
-
-        let members = client.members().into_iter();
-        self.remember(members.map(|member| member.client_address).collect());
-        Ok(client)
-    }
-
-    /// Saves the addresses of the members in the context, so that a later command finds the cluster after a change of
-    /// members. It only logs a failure, because a read-only file must not fail the command.
-    fn remember(&self, members: Vec<String>) {
-        if let Some(context) = &self.context
-            && let Err(failure) = context.follow(members)
-        {
-            self.output.verbose(&failure.to_string());
-        }
-    }
-
     /// Returns a client that may wait for millions of keys, unless the user has set the timeout.
     pub(crate) async fn for_many_keys(&self, client: &Client) -> Result<Client, Error> {
         match self.chosen {
@@ -182,7 +192,8 @@ impl Invocation {
         }
     }
 
-    /// Runs a read that may take minutes, with a spinner. Only a timeout that the user has set limits it.
+    /// Runs a read that may take minutes, with a spinner that shows `activity`. Only a timeout that the user has set
+    /// limits it.
     pub(crate) async fn scan<T>(
         &self,
         client: &Client,
@@ -198,7 +209,20 @@ impl Invocation {
         self.output.spin(activity, Box::pin(read)).await
     }
 
-    /// Asks the endpoints, further addresses and all members for their status.
+    /// Asks all members for their status, and prints any remarks about the endpoints.
+    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
+        self.output
+            .verbose(&format!("asking {}", self.endpoints.join(", ")));
+        let survey = self.look(&[]).await?;
+
+        for remark in &survey.remarks {
+            self.output.note(remark);
+        }
+        Ok(survey)
+    }
+
+    /// Asks the endpoints, the addresses in `also`, and all members for their status. Unlike [`Invocation::survey`], it
+    /// prints no remarks, so a command can repeat it while it waits.
     pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
         let mut addresses = self.endpoints.clone();
         addresses.extend_from_slice(also);
@@ -208,8 +232,9 @@ impl Invocation {
         Ok(survey)
     }
 
-    /// Returns the name and route of members. Without names, these are all members, followers first:
-    /// the leader has the most work.
+    /// Returns a label and a route for each of `names`, which may be `n2`, `id:2` or `HOST:PORT`.
+    ///
+    /// Without names, it returns all members. Followers then come first, because the leader has the most work.
     pub(crate) async fn routes(&self, names: &[String]) -> Result<Vec<(String, Route)>, Failure> {
         let is_address = |name: &String| name.contains(':') && !name.starts_with("id:");
         let by_address = |name: &String| match parse_endpoint(name) {
@@ -222,24 +247,26 @@ impl Invocation {
             return names.iter().map(by_address).collect();
         }
 
-        let cluster = self.survey().await?;
-        let route = |seen: &MemberReport| {
-            let member = &seen.member;
-            (label(member).to_owned(), cluster.route_to(member))
+        let survey = self.survey().await?;
+        let by_report = |report: &MemberReport| {
+            let member = &report.member;
+            (label(member).to_owned(), survey.route_to(member))
         };
 
         if names.is_empty() {
             // Healthy members come first. Among them, followers come before the leader, and those that lag less before
             // others.
-            let mut members: Vec<&MemberReport> = cluster.membership().collect();
-            members
-                .sort_by_key(|seen| (seen.health != Health::Ok, seen.leads(), seen.entries_behind));
-            return Ok(members.into_iter().map(route).collect());
+            let mut members: Vec<&MemberReport> = survey.membership().collect();
+            members.sort_by_key(|report| {
+                let is_unhealthy = report.health != Health::Ok;
+                (is_unhealthy, report.leads(), report.entries_behind)
+            });
+            return Ok(members.into_iter().map(by_report).collect());
         }
 
         let named = names.iter().map(|name| match is_address(name) {
             true => by_address(name),
-            false => cluster.find(name).map(route),
+            false => survey.find(name).map(by_report),
         });
         named.collect()
     }
@@ -256,13 +283,14 @@ impl Invocation {
         Ok(join_all(members.into_iter().map(ask)).await)
     }
 
-    /// Prints the fields of each reply, or its error.
+    /// Prints a row for each member: its name, the `fields` of its reply, and its error. Fails if any member has
+    /// failed.
     pub(crate) fn print_replies<T>(
         &self,
         replies: Replies<T>,
         fields: impl Fn(Result<T, Error>) -> Record,
     ) -> Result<(), Failure> {
-        let failed = replies.iter().any(|(_, reply)| reply.is_err());
+        let has_failed = replies.iter().any(|(_, reply)| reply.is_err());
         let records = replies.into_iter().map(|(name, reply)| {
             let error = reply.as_ref().err().map(ToString::to_string);
             let record = Record::new().field("name", name).tone(Tone::Accent);
@@ -271,10 +299,12 @@ impl Invocation {
         });
 
         self.output.table(records)?;
-        if failed { Exit::ERROR } else { Exit::OK }.result()
+
+        let exit = if has_failed { Exit::ERROR } else { Exit::OK };
+        exit.result()
     }
 
-    /// Asks all members about themselves.
+    /// Asks each member for its status and its current activity.
     pub(crate) async fn activity(
         &self,
         request: ActivityRequest,
@@ -284,17 +314,5 @@ impl Invocation {
             observer.look(request, self.timeout).await
         };
         self.ask(&[], look).await
-    }
-
-    /// Asks all members for their status, and prints any remarks about the endpoints.
-    pub(crate) async fn survey(&self) -> Result<Survey, Failure> {
-        self.output
-            .verbose(&format!("asking {}", self.endpoints.join(", ")));
-        let cluster = self.look(&[]).await?;
-
-        for remark in &cluster.remarks {
-            self.output.note(remark);
-        }
-        Ok(cluster)
     }
 }

@@ -20,7 +20,7 @@
 //! | [`operations`] | Does work of several requests, such as a transfer or an undo. |
 //! | [`cluster`] | Asks all members for their status, and judges their health. |
 //! | [`formats`] | Reads and writes the formats of imports and exports. |
-//! | [`coordination`] | Holds a lock, an office or a registered key while a command runs. |
+//! | [`coordination`] | Holds a lock, the lead in an election, or a registered key while a command runs. |
 //! | [`waiting`] | Waits for changes of keys, for the end of an outage, and for work on many keys. |
 //! | [`mistakes`] | Recognizes common mistakes in arguments, such as a misspelled namespace. |
 //! | [`redis_server`] | Connects to a Redis, for an import or an export. |
@@ -125,7 +125,7 @@ pub fn main() -> ExitCode {
 fn run(cli: &Cli) -> Result<(), Failure> {
     let invocation = cli.invocation()?;
 
-    let result = system::block_on(async {
+    let ran = system::block_on(async {
         tokio::select! {
             result = cli.run(&invocation) => result,
             () = system::signals::interrupted() => {
@@ -134,7 +134,7 @@ fn run(cli: &Cli) -> Result<(), Failure> {
             }
         }
     });
-    let result = result.map_err(|error| Failure::io("cannot start", &error))?;
+    let result = ran.map_err(|error| Failure::io("cannot start", &error))?;
 
     // Print what is still buffered. If that fails, report it only if the command has no error to report.
     let flushed = invocation.output.flush();

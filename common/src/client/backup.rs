@@ -1,4 +1,10 @@
-//! Backups and snapshots of one member, over a separate connection to its control service.
+//! Backups: their download from a member, and those that schedules keep in external storage.
+//!
+//! [`Backup`] downloads the state of one member, part by part.
+//!
+//! The methods of [`Client`] that take a [`Route`] ask one member, for example to take a snapshot or to check a
+//! storage. Each opens a separate connection to the control service of that member, and sends its request once. The
+//! methods without a route are ordinary reads and writes of schedules, which go to the leader.
 
 use std::{
     panic::AssertUnwindSafe,
@@ -25,6 +31,9 @@ use crate::{
     },
 };
 
+/// The longest time to connect. The request itself may take much longer, but a member that is down should fail soon.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A backup of one revision, as a stream in the format of [`crate::snapshot`].
 ///
 /// ```no_run
@@ -46,11 +55,14 @@ use crate::{
 /// Verify a backup before you rely on it, with [`crate::snapshot::verify`].
 pub struct Backup {
     control: link::Control,
+    /// The way to the member, to connect again with a new token.
     route: Route,
-    /// Wrapped, because this type is unwind safe in all releases.
+    /// Credentials are not unwind safe, but released versions of `Backup` are. The wrapper keeps that promise.
     credentials: AssertUnwindSafe<Option<Credentials>>,
     about: OpenBackupReply,
+    /// The number of bytes read so far.
     offset: u64,
+    /// The time limit for each request.
     timeout: Duration,
 }
 
@@ -66,8 +78,8 @@ pub enum BackupError {
 }
 
 impl Backup {
-    /// Opens a backup at any member, with the credentials of a client. `timeout` applies to this call, including the connection, and to
-    /// each later read.
+    /// Opens a backup at any member, with the credentials of a client. `timeout` applies to this call, including the
+    /// connection, and to each later read.
     ///
     /// # Errors
     /// [`Error::NoLeader`] if a linearizable backup finds no leader, [`Error::Overloaded`] if the
@@ -275,10 +287,14 @@ impl Client {
     ) -> Result<Vec<RestorablePeriod>, Error> {
         let context = context_until(Instant::now() + timeout);
         let route = route.into();
-        let control = link::control(&route, self.credentials(), timeout.min(CONNECT)).await?;
+        let control =
+            link::control(&route, self.credentials(), timeout.min(CONNECT_TIMEOUT)).await?;
+
+        // An earlier release stores no log, so it has no periods. That is no error, unlike in `control_with`.
         if !Feature::KeptLogs.in_protocol(control.protocol) {
             return Ok(Vec::new());
         }
+
         let listed = control.client.list_periods(context, schedule.to_owned());
         reply(listed.await, timeout)
     }
@@ -292,8 +308,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<StorageCheck, Error> {
         let context = context_until(Instant::now() + timeout);
-        let control = self.control_with(Feature::Inventories, route, timeout.min(CONNECT));
-        let control = control.await?;
+        let connecting = self.control_with(Feature::Inventories, route, timeout);
+        let control = connecting.await?;
         reply(control.check_storage(context, request).await, timeout)
     }
 
@@ -306,8 +322,8 @@ impl Client {
         timeout: Duration,
     ) -> Result<Shipped, Error> {
         let context = context_until(Instant::now() + timeout);
-        let control = self.control_with(Feature::ShippingMembers, route, timeout.min(CONNECT));
-        let control = control.await?;
+        let connecting = self.control_with(Feature::ShippingMembers, route, timeout);
+        let control = connecting.await?;
         reply(control.ship_log(context, request).await, timeout)
     }
 
@@ -325,7 +341,8 @@ impl Client {
         reply(control.verify_backup(context, request).await, timeout)
     }
 
-    /// Connects to the control service of a member.
+    /// Connects to the control service of a member. It also returns the context for a request, whose `timeout` includes
+    /// the time to connect.
     async fn control(
         &self,
         route: impl Into<Route>,
@@ -333,18 +350,25 @@ impl Client {
     ) -> Result<(ControlClient, Context), Error> {
         let deadline = Instant::now() + timeout;
         let route = route.into();
-        let connecting = link::control(&route, self.credentials(), timeout.min(CONNECT));
+        let connecting = link::control(&route, self.credentials(), timeout.min(CONNECT_TIMEOUT));
         Ok((connecting.await?.client, context_until(deadline)))
     }
 
-    /// Connects to the control service of a member, whose release must have a feature.
+    /// Connects like [`Client::control`], but fails if the release of the member lacks a feature. The caller makes the
+    /// context, before this call, so that its timeout includes the time to connect.
     async fn control_with(
         &self,
         feature: Feature,
         route: impl Into<Route>,
         timeout: Duration,
     ) -> Result<ControlClient, Error> {
-        let control = link::control(&route.into(), self.credentials(), timeout).await?;
+        let control = link::control(
+            &route.into(),
+            self.credentials(),
+            timeout.min(CONNECT_TIMEOUT),
+        )
+        .await?;
+
         if !feature.in_protocol(control.protocol) {
             let reason = "the member runs an earlier release".to_owned();
             return Err(Error::UpgradeRequired { reason });
@@ -352,6 +376,3 @@ impl Client {
         Ok(control.client)
     }
 }
-
-/// The timeout of the connection for a request that may take much longer.
-const CONNECT: Duration = Duration::from_secs(5);

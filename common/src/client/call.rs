@@ -42,7 +42,7 @@ const MAX_DOUBLINGS: u8 = 5;
 /// A member gives up at most this long before the end of an attempt, so that its error arrives in time.
 const REPLY_MARGIN: Duration = Duration::from_millis(100);
 
-/// A read may take longer than an attempt, as long as its member answers a probe after each such pause, and within it.
+/// The pause between two probes of a member that runs a long read, and the time that the member has to answer each.
 const PROBE: Duration = Duration::from_millis(MAX_ATTEMPT.as_millis() as u64 / 2);
 
 /// How often a client inside a member checks that its attempt waits for the current leader.
@@ -325,10 +325,14 @@ impl Client {
         match error {
             Error::NotLeader { leader } => self.router.follow(link, leader.as_ref()),
             // The member returns this error until it is gone, so ask the others for the next leader.
-            Error::ShuttingDown => self.router.forget(link, false),
+            Error::ShuttingDown => {
+                let is_silent = false;
+                self.router.forget(link, is_silent);
+            }
             // The member may be cut off from the others, which may have elected another leader. So try it last.
             Error::NoLeader { .. } | Error::OutcomeUnknown { .. } if !self.router.config.relay => {
-                self.router.forget(link, true);
+                let is_silent = true;
+                self.router.forget(link, is_silent);
             }
             Error::TooStale { .. } => avoid(too_old, link),
             _ => {}

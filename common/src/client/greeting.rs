@@ -1,4 +1,8 @@
-//! The handshake of a new connection, with each address of a name.
+//! The handshake of a new connection: TCP, TLS if there are credentials, and the exchange of hellos.
+//!
+//! A host name may resolve to several socket addresses, its *targets*. [`names::race`] starts a handshake with one
+//! after the other, and the first reply wins. A process that hangs still accepts connections, so a target wins only
+//! with its reply to the hello.
 
 use std::{
     io,
@@ -15,9 +19,15 @@ use crate::transport::{
     self, Connection, Credentials, Hello, HelloReply, MAX_HANDSHAKE_BYTES, exchange, framed, names,
 };
 
-/// Exchanges hellos with the first of the `targets` of an address that replies. The outer error is a timeout.
+/// Exchanges hellos with the first target that replies. `targets` is the lookup of `address`.
 ///
-/// A process that hangs still accepts connections, so the race includes the hello.
+/// | result | meaning |
+/// | --- | --- |
+/// | `Ok(Ok(_))` | A target has replied. Its reply may be a rejection. |
+/// | `Ok(Err(_))` | The lookup has failed, or all targets have. |
+/// | `Err(_)` | The time is up. |
+///
+/// The lookup and the TCP connection share `timeout`. TLS and the hello then get a separate, longer limit.
 pub(super) async fn greet(
     address: &str,
     targets: impl Future<Output = io::Result<Vec<SocketAddr>>>,
@@ -31,9 +41,11 @@ pub(super) async fn greet(
         Err(error) => return Ok(Err(error)),
     };
 
+    // An attempt nests its errors the other way round than this function does. The race continues only after an outer
+    // error, so that is the failure of one target. A timeout is the inner error, and ends the whole race.
     let attempt = |target| async move {
-        let left = timeout.saturating_sub(began.elapsed());
-        let socket = match time::timeout(left, TcpStream::connect(target)).await {
+        let time_left = timeout.saturating_sub(began.elapsed());
+        let socket = match time::timeout(time_left, TcpStream::connect(target)).await {
             Ok(connected) => connected?,
             Err(elapsed) => return Ok(Err(elapsed)),
         };
@@ -50,8 +62,10 @@ pub(super) async fn greet(
         Ok(time::timeout(limit, greeting).await)
     };
 
-    let first = names::race(targets, attempt).await;
-    first.unwrap_or_else(|refusal| Ok(Err(refusal)))
+    match names::race(targets, attempt).await {
+        Ok(greeted_or_late) => greeted_or_late,
+        Err(failure) => Ok(Err(failure)),
+    }
 }
 
 #[cfg(test)]

@@ -122,6 +122,7 @@ impl Client {
         consistency: Consistency,
     ) -> Result<HistoryReply, Error> {
         match (self.send_history(query, consistency).await, query) {
+            // An older member does not know relative times, so ask it for a date instead.
             (Err(Error::UpgradeRequired { .. }), HistoryQuery::At(Moment::Ago(ago), query)) => {
                 // Boxed to keep the request's future small.
                 Box::pin(self.read_by_date(*ago, query, consistency)).await
@@ -194,7 +195,8 @@ impl Client {
 
         // A client inside a member tries that member first, which needs no connection.
         if let Some(member) = &self.router.local {
-            let line = Line::local(member, !consistency.is_stale());
+            let follow_leader = !consistency.is_stale();
+            let line = Line::local(member, follow_leader);
             match read(line.into(), context_until(deadline)).await {
                 // The member cannot serve the read now, so ask the leader below.
                 Ok(Err(error)) if !consistency.is_stale() && error.is_retryable() => {}

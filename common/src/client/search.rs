@@ -2,8 +2,14 @@
 //!
 //! The search tries one member after the other. If a member does not reply within [`STAGGER`], the
 //! search also tries the next one, so a stopped process or a broken network delays it only briefly.
-//! The search ends at the first member that leads. If the cluster has lost its majority and a member of a restored one
-//! replies, the search starts again in that cluster.
+//! Each reply names the members and the leader, which adds addresses to try. The search ends at the first member that
+//! leads. If all were tried and none leads, it has three more ways, in this order:
+//!
+//! 1. If the cluster has lost its majority and a member of a restored one has replied, it starts again in that cluster.
+//! 2. It waits once for the result of an election.
+//! 3. If a follower names a leader that this client cannot reach, it takes a *detour*: that follower forwards requests.
+//!
+//! [`Search`] only keeps the notes of one search. The methods of [`Router`] here send the greetings.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -32,13 +38,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(300);
 /// The state of one search.
 #[derive(Default)]
 struct Search {
-    /// The addresses to try, in order.
+    /// The addresses to try, in order. It may have duplicates, and addresses that were tried: [`Search::next`] skips
+    /// them.
     waiting: VecDeque<String>,
     /// The addresses to skip, because a greeting was sent to them.
     tried: Vec<String>,
     /// The members that have replied, and do not lead.
     replied: Vec<String>,
-    /// The voters that have replied. A node that waits to join is none.
+    /// The voters that have replied. They show whether the cluster still has a majority, so learners and nodes that
+    /// wait to join do not count.
     voters: BTreeSet<NodeId>,
     /// Members that were tried twice, because another one named them as the leader.
     repeated: Vec<String>,
@@ -53,15 +61,18 @@ struct Search {
 }
 
 impl Search {
+    /// Starts a search with all addresses that the router knows. Those in `avoid` come last.
     fn begin(router: &Router, avoid: &[String]) -> Self {
         let mut addresses = router.addresses();
         let state = router.state();
 
-        // Try the last known leader first, and the members that have failed last.
+        // Move the last known leader to the front.
         if let Some(leader) = &state.leader {
             addresses.retain(|address| *address != leader.address);
             addresses.insert(0, leader.address.clone());
         }
+
+        // Move the silent member and the avoided ones to the end, even if one of them was the leader.
         for avoided in state.silent.iter().chain(avoid) {
             if addresses.contains(avoided) {
                 addresses.retain(|address| address != avoided);
@@ -108,7 +119,7 @@ impl Search {
         // Try the leader that it names next, unless that one has just stopped responding.
         match welcome.leader {
             Some(leader) => {
-                self.repeat(&leader.address);
+                self.allow_second_try(&leader.address);
                 if self.silent.as_ref() == Some(&leader.address) {
                     self.waiting.push_back(leader.address.clone());
                 } else {
@@ -120,8 +131,9 @@ impl Search {
         }
     }
 
-    /// Tries the named leader once more if it did not lead before. It may have been elected since.
-    fn repeat(&mut self, named: &String) {
+    /// Lets the search greet a named leader again, although it has replied that it does not lead. It may have been
+    /// elected since. Each member gets only one such try, so members that name each other cause no loop.
+    fn allow_second_try(&mut self, named: &String) {
         if self.replied.contains(named) && !self.repeated.contains(named) {
             self.repeated.push(named.clone());
             self.replied.retain(|address| address != named);
@@ -131,8 +143,9 @@ impl Search {
 
     /// Returns a member that can forward to a leader that this client cannot reach.
     fn detour(&self) -> Option<&str> {
-        let (through, leader) = self.follower.as_ref()?;
-        self.error_of(&leader.address).map(|_| through.as_str())
+        let (follower, leader) = self.follower.as_ref()?;
+        let is_unreachable = self.error_of(&leader.address).is_some();
+        is_unreachable.then_some(follower.as_str())
     }
 
     /// Returns the address of a leader that others still name, although it is unreachable or has
@@ -150,7 +163,8 @@ impl Search {
         Some(error)
     }
 
-    /// Returns why there is no connection to a leader.
+    /// Returns why there is no connection to a leader. `reached` says whether any member has ever replied to this
+    /// client.
     fn failure(self, reached: bool) -> Error {
         // What a member has said about the leader is the best explanation.
         if let Some((_, leader)) = &self.follower {
@@ -182,12 +196,12 @@ impl Search {
         }
 
         // Nobody has replied. If a member did earlier, the cluster exists, and is probably restarting.
-        let seen: Vec<_> = self
+        let reasons: Vec<_> = self
             .failed
             .iter()
             .map(|(address, error)| format!("{address}: {}", reason(error)))
             .collect();
-        let reason = seen.join("; ");
+        let reason = reasons.join("; ");
         if reached {
             Error::NoLeader { reason }
         } else {
@@ -208,6 +222,8 @@ impl Router {
     /// Connects to the leader, or with `stale` to the first member that replies. With `forwarding`,
     /// connects to another member if only that one can reach the leader. Members in `avoid` are tried
     /// last, and `except` not at all.
+    ///
+    /// The router keeps the connection for later requests. The caller must hold the router's lock for searches.
     pub(super) async fn look_for_leader(
         &self,
         stale: bool,
@@ -217,7 +233,7 @@ impl Router {
     ) -> Result<Link, Error> {
         let mut search = Search::begin(self, avoid);
         search.tried.extend(except.clone());
-        let mut has_awaited = false;
+        let mut has_awaited_election = false;
         let mut greetings = FuturesUnordered::new();
 
         loop {
@@ -244,13 +260,15 @@ impl Router {
 
             match reply {
                 Some((address, Ok((link, welcome)))) => {
-                    let leads = self.install(&link, &welcome);
+                    let leads = self.record_greeting(&link, &welcome);
                     if leads || stale {
                         return Ok(link);
                     }
                     search.note(address, welcome);
                 }
                 Some((address, Err(error))) => search.failed.push((address, error)),
+
+                // No greeting is running, but addresses are left.
                 None if !search.waiting.is_empty() => {}
 
                 // All members were tried, and none leads.
@@ -264,10 +282,10 @@ impl Router {
                     }
 
                     // An election may be running, so wait once for its result.
-                    if has_awaited || !forwarding || stale {
+                    if has_awaited_election || !forwarding || stale {
                         break;
                     }
-                    has_awaited = true;
+                    has_awaited_election = true;
                     if let Some(link) = self.await_leader(&mut search).await {
                         return Ok(link);
                     }
@@ -278,7 +296,8 @@ impl Router {
         // If the leader cannot be reached from here, let one of its followers forward the requests.
         if forwarding && let Some(through) = search.detour() {
             let through = through.to_owned();
-            match self.dial(&through, false).await {
+            let follow_leader = false;
+            match self.dial(&through, follow_leader).await {
                 Ok((link, _)) => {
                     self.forward_through(&link);
                     return Ok(link);
@@ -291,11 +310,13 @@ impl Router {
         Err(search.failure(reached))
     }
 
-    /// Stores what a member reported in its greeting. Returns whether it leads.
-    fn install(&self, link: &Link, welcome: &Welcome) -> bool {
+    /// Stores what a member reported in its greeting, and keeps its connection for requests. Returns whether it leads.
+    fn record_greeting(&self, link: &Link, welcome: &Welcome) -> bool {
         let local_leader = self.local_leader();
         let mut state = self.state();
         state.reached = true;
+
+        // A member may know no members or no leader. Keep what the router knows in that case.
         if !welcome.members.is_empty() {
             state.members.clone_from(&welcome.members);
         }
@@ -304,22 +325,29 @@ impl Router {
         }
 
         if link.leads() {
+            // All requests use this connection from now on, stale reads included.
             state.link = Some(link.clone());
+            // A client inside a member compares with this later, to notice a change of the leader.
             state.local_leader = local_leader;
             state.any = None;
             state.silent = None;
+
+            // Drop the other connections of the search, unless the client keeps them ready for the next failover.
             if !self.needs_standby() {
                 state.open.clear();
             }
         } else {
+            // This member can serve stale reads until the leader is found.
             state.any = Some(link.clone());
         }
         link.leads()
     }
 
-    /// Opens a separate connection to the member at an address.
+    /// Opens a connection that only the caller uses, as a watch does. The router only notes the members that it learns.
     pub(super) async fn dial_member(&self, address: &str) -> Result<Link, Error> {
-        let (link, welcome) = self.dial(address, false).await?;
+        let follow_leader = false;
+        let (link, welcome) = self.dial(address, follow_leader).await?;
+
         let mut state = self.state();
         state.reached = true;
         if !welcome.members.is_empty() {
@@ -336,15 +364,19 @@ impl Router {
         follow_leader: bool,
     ) -> Result<(Link, Welcome), Error> {
         let mut hello = Hello::new(Service::Data, follow_leader);
+
+        // A member that forwards says so, because the leader accepts it even beyond its limit of connections.
         if self.config.relay {
             hello.program.push_str(FORWARDING);
         }
 
+        // A client inside a member knows how slow the network and the disks are, and allows for that.
         let timeout = self
             .config
             .connect_timeout
             .saturating_add(2 * self.allowance());
 
+        // The member in this process needs no socket.
         let (link, welcome) = match &self.local {
             Some(member) if member.address() == address => Link::local(member, hello),
             _ => Link::open(address, self.config.credentials.as_ref(), hello, timeout).await?,
@@ -354,7 +386,8 @@ impl Router {
         Ok((link, welcome))
     }
 
-    /// Asks a member for the leader, over an open connection if there is one.
+    /// Asks a member for the leader, over an open connection if there is one. Only on such a connection does the member
+    /// wait as `await_leader` asks. A new connection is kept for the next greeting.
     pub(super) async fn greet(
         &self,
         address: &str,
@@ -364,8 +397,8 @@ impl Router {
             .as_ref()
             .map_or(Duration::ZERO, |awaited| awaited.timeout);
 
+        // Try the open connection first. A firewall may have dropped it while it was idle, so the timeout is short.
         let open = self.state().cached_link(address);
-        // A firewall may have dropped the idle connection, so the timeout is short.
         if let Some(link) = open
             && let Some((link, welcome)) = link
                 .greet(await_leader, STAGGER + self.allowance() + wait)
@@ -375,19 +408,21 @@ impl Router {
             return Ok((link, welcome));
         }
 
-        let (link, welcome) = self.dial(address, true).await?;
+        let follow_leader = true;
+        let (link, welcome) = self.dial(address, follow_leader).await?;
         self.state().open.insert(address.to_owned(), link.clone());
         Ok((link, welcome))
     }
 
-    /// Waits until a member that has replied reports a new leader. Returns a connection if that member
-    /// leads.
+    /// Asks all members that have replied to reply again when they know a new leader, or after [`LEADER_WAIT`].
+    ///
+    /// Returns a connection if one of them now leads. Otherwise `search` has the new replies, and the caller continues.
     async fn await_leader(&self, search: &mut Search) -> Option<Link> {
         let await_leader = Some(AwaitLeader {
             timeout: LEADER_WAIT,
             other_than: search.former_leader(),
         });
-        let mut dials: FuturesUnordered<_> = search
+        let mut greetings: FuturesUnordered<_> = search
             .replied
             .iter()
             .cloned()
@@ -397,11 +432,13 @@ impl Router {
             })
             .collect();
 
-        while let Some((dialled, address)) = dials.next().await {
-            match dialled {
-                Ok((link, welcome)) if self.install(&link, &welcome) => return Some(link),
+        while let Some((greeted, address)) = greetings.next().await {
+            match greeted {
+                Ok((link, welcome)) if self.record_greeting(&link, &welcome) => return Some(link),
                 Ok((_, welcome)) => {
                     search.note(address, welcome);
+
+                    // The reply has queued addresses, perhaps that of the new leader. Let the caller try them at once.
                     if !search.waiting.is_empty() {
                         return None;
                     }

@@ -129,8 +129,9 @@ impl Client {
                 Err(Error::Rejected(Rejection::SessionRequired))
                     if Instant::now() + MAX_BACKOFF < deadline =>
                 {
-                    // The cluster stores too many replies. After a random id, the next round uses a session. A write
-                    // that already had one waits, because each acknowledged write makes room.
+                    // The cluster stores too many replies. If the tag was a random id, the next round uses a session.
+                    // A write that already had a session returns its ticket and waits, because each acknowledged write
+                    // makes room.
                     if let Tag::Session { .. } = ticket.tag {
                         drop(ticket);
                         tokio::time::sleep(MAX_BACKOFF).await;
@@ -152,6 +153,7 @@ impl Client {
         tag: Tag,
         command: &Command,
     ) -> Result<Option<Outcome>, Error> {
+        // `Requeue` only marks the other steps of a run, so this run changes nothing.
         let empty = Command::Run(Run {
             steps: vec![Step::Requeue(Requeue)],
             ..Run::default()

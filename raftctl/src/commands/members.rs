@@ -469,9 +469,9 @@ impl Changes<'_> {
         };
         let id = self.set(request).await?;
 
-        let is_learner = |cluster: &Survey| cluster.member(id).is_some_and(is_learner);
+        let is_done = |cluster: &Survey| cluster.member(id).is_some_and(is_learner);
         let wait = Some(self.invocation.timeout);
-        self.finish(&action, id, wait, is_learner).await
+        self.finish(&action, id, wait, is_done).await
     }
 
     async fn update(
@@ -501,7 +501,9 @@ impl Changes<'_> {
             other => other,
         })?;
 
-        let is_set = |old: &String, new: &Option<String>| new.as_ref().is_none_or(|new| new == old);
+        let is_set = |shown: &String, wanted: &Option<String>| {
+            wanted.as_ref().is_none_or(|wanted| wanted == shown)
+        };
         let is_done = |cluster: &Survey| {
             cluster.member(id).is_some_and(|seen| {
                 is_set(&seen.member.client_address, client_address)

@@ -148,9 +148,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         loss::warn_of_overwrite(namespace, key, &client, invocation).await;
     }
 
-    // Write. The advisers read the key beside the write, which saves a round trip. On the member's own machine, a round
-    // trip costs little, so they read afterwards, and skip a namespace that the write has just created. But a put that
-    // expects the key always reads first, because only a history could show a removed TTL afterwards.
+    // Write. The advisers send their reads first, and the write follows without waiting, which saves a round trip.
+    // On the member's own machine, a round trip costs little, so they read afterwards, and skip a namespace that the
+    // write has just created. But a put that expects the key always reads first, because only a history could show a
+    // removed TTL afterwards.
     let expects_key = !matches!(request.put.condition, None | Some(Condition::Absent));
     let reads_first = expects_key || !invocation.is_local();
     let mut advisers = Advisers::new(&client, invocation);

@@ -297,16 +297,17 @@ async fn trigger(names: &[String], invocation: &Invocation) -> Result<(), Failur
     invocation.print_replies(replies?, |reply| {
         let reason = reply.as_ref().err().map(ToString::to_string);
         let reply = reply.ok();
-        let bytes =
-            |bytes: fn(&TriggerSnapshotReply) -> u64| reply.map(|reply| Value::Size(bytes(&reply)));
+        let size_field =
+            |field: fn(&TriggerSnapshotReply) -> u64| reply.map(|reply| Value::Size(field(&reply)));
+
         Record::new()
             .field("snapshot", reply.map(|reply| Value::Id(reply.index)))
-            .field("state_bytes", bytes(|reply| reply.state_bytes))
+            .field("state_bytes", size_field(|reply| reply.state_bytes))
             .field(
                 "purged",
                 reply.and_then(|reply| reply.purged).map(Value::Id),
             )
-            .field("log_bytes", bytes(|reply| reply.log_bytes))
+            .field("log_bytes", size_field(|reply| reply.log_bytes))
             .nullable("reason", reason)
     })
 }

@@ -35,8 +35,11 @@ use crate::{
     waiting::follow::Follow,
 };
 
-/// Linux does not run a command with a longer variable than 128 KiB.
+/// The longest value of a variable. It is well below 128 KiB, from which Linux refuses to run the command.
 const MAX_VARIABLE: usize = 64 * 1024;
+
+/// The least widths of the first columns of the table. Rows are printed one by one, so they cannot be measured.
+const COLUMN_WIDTHS: &[usize] = &[6, 9, 7, 16];
 
 const DETAILS: &str = "\
 Prints every change exactly once and in order, until Ctrl-C. If a member fails, the watch resumes \
@@ -125,7 +128,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
 
     let mut signals = Signals::listen()?;
     let mut follow = Follow::new(client.watch(args.options()), output);
-    let mut table = Table::streaming(&[6, 9, 7, 16]);
+    let mut table = Table::streaming(COLUMN_WIDTHS);
 
     // End with the reader of the output, as in `raftctl watch NS | head -1`. With `--exec`, there is no such reader.
     let reader_gone = async {

@@ -1,4 +1,9 @@
-//! Files that appear when they are complete, and streams.
+//! The output of an export or a backup. A [`Destination`] is one of two kinds:
+//!
+//! - A *file* is a regular file. The bytes go to a temporary file, and [`Destination::finish`] makes them appear under
+//!   the real name: see [`Replacement`]. Without that call, an old file stays as it was.
+//! - A *stream* is a pipe, a device, or an open descriptor such as stdout. Its reader gets the bytes at once, so they
+//!   cannot be taken back.
 
 use std::{
     fs::{self, File, Metadata},
@@ -21,12 +26,14 @@ const STDOUT: RawFd = 1;
 pub(crate) struct Destination {
     /// The stream, or the temporary file of the replacement.
     file: File,
+    /// Puts the temporary file in its place at the end. A stream has none.
     replacement: Option<Replacement>,
     /// The path for messages. Stdout has none.
     name: Option<String>,
 }
 
-/// Returns the regular file that a [`Destination`] would replace. It replaces none behind `/dev/stdout`.
+/// Returns the regular file that a [`Destination`] would replace. A path such as `/dev/stdout` is a stream, and
+/// replaces nothing even if it leads to a regular file.
 pub(crate) fn existing(path: &Path) -> Option<Metadata> {
     match locate(path) {
         Ok(PathTarget::Name(path)) => fs::metadata(path).ok().filter(Metadata::is_file),
@@ -34,13 +41,36 @@ pub(crate) fn existing(path: &Path) -> Option<Metadata> {
     }
 }
 
+/// Returns where a path leads, after all its symbolic links.
 fn locate(path: &Path) -> io::Result<PathTarget> {
     match path.as_os_str().as_bytes() {
-        // These work without `/proc`, too.
+        // Recognize stdout by its name, so that it also works on a system without `/proc`.
         b"-" | b"/dev/stdout" => Ok(PathTarget::Descriptor(STDOUT)),
+        // A trailing slash names a folder, even one that does not exist.
         [.., b'/'] => Err(Errno::ISDIR.into()),
         _ => place::resolve(path),
     }
+}
+
+/// Opens a target for writing. For a regular file, it returns a replacement and its temporary file.
+fn open_target(target: PathTarget) -> io::Result<(Option<Replacement>, File)> {
+    let stream = match target {
+        PathTarget::Descriptor(number) => place::duplicate(number)?,
+
+        // The descriptor belongs to another process. Append, so that what that process has written stays.
+        PathTarget::Foreign(path) => File::options().append(true).open(path)?,
+
+        PathTarget::Name(path) => {
+            // A device or a named pipe is written directly. A regular file, or a new one, needs a replacement.
+            let is_special = fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file());
+            if !is_special {
+                let (replacement, temporary) = Replacement::start(path)?;
+                return Ok((Some(replacement), temporary));
+            }
+            File::options().write(true).open(path)?
+        }
+    };
+    Ok((None, stream))
 }
 
 impl Destination {
@@ -50,18 +80,12 @@ impl Destination {
     /// If the file cannot be created.
     pub(crate) fn open(path: Option<&Path>) -> Result<Self, Failure> {
         let path = path.unwrap_or(Path::new("-"));
-        let name = path.display().to_string();
         let target = locate(path);
-        let name = (!matches!(target, Ok(PathTarget::Descriptor(STDOUT)))).then_some(name);
-        let stream = |file| (None, file);
-        let opened = target.and_then(|target| match target {
-            PathTarget::Descriptor(number) => place::duplicate(number).map(stream),
-            PathTarget::Foreign(path) => File::options().append(true).open(path).map(stream),
-            PathTarget::Name(path) if fs::metadata(&path).is_ok_and(|it| !it.is_file()) => {
-                File::options().write(true).open(path).map(stream)
-            }
-            PathTarget::Name(path) => Replacement::start(path).map(|(it, file)| (Some(it), file)),
-        });
+
+        let is_stdout = matches!(target, Ok(PathTarget::Descriptor(STDOUT)));
+        let name = (!is_stdout).then(|| path.display().to_string());
+
+        let opened = target.and_then(open_target);
         let (replacement, file) = opened.map_err(|error| failure(name.as_deref(), error))?;
         Ok(Self {
             file,
@@ -70,7 +94,7 @@ impl Destination {
         })
     }
 
-    /// Whether nobody sees the file before [`Destination::finish`].
+    /// Returns whether this is a file and not a stream. Nobody sees its bytes before [`Destination::finish`].
     pub(crate) fn is_file(&self) -> bool {
         self.replacement.is_some()
     }
@@ -90,8 +114,10 @@ impl Destination {
         }
     }
 
-    /// Replaces an old file even if that separates it from its hard links. A backup needs this: the links may be
-    /// older backups, and a crash must leave one version whole.
+    /// Leaves the content of an old file untouched if possible, and only takes its name.
+    ///
+    /// By default, a file with hard links is overwritten in place, so that the links stay. A backup must avoid that:
+    /// the links may be older backups, and a crash must leave one version whole.
     pub(crate) fn spare_old(&mut self) {
         if let Some(replacement) = &mut self.replacement {
             replacement.spares_old = true;
@@ -127,7 +153,7 @@ impl Destination {
         }
     }
 
-    /// Removes everything that was written to a file.
+    /// Removes everything that was written. Call it only if [`Destination::is_file`].
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -139,7 +165,8 @@ impl Destination {
         .await
     }
 
-    /// Makes a file appear, so that it survives a power cut.
+    /// Gives a file its content under its real name, and syncs it, so that it survives a power cut. It does nothing for
+    /// a stream.
     ///
     /// # Errors
     /// If the file cannot be written.
@@ -155,6 +182,7 @@ impl Destination {
         self.persist(Replacement::finish_new).await
     }
 
+    /// Ends the replacement with `finish`, if this is a file.
     async fn persist(
         mut self,
         finish: fn(Replacement, File) -> io::Result<()>,
@@ -165,6 +193,7 @@ impl Destination {
         }
     }
 
+    /// Runs `work` on a thread that may block. It gets a duplicate of the descriptor, which shares the position.
     async fn blocking(
         &self,
         work: impl FnOnce(File) -> io::Result<()> + Send + 'static,
@@ -175,6 +204,7 @@ impl Destination {
     }
 }
 
+/// Returns the failure of a write. That of stdout has a separate kind, so that a command can ignore a closed pipe.
 fn failure(name: Option<&str>, error: io::Error) -> Failure {
     match name {
         Some(name) => Failure::io(format!("cannot write {name}"), &error),

@@ -7,11 +7,12 @@ use common::{
 
 use crate::output::{Failure, Output};
 
-/// Whether the cluster cannot be reached, and the user knows it.
+/// Tells the user once when an outage begins, and once when it ends.
 pub(crate) struct Outage<'a> {
     /// The interrupted activity.
     what: &'static str,
     pub(crate) output: &'a Output,
+    /// Whether the user has heard of an outage that has not ended yet.
     noted: bool,
 }
 

@@ -69,7 +69,8 @@ pub(super) async fn recognize(socket: &mut Socket) -> io::Result<Option<Protocol
     }
 }
 
-/// Whether a later peek returns no more bytes than the next one. With TLS, it returns one record.
+/// Returns whether it is useless to wait for more bytes than the next peek shows. That is so if the client has closed
+/// its side, and always with TLS, where a peek shows only one record.
 fn cannot_grow(socket: &Socket) -> bool {
     let Socket::Plain(socket) = socket else {
         return true;

@@ -1,7 +1,7 @@
 //! Accepts client connections and recognizes the protocol of each by its first bytes.
 //!
-//! The first byte may also start TLS. What is inside is then recognized in the same way. A closed member
-//! serves nobody else, and each protocol says so with its own error.
+//! The first byte may also start TLS. What is inside is then recognized in the same way. A member of a closed
+//! cluster serves no data without TLS, and each protocol says so with its own error.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -44,10 +44,10 @@ pub(crate) struct Server {
     redis: redis::Server,
     /// Limits the connections that are relayed to other members.
     relays: Semaphore,
-    /// For a closed member, or one with `--tls-cert`.
+    /// Performs TLS handshakes. Only a closed member, or one with `--tls-cert`, has it.
     handshakes: Option<Handshakes>,
     tls_min_version: TlsVersion,
-    /// For the log line about clients with another version of TLS.
+    /// Limits how often the log mentions clients with another version of TLS.
     refusals: Mutex<LogLimit>,
 }
 
@@ -116,6 +116,8 @@ impl Server {
         };
 
         let places = connections.accept(listener, limit, MAX_PENDING_LOGINS, serve);
+
+        // Let the status report when this port reaches its limit of connections.
         self.gateway.service.add_port(places);
     }
 
@@ -192,7 +194,8 @@ impl Server {
             found = Protocol::Health;
         }
 
-        // Add the connection to the list of clients, and open the account that counts its memory.
+        // Keep the connection in the list of clients until `listed` is dropped. Open the account that counts its
+        // memory.
         let address = socket.tcp().peer_addr().ok();
         let listed = self.gateway.service.enter_connection(found, address);
         let account = &Account::new(self.gateway.service.budget(), found);

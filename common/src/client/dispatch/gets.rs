@@ -23,7 +23,7 @@ use crate::{
     types::{Consistency, Entry, Get, GetMany, GetReply},
 };
 
-/// The smallest and the largest group.
+/// The smallest and the largest group. A size must fit into the top byte of an id: see [`SIZE_UNIT`].
 const MIN_GETS: usize = 4;
 const MAX_GETS: usize = 64;
 

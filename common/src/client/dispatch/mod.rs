@@ -87,9 +87,9 @@ struct Table {
     alone_until: u64,
     /// The requests that were sent, and whose callers have left.
     cancelled: Vec<u64>,
-    /// No deadline is earlier.
+    /// When the timer must be due. No deadline, and no retry of a group, is earlier.
     earliest: Option<Instant>,
-    /// Present while the task has nothing to send.
+    /// Wakes the task. The task stores it in each poll, and the first wake-up takes it.
     task: Option<Waker>,
     is_closed: bool,
 }

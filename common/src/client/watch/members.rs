@@ -1,7 +1,10 @@
 //! Requests for changes, to one member after another.
 //!
 //! Any member can serve a watch. But one that hears from no leader may miss changes, so its empty reply proves nothing.
-//! The watch stays with a member while that one is in contact, and otherwise tries the addresses in turn.
+//! Each reply therefore says whether the member is *in contact*: it hears from a leader, and does not lag. The watch
+//! stays with such a member, and otherwise tries the addresses in turn.
+//!
+//! A client inside a member asks that member directly. It asks others only for changes that this one no longer has.
 
 use std::{
     sync::Arc,
@@ -27,18 +30,20 @@ use crate::{
 /// A member that has not replied this long after the end of its wait has failed.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// The pause after all members have failed.
+/// The pause before a member that has failed is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The members of a watch.
+/// Chooses the member for each request of a watch.
 pub(super) struct Members {
     pub(super) client: Client,
+    /// The connection to the current member. No other request uses it.
     link: Option<Link>,
-    /// The position of the current address.
-    at: usize,
-    /// Whether the last member heard from no leader. Until one does, requests do not wait.
+    /// Counts the moves to another member. Modulo the number of addresses, it selects the one to connect to.
+    turn: usize,
+    /// Whether the last reply came from a member that is not in contact. Until one is, requests do not wait.
     adrift: bool,
-    /// Members that no longer have the next changes, with the oldest that they have.
+    /// The members that no longer have the next changes, each with the oldest revision that it has. A usable reply
+    /// clears the list.
     compacted: Vec<(String, Revision)>,
 }
 
@@ -47,7 +52,7 @@ impl Members {
         Self {
             client,
             link: None,
-            at: 0,
+            turn: 0,
             adrift: false,
             compacted: Vec::new(),
         }
@@ -73,20 +78,23 @@ impl Members {
                 self.poll_any(&request).await
             }
             reply => {
+                // This member serves the watch, so drop the connection to any other.
                 self.link = None;
                 reply
             }
         }
     }
 
-    /// Requests changes from the member in this process. It waits during an election.
+    /// Requests changes from the member in this process. While that is not in contact, as during an election, it asks
+    /// again until the client's timeout.
     async fn poll_local(
         &self,
         member: &Arc<dyn EmbeddedMember>,
         request: &WatchRequest,
     ) -> Result<WatchReply, Error> {
         let began = Instant::now();
-        let data = DataClient::from(Line::local(member, false));
+        let follow_leader = false;
+        let data = DataClient::from(Line::local(member, follow_leader));
 
         loop {
             let until = Instant::now() + request.max_wait + GRACE;
@@ -109,9 +117,13 @@ impl Members {
         }
     }
 
-    /// Requests changes from each member, until one hears from a leader or has changes.
+    /// Requests changes from one member after the other, until one is in contact or has changes.
+    ///
+    /// It first tries all addresses without a pause. From then on, each further failure either ends the request, or is
+    /// followed by a pause.
     async fn poll_any(&mut self, request: &WatchRequest) -> Result<WatchReply, Error> {
         let began = Instant::now();
+        // The number of failed attempts. `failures` has only the last error of each address.
         let mut failed = 0;
         let mut failures = Failures::default();
 
@@ -123,6 +135,8 @@ impl Members {
                     self.adrift = !reply.in_contact;
                     if !self.adrift || !reply.events.is_empty() {
                         self.compacted.clear();
+
+                        // Take the changes, but ask another member next time if this one is not in contact.
                         if self.adrift {
                             self.try_next_member();
                         }
@@ -135,7 +149,8 @@ impl Members {
                 Err(error) => error,
             };
 
-            // If an open connection rejects the token, only a new token can help.
+            // Drop the connection after any error. If it was open and has rejected the token, only a new token can
+            // help. A token that was rejected in the handshake leaves no connection, and is handled below.
             if let (Error::Unauthenticated { .. }, Some(link)) = (&error, self.link.take()) {
                 let deadline = Instant::now() + self.client.timeout;
                 match self.router().replace_token(&link, deadline).await {
@@ -153,6 +168,7 @@ impl Members {
                 }
                 error => tracing::debug!(%address, %error, "the watch continues at another member"),
             }
+
             failures.note(address, error);
             if failed < self.router().addresses().len() {
                 continue;
@@ -164,6 +180,7 @@ impl Members {
                 return Err(Error::Compacted { oldest });
             }
 
+            // Decide whether to go on. Each `take` looks for an error of its kind among those of all members.
             let is_restored = |error: &Error| successor(error).is_some();
             let is_rejected = |error: &Error| matches!(error, Error::Unauthenticated { .. });
             if failures.take(is_restored).is_some() {
@@ -185,9 +202,10 @@ impl Members {
         &self.client.router
     }
 
+    /// Makes the next request go to the next address.
     fn try_next_member(&mut self) {
         self.link = None;
-        self.at += 1;
+        self.turn += 1;
     }
 
     /// Returns the address of the member whose turn it is.
@@ -202,10 +220,11 @@ impl Members {
                 reason: "no endpoint is configured".to_owned(),
             });
         }
-        Ok(addresses.swap_remove(self.at % addresses.len()))
+        Ok(addresses.swap_remove(self.turn % addresses.len()))
     }
 
-    /// Requests changes from one member.
+    /// Requests changes from one member, and connects first if needed. It notes in `compacted` if the member no longer
+    /// has them.
     async fn poll_one(
         &mut self,
         address: &str,
@@ -224,7 +243,7 @@ impl Members {
             }
         };
 
-        // While the members hear from no leader, do not wait at any of them, so that a fit one is found soon.
+        // After a member that was not in contact, do not wait for changes, so that one in contact is found soon.
         let mut request = request.clone();
         if self.adrift {
             request.max_wait = Duration::ZERO;
@@ -248,7 +267,7 @@ impl Members {
     }
 }
 
-/// Why each member failed.
+/// The last error of each address, with the latest at the end.
 #[derive(Default)]
 struct Failures {
     last: Vec<(String, Error)>,

@@ -367,7 +367,10 @@ impl Watch {
             Phase::Following { pages, cursor } => (pages, cursor, false),
             Phase::Begin(_) => return,
         };
+
+        // `position` starts at the old cursor, and passes the events one by one.
         let mut position = std::mem::replace(cursor, reply.next);
+        // Events need a check only while a page, read or still to come, may show them.
         let filtered = listing || !pages.is_empty();
 
         for event in reply.events {

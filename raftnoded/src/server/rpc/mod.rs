@@ -155,6 +155,7 @@ pub(super) async fn serve(
             };
 
             let connection = reframe(connection, frame);
+            // A data response has its errors inside, so its message is always `Ok`.
             serve_requests(connection, limits, stopping, answer, Ok).await
         }
         Wanted::Control => {

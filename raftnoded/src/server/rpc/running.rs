@@ -6,9 +6,14 @@
 //! Each request has a [`Slot`] with a separate waker. That waker notes the index of the slot, and wakes the task. So
 //! [`Running::poll`] polls only the requests that can continue.
 //!
+//! A request has two times. At its *deadline*, it is dropped without a reply. At its *alarm*, it is only polled again.
+//! A request sets its alarm by waiting for [`deadline::passed`], which thereby needs no separate timer.
+//!
 //! # Invariants
 //!
 //! - A slot is either free, or has the request whose id maps to it.
+//! - A request ends only in [`Running::cancel`], whether it has replied, panicked, expired or was cancelled.
+//! - The timer is due no later than the deadline and the alarm of each waiting request.
 //! - A waker may outlive its request. A late wake-up then polls the next request in that slot, which is harmless.
 
 use std::{
@@ -30,13 +35,15 @@ use tokio::{
     time::{Sleep, sleep_until},
 };
 
-/// This many slots keep the memory of their futures for the next requests, until the timer is due.
+/// The first this many slots keep the allocation of a finished future for their next request. [`Running::expire`] frees
+/// the allocations that are unused when the timer is due.
 const REUSED: usize = 32;
 
 /// The indexes of the slots whose requests can continue.
 #[derive(Default)]
 struct Woken {
     indexes: Mutex<Vec<usize>>,
+    /// Wakes the task of the connection.
     task: AtomicWaker,
 }
 
@@ -59,10 +66,11 @@ impl Wake for SlotWaker {
 
 /// Holds one request at a time.
 struct Slot<F> {
-    /// The id and the deadline of its request.
+    /// The id and the deadline of its request. A free slot has none.
     request: Option<(u64, Instant)>,
     /// When the request wants to stop waiting, so that it can still reply with a reason.
     alarm: Option<Instant>,
+    /// The outer option says whether the slot has an allocation, and the inner one whether a future is in it.
     future: Option<Pin<Box<Option<F>>>>,
     waker: Waker,
 }
@@ -75,10 +83,11 @@ pub(super) struct Running<F: Future> {
     /// The index of the slot of each request, by its id.
     by_id: HashMap<u64, usize>,
     woken: Arc<Woken>,
-    /// The indexes that were taken from `woken`, last one first.
-    due: Vec<usize>,
-    /// No deadline or alarm is earlier.
+    /// The indexes that were taken from `woken`, and not polled yet. The next one is at the end.
+    to_resume: Vec<usize>,
+    /// The shared timer. It may be due too early, because a request that ends does not move it.
     timer: Option<Pin<Box<Sleep>>>,
+    /// The results of finished requests, with their ids.
     replies: VecDeque<(u64, F::Output)>,
 }
 
@@ -89,7 +98,7 @@ impl<F: Future> Running<F> {
             free: Vec::new(),
             by_id: HashMap::default(),
             woken: Arc::default(),
-            due: Vec::new(),
+            to_resume: Vec::new(),
             timer: None,
             replies: VecDeque::new(),
         }
@@ -116,21 +125,23 @@ impl<F: Future> Running<F> {
             return;
         };
 
+        // Build the future in the allocation of the previous request, if the slot has kept it.
         match &mut self.slots[index].future {
             Some(reused) => reused.set(Some(request())),
-            none => *none = Some(Box::pin(Some(request()))),
+            unallocated => *unallocated = Some(Box::pin(Some(request()))),
         }
         self.resume(index);
     }
 
     /// Finds a slot for a request, and returns its index. Returns `None` if the id is in use.
     fn occupy(&mut self, id: u64, deadline: Instant) -> Option<usize> {
-        let Entry::Vacant(new) = self.by_id.entry(id) else {
+        let Entry::Vacant(vacant) = self.by_id.entry(id) else {
             return None;
         };
 
         // Take a free slot, or else add one.
-        let index = *new.insert(self.free.pop().unwrap_or(self.slots.len()));
+        let index = self.free.pop().unwrap_or(self.slots.len());
+        vacant.insert(index);
         if index == self.slots.len() {
             let woken = Arc::clone(&self.woken);
             self.slots.push(Slot {
@@ -157,7 +168,7 @@ impl<F: Future> Running<F> {
         }
     }
 
-    /// Drops a request, if it runs.
+    /// Drops the future of a request, and frees its slot. A reply that the request has already given stays queued.
     pub(super) fn cancel(&mut self, id: u64) {
         let Some(index) = self.by_id.remove(&id) else {
             return;
@@ -171,6 +182,7 @@ impl<F: Future> Running<F> {
         slot.request = None;
         slot.alarm = None;
 
+        // Drop the future. Only the first slots keep its allocation.
         match &mut slot.future {
             Some(future) if index < REUSED => future.set(None),
             future => *future = None,
@@ -181,7 +193,7 @@ impl<F: Future> Running<F> {
     /// Polls the request in a slot, if there is one. Frees the slot when the request has its reply.
     fn resume(&mut self, index: usize) {
         let Some(Slot {
-            request: Some((id, end)),
+            request: Some((id, request_deadline)),
             alarm,
             future: Some(future),
             waker,
@@ -189,7 +201,7 @@ impl<F: Future> Running<F> {
         else {
             return;
         };
-        let (id, end) = (*id, *end);
+        let (id, request_deadline) = (*id, *request_deadline);
 
         // The closure returns whether the request still waits.
         let replies = &mut self.replies;
@@ -207,12 +219,17 @@ impl<F: Future> Running<F> {
         };
 
         // Catch a panic, because a bug in one request must not end the others. That request gets no reply.
-        let (is_waiting, due) =
+        // `hosting` also returns the earliest time for which the request waits in `deadline::passed`.
+        let (is_waiting, next_alarm) =
             deadline::hosting(waker, || catch_unwind(AssertUnwindSafe(&mut poll)));
-        *alarm = due;
+        *alarm = next_alarm;
 
         match is_waiting {
-            Ok(true) => self.wake_by(due.map_or(end, |due| due.min(end))),
+            Ok(true) => {
+                let wake_at = next_alarm.map_or(request_deadline, |at| at.min(request_deadline));
+                self.wake_by(wake_at);
+            }
+            // The request has replied or panicked.
             Ok(false) | Err(_) => self.cancel(id),
         }
     }
@@ -222,29 +239,31 @@ impl<F: Future> Running<F> {
         self.woken.task.register(context.waker());
 
         // Take the woken slots, unless some are left from the last poll.
-        if self.due.is_empty() {
-            std::mem::swap(&mut self.due, &mut self.woken.indexes.lock());
-            self.due.reverse();
+        if self.to_resume.is_empty() {
+            std::mem::swap(&mut self.to_resume, &mut self.woken.indexes.lock());
+            self.to_resume.reverse();
         } else {
             // Others may have been woken since, so come back for them.
             context.waker().wake_by_ref();
         }
 
-        // Stop when the task has used up its budget. Then tokio would only make each request wait again.
+        // Poll them until the task has used up its cooperative budget. After that, tokio would only make each request
+        // wait again, so leave the rest to the next poll.
         while has_budget_remaining()
-            && let Some(index) = self.due.pop()
+            && let Some(index) = self.to_resume.pop()
         {
             self.resume(index);
         }
-        if !self.due.is_empty() {
+        if !self.to_resume.is_empty() {
             context.waker().wake_by_ref();
         }
 
+        // Handle the timer. `expire` replaces it, and the new one must be polled too, or it would not wake the task.
         while let Some(timer) = &mut self.timer
             && timer.as_mut().poll(context).is_ready()
         {
-            let due = timer.deadline().into_std();
-            self.expire(due.max(Instant::now()));
+            let fired_at = timer.deadline().into_std();
+            self.expire(fired_at.max(Instant::now()));
         }
     }
 
@@ -255,6 +274,8 @@ impl<F: Future> Running<F> {
             if self.slots[index].alarm.is_some_and(|alarm| alarm <= now) {
                 self.resume(index);
             }
+
+            // Keep a request that has time left. All other slots end up free, and without an allocation.
             match self.slots[index].request {
                 Some((_, deadline)) if deadline > now => continue,
                 Some((id, _)) => self.cancel(id),
@@ -272,6 +293,7 @@ impl<F: Future> Running<F> {
         let next = deadlines.chain(alarms).min();
         self.timer = next.map(|at| Box::pin(sleep_until(at.into())));
 
+        // Free the memory that a burst of requests has left.
         self.replies.shrink_to_fit();
         if self.by_id.is_empty() {
             (self.slots, self.free, self.by_id) = Default::default();

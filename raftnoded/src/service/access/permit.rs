@@ -207,7 +207,8 @@ impl Permits {
             permit.require(&need).is_ok()
         };
         let outside = |id| state_machine::leased_outside(state, permit.author(), id, is_allowed);
-        match id.map(outside).transpose()?.flatten() {
+        let forbidden_key = id.map(outside).transpose()?.flatten();
+        match forbidden_key {
             Some((namespace, key)) => {
                 self.check_permit(permit, &Need::WriteKeys(&namespace, KeyRange::of_key(&key)))
             }

@@ -62,7 +62,9 @@ impl Downloads {
         call: &Call,
         consistency: Consistency,
     ) -> Result<OpenBackupReply, Error> {
+        // Fail before any work if too many backups are open.
         self.streams.check()?;
+
         if consistency == Consistency::Linearizable {
             self.await_latest_revision(call).await?;
         }
@@ -151,7 +153,8 @@ impl Stream {
     /// Returns the next piece, or the last one again.
     fn read(&mut self, offset: u64) -> Result<Bytes, Error> {
         // A client that has lost a reply asks for the same offset again.
-        if offset + self.last.len() as u64 == self.offset && offset != self.offset {
+        let is_last_again = offset + self.last.len() as u64 == self.offset && offset != self.offset;
+        if is_last_again {
             return Ok(self.last.clone());
         }
         if offset != self.offset {

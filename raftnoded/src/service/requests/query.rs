@@ -1,6 +1,14 @@
 //! Reads of the current state, and of the views that clients open.
 //!
 //! A few keys are read on the runtime, and one key even without a view. Other queries run on a thread that may block.
+//!
+//! The [`Plan`] of a query says where and on which state it runs. [`Read::run`] gets that state, and [`Read::reply`]
+//! computes the reply from it. So a new query needs its rules, and an arm in `reply`.
+//!
+//! A linearizable read must not show a key that has expired. There are two ways to make sure of that:
+//!
+//! - A query that names its keys runs at once, and [`may_show_expired`] checks its reply. Usually the reply stands.
+//! - Otherwise, [`run_without_expired`] first has the leader log the time, if any key has expired.
 
 use common::{
     Client, Error,
@@ -48,7 +56,7 @@ impl Routed for Query {
     fn members(&self) -> Members {
         match self.rules().plan() {
             Plan::Key(_) | Plan::Keys | Plan::Elements | Plan::Lookup | Plan::Scan => Members::Any,
-            // Members catch up with this query, however far they lag.
+            // A member that lags uses this query to learn how far it must catch up, so it cannot answer it itself.
             Plan::Revision => Members::AnyIfStale,
             // The leader keeps the open views.
             Plan::InView(_) | Plan::OpenView | Plan::CloseView(_) => Members::Leader,
@@ -99,6 +107,7 @@ impl Read for Query {
             staleness,
             ..
         } = *view;
+
         Ok(match self {
             Query::Get(get) => QueryReply::Entry(GetReply {
                 entry: state_machine::get(state, get, now)?,
@@ -138,7 +147,7 @@ impl Read for Query {
             }
             Query::ListNamespaces(_) => {
                 let mut all = state_machine::namespaces(state)?;
-                all.retain(|space| permit.shows(&space.name));
+                all.retain(|namespace| permit.shows(&namespace.name));
                 check_namespaces(&all)?;
                 QueryReply::Namespaces(all)
             }
@@ -155,6 +164,8 @@ impl Read for Query {
                     LEASE_KEYS,
                     now,
                 )?;
+
+                // The description names keys, so the user needs the right to read each.
                 for (namespace, key) in &lease.keys {
                     permit.require(&Need::Keys(namespace, &KeyRange::of_key(key)))?;
                 }
@@ -163,10 +174,10 @@ impl Read for Query {
             Query::GetRevision(_) => QueryReply::Revision(revision),
             Query::ListSchedules(_) => {
                 let schedules = state_machine::schedules(state)?;
-                let now = view.date.millis();
+                let date = view.date.millis();
                 let described = schedules
                     .into_iter()
-                    .map(|schedule| backup::describe(schedule, now));
+                    .map(|schedule| backup::describe(schedule, date));
                 QueryReply::Schedules(described.collect())
             }
             Query::KeptLogs(_) => QueryReply::KeptLogs(kept_logs(state)?),
@@ -223,7 +234,7 @@ impl Read for Query {
                 QueryReply::EtcdTenants(tenants)
             }
             Query::WhoAmI(_) => QueryReply::Sender(permit.sender()),
-            // They change what the member keeps, not what it reads.
+            // These read no state. `run_without_expired` answers them, and never calls this method for them.
             Query::OpenView(_) | Query::CloseView(_) => return Err(Error::ViewNotFound.into()),
         })
     }
@@ -242,13 +253,14 @@ fn kept_logs(state: &dyn Reader) -> Result<Vec<KeptLog>, EngineError> {
     Ok(logs)
 }
 
+/// Returns the cache namespaces that the user may see.
 fn shown_caches(state: &dyn Reader, permit: &Permit) -> Result<CacheInfos, StoreError> {
     let mut all = state_machine::caches(state)?;
     all.retain(|name, _| permit.shows(name));
     Ok(all)
 }
 
-/// Runs a query on a state that hides all expired keys.
+/// Runs a query as its plan says. Before it reads the current state, it hides the keys that have expired.
 async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
     let views = &reading.resources.views;
     match query.rules().plan() {
@@ -258,36 +270,41 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
             reading.resources.cache_reads.note_query(query, &reply);
             Ok(reply)
         }
-        // Members catch up with this query, so it waits for no thread and no write.
+
+        // Other members wait for this reply to catch up, so the leader gives it without a thread and without a write.
         Plan::Revision if reading.source == Source::Leader => {
             Ok(QueryReply::Revision(reading.replica.consensus.applied()))
         }
+
         Plan::Lookup | Plan::Scan | Plan::Revision => {
             if let Query::PreviewSettings(preview) = query {
                 admit_dry_run(reading, &Command::Configure(preview.0.clone()))?;
             }
-            // Only the leader knows how far the upload is.
+
+            // Only the leader knows how far the upload of a kept log is, so a follower leaves that query to it.
             if let (Query::KeptLogs(_), Source::Follower { .. }) = (query, reading.source)
                 && reading.replica.consensus.has(Feature::KeptLogs)
             {
                 return Err(ASK_LEADER);
             }
+
             reading.hide_expired().await?;
             let mut reply = reading.on_thread(query, || reading.view()).await?;
+
             if let QueryReply::KeptLogs(logs) = &mut reply {
-                reading
-                    .resources
-                    .uploads
-                    .add_progress(reading.replica, logs);
+                let uploads = &reading.resources.uploads;
+                uploads.add_progress(reading.replica, logs);
             }
             Ok(reply)
         }
+
         Plan::OpenView => {
             debug_assert_eq!(
                 reading.source,
                 Source::Leader,
                 "only the leader keeps views"
             );
+
             reading.hide_expired().await?;
             let view = reading.view()?;
             Ok(QueryReply::View(OpenViewReply {
@@ -295,35 +312,43 @@ async fn run_without_expired(reading: &Reading<'_>, query: &Query) -> Result<Que
                 view: views.open(view)?,
             }))
         }
+
         Plan::InView(id) => {
             let view = views.get(id).ok_or(Error::ViewNotFound)?;
-            let (namespace, _) = query.rules().activity().footprint.first();
-            if namespace
-                .is_some_and(|name| reading.replica.hub.erasures().outdate(name, view.revision))
-            {
-                return Err(Error::ViewNotFound);
-            }
-            let result = reading.on_thread(query, || Ok(view)).await;
-            match result.map_err(Error::from) {
-                // A large change never ends in a view. The client waits until a new one would work.
-                Err(Error::Locked { revision })
-                    if reading
-                        .resources
-                        .large_changes
-                        .find(revision)
-                        .await
-                        .is_none() =>
-                {
-                    Err(Error::ViewNotFound)
-                }
-                result => result,
-            }
+            read_in_view(reading, query, view).await
         }
+
         Plan::CloseView(id) => {
             views.remove(id);
             Ok(QueryReply::Closed(()))
         }
     }
+}
+
+/// Runs a query on a view that the client has opened. [`Error::ViewNotFound`] tells the client to open a new one.
+async fn read_in_view(
+    reading: &Reading<'_>,
+    query: &Query,
+    view: ReadView,
+) -> Result<QueryReply, Error> {
+    // Refuse a view from before an erasure in the namespace, because it may still show the erased values.
+    let (namespace, _) = query.rules().activity().footprint.first();
+    if namespace.is_some_and(|name| reading.replica.hub.erasures().outdate(name, view.revision)) {
+        return Err(Error::ViewNotFound);
+    }
+
+    let result = reading.on_thread(query, || Ok(view)).await;
+    let result = result.map_err(Error::from);
+
+    // Keys that a large change had locked stay locked in this view forever. While that change runs, a new view would be
+    // no better, so the client gets `Locked` and retries. After its end, the client needs a new view.
+    if let Err(Error::Locked { revision }) = result {
+        let running = reading.resources.large_changes.find(revision).await;
+        if running.is_none() {
+            return Err(Error::ViewNotFound);
+        }
+    }
+    result
 }
 
 /// Fails if the cluster has no room for the command of a dry run. Only the leader knows that.
@@ -340,6 +365,8 @@ fn admit_dry_run(reading: &Reading<'_>, command: &Command) -> Result<(), Error> 
 }
 
 /// Runs a query that names its keys. It stays on the runtime if that takes little time.
+///
+/// Such a read delays other tasks, so it takes a turn from the budget, and reports its work there in bytes.
 async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, Error> {
     let budget = &reading.resources.budget;
     let plan = query.rules().plan();
@@ -362,6 +389,7 @@ async fn read_keys(reading: &Reading<'_>, query: &Query) -> Result<QueryReply, E
         // A lookup takes as long as copying about this many bytes.
         budget.spend(parts * 1024);
 
+        // A quick snapshot interrupts a read that needs the disk too often. That read starts again on a thread below.
         let engine = &reading.replica.engine;
         let view = reading.view_of(engine.quick_snapshot())?;
         let result = view.answer(query, &reading.permit);
@@ -406,7 +434,8 @@ fn read_key(reading: &Reading<'_>, get: &Get) -> Result<GetReply, Error> {
     reason = "the search for expired keys works for any reply"
 )]
 fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, Error> {
-    let judge = |entries: &[Option<Entry>]| {
+    // An expired entry has a TTL of zero. While the date is outdated, any entry with a TTL may have expired.
+    let any_may_have_expired = |entries: &[Option<Entry>]| {
         let ttls = entries.iter().flatten().filter_map(|entry| entry.ttl);
         match ttls.min() {
             Some(ttl) => Ok(ttl.is_zero() || reading.is_date_outdated()?),
@@ -415,9 +444,10 @@ fn may_show_expired(reading: &Reading<'_>, reply: &QueryReply) -> Result<bool, E
     };
 
     match reply {
-        QueryReply::Entry(reply) => judge(std::slice::from_ref(&reply.entry)),
-        QueryReply::Found(reply) => judge(&reply.entries),
+        QueryReply::Entry(reply) => any_may_have_expired(std::slice::from_ref(&reply.entry)),
+        QueryReply::Found(reply) => any_may_have_expired(&reply.entries),
         QueryReply::Steps(reply) => Ok(reply.has_expired || reading.is_date_outdated()?),
+        // For all other replies, ask whether any key of the state may have expired.
         _ => reading.is_tick_due(),
     }
 }

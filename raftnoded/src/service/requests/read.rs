@@ -2,11 +2,19 @@
 //! ([`history`](super::history)), also for [`etcd`](crate::service::etcd) clients.
 //!
 //! 1. The member chooses a [`Source`], or forwards the read to the leader.
-//! 2. It takes a permit.
+//! 2. It takes a [`Permit`], which proves that the sender has the right.
 //! 3. It makes sure that its state is recent enough for that source.
 //! 4. It runs the query on a [`ReadView`].
-//! 5. It checks that the permit is still current. If not, it discards the result, even an error. A scan could then
-//!    start again forever, so it only needs the right in its view, and a new permit at its end.
+//! 5. It checks that the permit is still current. If not, it discards the result, even an error, and tries again.
+//!
+//! A long scan could meet a change of rights in each attempt, and never end. So its result also stands if the sender
+//! had the right in the view, and gets a new permit after the scan.
+//!
+//! # Time
+//!
+//! The cluster has two times. TTLs count on its *clock*, which stops during an outage. The *date* is wall-clock time.
+//! The state knows only the clock of its last log entry. So before a linearizable read hides a key that has expired
+//! since, the leader logs a *tick*: an entry that only carries the time. See [`Reading::hide_expired`].
 //!
 //! # Invariants
 //!
@@ -105,7 +113,7 @@ pub(crate) enum Members {
 pub(crate) enum Source {
     /// It leads, and a majority must confirm that.
     Leader,
-    /// It has applied the read index, which the leader sent at this time of the cluster.
+    /// It has applied the read index. `clock` is the leader's clock when it sent that index, or 0 if that is unknown.
     Follower { clock: u64 },
     /// The client accepts any state, or one up to this age.
     Stale { max_age: Option<Duration> },
@@ -123,7 +131,7 @@ impl Source {
     }
 }
 
-/// The time since a member had applied everything that was committed, if it ever had.
+/// The time since a member last had everything that was committed. It is `None` if the member never had.
 type Age = Option<Duration>;
 
 /// A state that does not change.
@@ -163,15 +171,17 @@ pub(crate) struct Reading<'a> {
     pub(crate) permit: Permit,
     pub(crate) source: Source,
     call: &'a Call,
-    /// Only a stale read has an age. It is measured before the view is taken, so the view is never older.
+    /// `None` unless the read is stale, and `Some(None)` if the age is unknown. It is measured before the view is
+    /// taken, so the view is never older.
     age: Option<Age>,
     /// Whether its cost grows with the stored data.
     is_scan: bool,
-    /// Whether a scan has run on a view with the same rights as the permit.
+    /// Whether a scan has run on a view with the same rights as the permit. [`Reading::on_thread`] sets it.
     is_permitted_scan: AtomicBool,
 }
 
-/// Adds to the description of kept logs what only the running uploads know. The backups are a higher layer.
+/// Adds the progress of the running uploads to the description of kept logs. It is a trait, because the uploads are in
+/// a higher layer, which this module must not import.
 pub(crate) trait UploadProgress: Send + Sync {
     fn add_progress(&self, replica: &Replica, logs: &mut [KeptLog]);
 }
@@ -257,9 +267,10 @@ impl Reads {
             .await
     }
 
-    /// Runs a read on this member, however long it takes to catch up. A reply that no frame could hold needs that.
+    /// Runs a read on this member, and never forwards it. This is for reads that cannot be forwarded, for example
+    /// because no frame could hold their reply.
     ///
-    /// It retries until the deadline, as a client would.
+    /// A follower waits until it has caught up. The read is retried until the deadline, as a client would do.
     pub(crate) async fn read_locally<R: Read>(
         &self,
         call: &Call,
@@ -278,8 +289,8 @@ impl Reads {
                     Consistency::Linearizable => match self.as_follower(call).await {
                         Some(source) => source,
                         None => {
-                            // The shortcut has failed, and the read cannot be forwarded. Catch up the slow way, which
-                            // does not tell the leader's clock. Boxed to keep the request's future small.
+                            // The read index is not available, or this member lags. Catch up the slow way, which does
+                            // not tell the leader's clock. Boxed to keep the request's future small.
                             Box::pin(self.catch_up.wait_until(call.deadline)).await?;
                             Source::Follower { clock: 0 }
                         }
@@ -289,6 +300,7 @@ impl Reads {
             };
 
             match attempt.await {
+                // Try again after a pause, unless the time is up or the member stops.
                 Err(error)
                     if error.is_retryable()
                         && call.has_time()
@@ -320,7 +332,7 @@ impl Reads {
         Ok(ReadIndex { index, clock })
     }
 
-    /// Returns how this member can answer a read without being the leader.
+    /// Returns how this member can answer a read without being the leader, or `None` if the leader must answer.
     async fn local_source(
         &self,
         call: &Call,
@@ -331,11 +343,13 @@ impl Reads {
             return (request.members() != Members::Leader).then_some(Source::Stale { max_age });
         }
 
+        // This switch skips the read index on purpose, so that tests can show that they detect a stale reply.
         #[cfg(feature = "failpoints")]
         if failpoint::is_on(Switch::LocalReads) && matches!(request.rules().plan(), Plan::Key(_)) {
             return Some(Source::Follower { clock: 0 });
         }
 
+        // A linearizable read stays on a follower only if both the call and the query allow that.
         if !call.may_read_here
             || self.replica.consensus.leads()
             || request.members() != Members::Any
@@ -345,14 +359,15 @@ impl Reads {
         self.as_follower(call).await
     }
 
-    /// Waits until this follower has applied the read index. Returns `None` if anything is in the way.
+    /// Waits until this follower has applied the read index. Returns `None` if that fails or takes too long.
     ///
     /// This comes before the permit, because a member that lags may not know the latest rights.
     async fn as_follower(&self, call: &Call) -> Option<Source> {
         let waiting = self.follower_reads.wait();
         let waiting = tokio::time::timeout_at(call.reply_deadline().into(), waiting);
 
-        let clock = waiting.await.ok()??;
+        let in_time = waiting.await.ok()?;
+        let clock = in_time?;
         Some(Source::Follower { clock })
     }
 
@@ -440,7 +455,8 @@ impl Reading<'_> {
         self.age.is_some()
     }
 
-    /// Returns the time of the cluster. The clock of a follower is late if it has applied the last stamp late.
+    /// Returns the clock of the cluster. A follower's own clock may be late, because it learns the time from log
+    /// entries. So it takes the leader's if that is later.
     pub(crate) fn now(&self) -> u64 {
         let own = self.replica.consensus.clock();
         match self.source {
@@ -454,7 +470,7 @@ impl Reading<'_> {
         self.age.map(|age| Staleness { applied, age })
     }
 
-    /// Returns a view of the current state.
+    /// Returns a view of the current state. That of a scan leaves the caches of the engine to other readers.
     pub(crate) fn view(&self) -> Result<ReadView, Error> {
         self.view_of(match self.is_scan {
             true => self.replica.engine.bulk_snapshot(),
@@ -498,13 +514,15 @@ impl Reading<'_> {
         replying.await?
     }
 
-    /// Returns whether the state may misjudge a key with a date, as after an outage.
+    /// Returns whether the state may be wrong about a key that expires at a date. It derives dates from the clock,
+    /// which falls behind during an outage, until a log entry corrects the difference.
     pub(crate) fn is_date_outdated(&self) -> Result<bool, Error> {
         let (state, date) = (&*self.replica.engine, self.replica.consensus.date());
         Ok(!date.is_known() || state_machine::is_date_outdated(state, self.now(), date.millis())?)
     }
 
-    /// Asks for a retry until the log has the last jump of the date. A time would name the wrong revision.
+    /// Asks for a retry if the date has jumped, and the log does not say so yet. A read that names a past state by its
+    /// time would find the wrong revision until then.
     pub(crate) fn check_date(&self) -> Result<(), Error> {
         match self.replica.consensus.has_new_jump() {
             true => Err(Error::Overloaded {
@@ -523,7 +541,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Hides what has expired since the last write, unless the read is stale.
+    /// Hides what has expired since the last write, unless the read is stale. The caller must take its view afterwards.
     ///
     /// Only a log entry can move the clock of the state. So no later read shows these keys again, whoever leads then.
     pub(crate) async fn hide_expired(&self) -> Result<(), Error> {
@@ -539,6 +557,7 @@ impl Reading<'_> {
             return Ok(());
         }
 
+        // Only the leader can log the tick.
         if self.source != Source::Leader {
             return Err(ASK_LEADER);
         }

@@ -2,6 +2,11 @@
 //!
 //! A watch is a long poll. The request has a [`Cursor`], and the reply has the next events and the cursor after them.
 //! The member keeps nothing between two requests, so the client can continue on any other member.
+//!
+//! Events have two sources. The [`Hub`] has the recent ones in memory. If it no longer has those at the cursor, it
+//! returns [`Compacted`], and the watch reads the history instead. Only if that lacks them too does the client get
+//! [`Error::Compacted`]. An event without a value that the watcher wants, for example after an erasure, counts as
+//! missing. So a watch never skips a change silently.
 
 use std::{
     sync::Arc,
@@ -36,17 +41,19 @@ pub(crate) const BOUNDS: Bounds = Bounds {
 /// How often a waiting watch checks its rights.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a watch that reads a history checks whether a large change is complete.
+/// The pause before a watch tries again, after a large change has kept it from reading the history.
 const LOCKED_PAUSE: Duration = Duration::from_millis(20);
 
 /// The request of a watcher, in any protocol.
 pub(crate) trait Watched: Clone + Send + Sync + 'static {
-    /// The size of the events that it reads from a history at a time.
+    /// How many bytes of events it reads from a history at a time.
     const HISTORY_PAGE: usize;
 
+    /// Returns the namespace and the keys that it watches.
     fn selection(&self) -> Selection<'_>;
 
-    /// Returns where a history has its events, if it knows that.
+    /// Returns the parts of the history that may have its events, so that a read can skip the rest. With `None`, it
+    /// skips nothing.
     fn sieve(&self) -> Option<&Sieve> {
         None
     }
@@ -54,9 +61,12 @@ pub(crate) trait Watched: Clone + Send + Sync + 'static {
     /// Returns whether an event no longer has a value that the watcher wants.
     fn lacks_values(&self, event: &Event) -> bool;
 
-    /// Returns the events of the hub without erased values, unless the watcher needs those.
+    /// Removes erased values from the events that the hub has found, and returns the events.
+    ///
+    /// If an event then lacks a value that the watcher wants, the result is [`Compacted`] up to the last such event.
     fn usable(&self, hub: &Hub, found: Result<Found, Compacted>) -> Result<Found, Compacted> {
         let found = hub.erasures().hide(self.selection().namespace, found?);
+
         match found.events.iter().rfind(|event| self.lacks_values(event)) {
             Some(last) => Err(Compacted {
                 oldest: last.revision + 1,
@@ -125,7 +135,7 @@ impl Watcher {
         })
     }
 
-    /// Counts a watch until the result is dropped.
+    /// Counts a watch as running until the returned token is dropped.
     pub(crate) fn count_watch(&self) -> TaskTrackerToken {
         self.running.token()
     }
@@ -144,9 +154,13 @@ impl Watcher {
         let need = || Need::Keys(selection.namespace, &selection.keys);
         let mut permit = self.permits.permit(call.sender, need()).await?;
 
+        // Reply at `until` at the latest, even without events.
         let wait = request.max_wait.min(MAX_WATCH_WAIT);
         let until = call.reply_deadline().min(Instant::now() + wait);
         let _counted = self.count_watch();
+
+        // `fitness` ends a wait early if this member is unfit to keep clients. It needs no deadline, because each poll
+        // of the hub has one.
         let stay = Stay::until(None);
 
         let replica = &*self.replica;
@@ -156,9 +170,12 @@ impl Watcher {
             let next_check = until.min(Instant::now() + CHECK_INTERVAL);
             let polling = replica.hub.poll(&selection, from, BOUNDS, next_check);
             let found = match self.fitness.wait(stay, polling).await {
+                // The event of a bitmap has only the bytes that changed, so compute its whole value.
                 Ok(Ok(found)) => join_bitmaps(replica, &self.budget, &request, from, found).await?,
+                // The hub no longer has the events at the cursor.
                 Ok(compacted) => compacted,
                 Err(Dismissal::Unfit(Unfit::Stopping)) => return Err(Error::ShuttingDown),
+                // The member is unfit for another reason. The reply below says so with `in_contact`.
                 Err(_) => Ok(nothing_after(from)),
             };
 
@@ -169,7 +186,7 @@ impl Watcher {
             };
             from = found.next;
 
-            // Check the rights after the read, so that no event is newer than they are.
+            // Check the rights again after the read, so that the client gets no event from after it has lost them.
             while !permit.is_current(replica).await {
                 permit = self.permits.permit(call.sender, need()).await?;
             }
@@ -188,12 +205,14 @@ impl Watcher {
         }
     }
 
-    /// Reads events from the history of the namespace, because the hub has only those from `oldest` on.
+    /// Reads events from the history of the namespace, because the hub has only those from `oldest_in_hub` on.
     pub(crate) async fn read_events<W: Watched>(
         &self,
         request: &W,
         from: Cursor,
-        Compacted { oldest }: Compacted,
+        Compacted {
+            oldest: oldest_in_hub,
+        }: Compacted,
     ) -> Result<Found, Error> {
         let reading = self.budget.scans.run(|| {
             let view = self.replica.engine.snapshot();
@@ -213,22 +232,27 @@ impl Watcher {
 
         // Each event comes with the cursor after it. If the history lacks the events, too, the error names the oldest
         // revision that either the hub or the history has.
-        let compacted = |in_history: u64| Error::Compacted {
-            oldest: oldest.min(in_history),
+        let compacted = |oldest_in_history: u64| Error::Compacted {
+            oldest: oldest_in_hub.min(oldest_in_history),
         };
         let (mut events, mut next) = match reading.await?.map_err(Error::from) {
             Ok(found) => found,
+            // The error names the oldest state that can be read. The history has only the changes after that state.
             Err(Error::RevisionUnavailable { oldest, .. }) => return Err(compacted(oldest + 1)),
             Err(Error::Locked { .. }) => {
                 // A large change is running. Return no events, so that the watch tries again.
                 tokio::time::sleep(LOCKED_PAUSE).await;
                 (Vec::new(), from)
             }
-            Err(Error::NoHistory { .. } | Error::Rejected(_)) => return Err(compacted(oldest)),
+            // There is no history to read, so only the hub has events.
+            Err(Error::NoHistory { .. } | Error::Rejected(_)) => {
+                return Err(compacted(oldest_in_hub));
+            }
             Err(error) => return Err(error),
         };
 
-        // A watch never skips an event. So return those before the first that lacks a value, and fail at that one.
+        // A watch never skips an event. So return those before the first that lacks a value, and let the next
+        // request start at that one. A request that starts there fails.
         let first_gap = events
             .iter()
             .position(|(event, _)| request.lacks_values(event));

@@ -309,6 +309,7 @@ fn tag_of(user: u64, tag: Option<Tag>, command: &Command) -> Option<Tag> {
         return None;
     }
 
+    // All other tags stay as they are, except the id of a single write by a user. User 0 is the cluster itself.
     let Some(Tag::Once(id)) = tag.filter(|_| user != 0) else {
         return tag;
     };

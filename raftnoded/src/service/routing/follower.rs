@@ -71,7 +71,8 @@ async fn run_rounds(
     let missed = &AtomicU64::new(0);
 
     let round = |reads: Vec<Waiting>| async move {
-        // Do not ask while this member still lacks an index that it has missed: the reads would wait in vain.
+        // Do not ask while this member still lacks an index that it has missed: the reads would wait in vain. Do not
+        // ask either if it may have applied entries that the leader lacks.
         if consensus.applied() >= missed.load(Relaxed)
             && !log_check.is_contradicted()
             && let Some(ReadIndex { index, clock }) = ask(consensus, forwarder).await

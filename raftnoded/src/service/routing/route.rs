@@ -1,8 +1,7 @@
-//! Where a request runs that needs the leader: here if this member leads, else at the leader, over one
-//! connection that all forwarded requests share.
+//! Runs a request that needs the leader: here if this member leads, and otherwise at the leader.
 //!
-//! The client for it makes one attempt, and never asks a member to forward. So a request passes
-//! through one member at most.
+//! All forwarded requests share one client, and so one connection. That client makes one attempt, and never asks a
+//! member to forward. So a request passes through one member at most.
 
 use std::{
     sync::Arc,

@@ -113,6 +113,7 @@ impl Control for Allowed {
         let report = &self.local().status;
         let mut status = report.status();
 
+        // A client that knows no feature levels cannot work out the next step of an upgrade, so tell it in words.
         if !Feature::Levels.in_protocol(self.0.protocol) {
             status.notices.extend(report.upgrade_notice());
         }

@@ -155,6 +155,7 @@ fn payer(connection: &RpcConnection) -> &Account {
 
 /// Reserves memory for a request.
 fn admit(connection: &RpcConnection, request: &DataRequest) -> Result<Admitted, Error> {
+    // Only a write has `results` and `values`, because only a write reserves its reply in advance.
     let (bytes, results, values) = match request {
         DataRequest::Write { command, .. } => {
             let (cost, uses) = rules::cost_of(command);
@@ -201,6 +202,8 @@ async fn write(
 ) -> Result<Outcome, Error> {
     let service = &*connection.service;
     let account = payer(connection);
+
+    // An embedded client has no account. It uses a separate pool, so that slow clients cannot delay it.
     let purpose = match connection.account {
         Some(_) => Purpose::Replies,
         None => Purpose::Outcomes,

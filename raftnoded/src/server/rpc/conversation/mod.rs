@@ -6,7 +6,7 @@
 //!
 //! A request counts until its reply is written to the socket, its deadline passes, or the client
 //! cancels it. A client that closes its connection cancels all its requests, so a write that still waits for a
-//! leader is withdrawn. At the limit, neither is noticed.
+//! leader is withdrawn. At the limit, the socket is not read, so neither a cancellation nor a close is noticed.
 //!
 //! A request starts as soon as it is read, so one without memory is rejected before the next one is decoded. All
 //! requests from one read of the socket join the same batch, and their replies share one write.

@@ -1,12 +1,13 @@
 //! Decides whether the cluster has room for a write.
 //!
-//! A write that removes more than it adds always passes. A write whose [`Class`] has an overdraft may exceed a limit by
-//! that much. Every other write must fit.
+//! A write that removes more than it adds needs no room. Every other write must fit, but its [`Class`] may give it an
+//! *overdraft*: an amount by which it may exceed a limit. For example, the workers of a job queue have one, so they can
+//! still take jobs out of a cluster that producers have filled.
 //!
 //! The leader first tries to reserve the write's [`Cost`], which is an estimate from the request alone. That is too
 //! strict for a full cluster: a write may remove more than it adds, or only move a job. So a write of the right
-//! [`Shape`] gets a second chance. The leader rehearses it, and a [`NetAdmission`] judges its real effect. Scripts are
-//! always judged so, because their requests show no cost.
+//! [`Shape`] gets a second chance. The leader *rehearses* it: it runs the write on a scratch state, and a
+//! [`NetAdmission`] judges its real effect. Scripts are always judged so, because their requests show no cost.
 //!
 //! A Redis client cannot say that a write returns a job, so [`requeue`](crate::service::requeue) infers it.
 //!
@@ -28,10 +29,11 @@ use crate::service::{
     rules::{self, Cost, Shape},
 };
 
-/// The growth that a rehearsal may try, although the process has no memory for it.
+/// The bytes that a rehearsal may always add to its scratch state, even if the process has no free memory.
 const MIN_SCRATCH: u64 = 2 << 20;
 
-/// The answer to a write. A reservation must be kept until the write is applied.
+/// The answer to a write. A reservation must be kept until the write is applied. A write has none if it needs no room,
+/// or if only its rehearsal can admit it.
 pub(crate) enum Admission<'a> {
     /// The write may enter the log.
     Admit(Option<Reservation<'a>>),
@@ -53,7 +55,7 @@ impl From<Error> for Admission<'_> {
     }
 }
 
-/// Decides whether a write may enter the log.
+/// Decides whether a write may enter the log. `tag` is the one for its log entry, by which a retry is recognized.
 pub(crate) fn decide<'a>(
     replica: &'a Replica,
     command: &Command,
@@ -122,15 +124,20 @@ fn decide_when_full(
     Err(full)
 }
 
-/// Makes a write retry while deleted data or caches take the memory that it needs.
+/// Makes a write retry while deleted data or caches take the memory that it needs. The leader can free both.
+///
+/// A write that `has_room` tolerates more of them than one that was refused.
 fn check_relief(replica: &Replica, has_room: bool) -> Result<(), Error> {
     let memory = replica.consensus.free_space().memory();
-    if memory.awaits_deleted(!has_room) {
+    let is_refused = !has_room;
+
+    if memory.awaits_deleted(is_refused) {
         return Err(caches::freeing());
     }
 
-    if let Some(bytes) = memory.tolerated_caches(!has_room)
-        && state_machine::caches_exceed(&*replica.engine, bytes)?
+    // If memory is short, caches may keep only a certain size. Wait for their eviction if they are larger.
+    if let Some(tolerated_bytes) = memory.tolerated_caches(is_refused)
+        && state_machine::caches_exceed(&*replica.engine, tolerated_bytes)?
     {
         return Err(caches::evicting());
     }
@@ -138,12 +145,17 @@ fn check_relief(replica: &Replica, has_room: bool) -> Result<(), Error> {
 }
 
 /// Admits the steps of a rehearsal by their net effect.
+///
+/// The rehearsal calls [`add`](Self::add) before each call of a script. The costs add up until it calls
+/// [`admit`](Self::admit) with the effect of those steps, or [`forget`](Self::forget) after a rollback. Nothing is
+/// reserved: each check only includes the growth that this rehearsal has admitted before.
 pub(crate) struct NetAdmission {
     /// The cost of the steps that are not admitted yet.
     pending: Cost,
     /// The growth of the steps that are admitted.
     admitted: u64,
-    /// Whether the write only stores values. It then gets no overdraft for new ones of the same size.
+    /// Whether the write has no step that removes data. If such a write keeps the size, it has only overwritten values,
+    /// and gets no overdraft for that.
     must_shrink: bool,
 }
 
@@ -169,6 +181,8 @@ impl NetAdmission {
     pub(crate) fn add(&mut self, space: &FreeSpace, cost: Cost) -> Result<(), Error> {
         self.pending = Cost::of_all([self.pending, cost].into_iter());
 
+        // Small steps, and those that fit into the free memory, may run now and are judged afterwards. Larger ones must
+        // pass as ordinary data before they run.
         if let Some(growth) = self.pending.growth
             && growth > MIN_SCRATCH
             && growth > space.memory().free()
@@ -181,17 +195,20 @@ impl NetAdmission {
     /// Checks that there is room for the pending steps, which had this effect.
     pub(crate) fn admit(&mut self, space: &FreeSpace, effect: NetEffect) -> Result<(), Error> {
         let Cost { growth, class, .. } = std::mem::replace(&mut self.pending, Cost::NO_GROWTH);
-        let Some(growth) = growth else {
+        let Some(estimate) = growth else {
+            // The steps cannot add anything.
             return Ok(());
         };
 
+        // Choose how many bytes the steps pay, and with which overdraft.
         let (bytes, class) = match u64::try_from(effect.growth) {
             // The growth is negative, so the steps need no room.
             Err(_) => return space.accepts(Class::Control),
-            // The steps keep the size, or have taken a job. They pay their net growth, with the overdraft of workers.
+            // The steps keep the size, or have taken an element out of a collection, as a worker does with a job. They
+            // pay only their net growth, with the overdraft of workers.
             Ok(net) if (net == 0 && !self.must_shrink) || effect.has_taken => (net, Class::Work),
             // All other steps pay their estimate.
-            Ok(_) => (growth, class),
+            Ok(_) => (estimate, class),
         };
 
         space.admit(self.admitted + bytes, class)?;
