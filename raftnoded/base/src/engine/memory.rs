@@ -1,13 +1,18 @@
 //! An engine in RAM: a [`Tree`] for each first byte of a key, behind a lock.
 //!
-//! So the few records that every request reads are not below the levels of all entries.
+//! The first byte of a key tells the kind of its record. With a tree for each kind, the few records that every request
+//! reads are in shallow trees, however many entries there are.
 //!
 //! A view is a clone of one pointer, so it costs the same for any size. While a view exists, a
 //! write copies the nodes on its path and not the tree.
 //!
-//! Two large states may not fit into memory, so the old one can be released before it is replaced.
-//!
 //! Nothing is written to disk: the caller writes snapshot files and replays its log.
+//!
+//! # Loading a snapshot
+//!
+//! Two large states may not fit into memory. So the caller can [release](Engine::release) most of the old state before it
+//! [replaces](Engine::replace) it. Between these calls, a read of a released key fails, the sizes still count the released
+//! records, and the caller must not write.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -28,14 +33,16 @@ const RECORD_BYTES: u64 = 128;
 /// The bytes of a record in a snapshot besides its key and value.
 const STORED_RECORD_BYTES: u64 = 8;
 
-/// A smaller state stays readable until it is replaced.
+/// The least memory that is worth a release. A smaller state stays readable until it is replaced.
 const MIN_RELEASED_BYTES: u64 = 16 << 20;
 
+/// The engine. It expects one writer at a time, so its counters need no lock.
 #[derive(Default)]
 pub struct Memory {
     content: RwLock<Content>,
     /// The memory of the records.
     bytes: AtomicU64,
+    /// The number of records.
     records: AtomicU64,
 }
 
@@ -49,6 +56,7 @@ impl Default for Trees {
     }
 }
 
+/// Returns the index of the tree that has a key.
 fn index_of(key: &[u8]) -> usize {
     key.first().map_or(0, |first| usize::from(*first))
 }
@@ -59,12 +67,14 @@ impl Trees {
         Arc::make_mut(&mut self.0)[index_of(key)].get_or_insert_default()
     }
 
+    /// Scans the trees between the bounds, one after the other. The range must not be empty.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'static> {
-        let index = |bound, unbounded| match bound {
+        let index = |bound, if_unbounded| match bound {
             Bound::Included(key) | Bound::Excluded(key) => index_of(key),
-            Bound::Unbounded => unbounded,
+            Bound::Unbounded => if_unbounded,
         };
         let trees = self.0[index(start, 0)..=index(end, 255)].iter().flatten();
+
         let mut scans: Vec<_> = trees.map(|tree| tree.scan(start, end, reverse)).collect();
         if reverse {
             scans.reverse();
@@ -73,6 +83,7 @@ impl Trees {
     }
 }
 
+/// The records at one moment. A clone is a view.
 #[derive(Clone, Default)]
 struct Content {
     trees: Trees,
@@ -81,22 +92,28 @@ struct Content {
 }
 
 impl Content {
+    /// Like [`Reader::scan`], but the result borrows nothing, so it can outlive the lock of the engine.
     fn records(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'static> {
         if is_empty_range(start, end) {
             return Box::new(std::iter::empty());
         }
-        match self.check(start, end) {
+        match self.require_unreleased(start, end) {
             Ok(()) => self.trees.scan(start, end, reverse),
             Err(error) => Box::new(std::iter::once(Err(error))),
         }
     }
 
     /// Fails if there may have been released records between the bounds.
-    fn check(&self, start: Bound<&[u8]>, end: Bound<&[u8]>) -> Result<(), EngineError> {
+    fn require_unreleased(
+        &self,
+        start: Bound<&[u8]>,
+        end: Bound<&[u8]>,
+    ) -> Result<(), EngineError> {
         let Some(released) = &self.released else {
             return Ok(());
         };
 
+        // The bounds are safe if they end before the first released key, or start after the last one.
         let is_before = is_empty_range(Bound::Included(&[released.start]), end);
         let is_after = is_empty_range(start, Bound::Excluded(&[released.end]));
         match is_before || is_after {
@@ -106,13 +123,15 @@ impl Content {
     }
 }
 
-/// Returns the memory of records. The allocator rounds sizes up.
+/// Returns the memory of records whose keys and values have `bytes` in total. It adds an eighth, because the allocator
+/// rounds sizes up.
 fn memory_for(records: u64, bytes: u64) -> u64 {
     records * RECORD_BYTES + bytes + bytes / 8
 }
 
-fn size(key: usize, value: &[u8]) -> u64 {
-    memory_for(1, (key + value.len()) as u64)
+/// Returns the memory of one record.
+fn record_memory(key_length: usize, value: &[u8]) -> u64 {
+    memory_for(1, (key_length + value.len()) as u64)
 }
 
 /// The effect of some writes on the size of the content.
@@ -124,13 +143,14 @@ struct Growth {
     records: i64,
 }
 
+/// Makes the writes in the trees, and returns how the size has changed.
 fn apply(trees: &mut Trees, writes: Writes) -> Growth {
     let mut growth = Growth::default();
     for (key, value) in writes {
         let key_length = key.len();
         let old = match value {
             Some(value) => {
-                growth.added_bytes += size(key_length, &value);
+                growth.added_bytes += record_memory(key_length, &value);
                 growth.records += 1;
                 trees.tree_for(&key).insert(&key, value)
             }
@@ -138,7 +158,7 @@ fn apply(trees: &mut Trees, writes: Writes) -> Growth {
         };
 
         if let Some(old) = old {
-            growth.removed_bytes += size(key_length, &old);
+            growth.removed_bytes += record_memory(key_length, &old);
             growth.records -= 1;
         }
     }
@@ -217,7 +237,7 @@ impl Engine for Memory {
         let (mut trees, mut bytes, mut count) = (Trees::default(), 0, 0);
         for record in records {
             let (key, value) = record.map_err(|Aborted| ReplaceError::Aborted)?;
-            bytes += size(key.len(), &value);
+            bytes += record_memory(key.len(), &value);
             count += 1;
             trees.tree_for(&key).insert(&key, value);
         }
@@ -242,9 +262,13 @@ impl Engine for Memory {
 
     fn persist_bytes(&self) -> u64 {
         let records = self.records.load(Relaxed);
-        let data = self.memory_bytes().saturating_sub(records * RECORD_BYTES);
-        // This undoes the rounding of `memory_for`, which adds nothing to fewer than eight bytes.
-        data / 9 * 8 + records * (STORED_RECORD_BYTES + 1)
+
+        // Estimate the size of a snapshot file. Invert `memory_for` to get the bytes of the keys and values.
+        let padded_bytes = self.memory_bytes().saturating_sub(records * RECORD_BYTES);
+        let data_bytes = padded_bytes / 9 * 8;
+
+        // `memory_for` rounds its eighth down, so that result may be short by up to a byte for each record.
+        data_bytes + records * (STORED_RECORD_BYTES + 1)
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -266,7 +290,7 @@ impl Engine for Memory {
 
 impl Reader for Content {
     fn get(&self, key: &[u8]) -> Result<Option<Slice>, EngineError> {
-        self.check(Bound::Included(key), Bound::Included(key))?;
+        self.require_unreleased(Bound::Included(key), Bound::Included(key))?;
         let tree = self.trees.0[index_of(key)].as_ref();
         Ok(tree.and_then(|tree| tree.get(key)).cloned())
     }

@@ -188,8 +188,8 @@ impl Wal {
         Self::open_through(dir.into(), options, hook, true, on_failure, visit, is_whole)
     }
 
-    /// Opens the log with a hook before each write and sync. Without `background`, the writer makes
-    /// room itself.
+    /// Opens the log with a `hook` before each write and sync, which tests use to inject faults. Without `background`,
+    /// there is no preallocator thread, and the writer prepares the next file itself.
     fn open_through(
         dir: PathBuf,
         options: Options,
@@ -204,12 +204,15 @@ impl Wal {
             .clamp(16 << 10, 1 << 30)
             .next_multiple_of(PAGE);
         let fsync = options.fsync;
+
+        // Sync the parent of a new directory, so that a crash cannot remove the whole log.
         if !dir.is_dir() {
             std::fs::create_dir_all(&dir).map_err(OpenError::io("create", &dir))?;
             if let Some(parent) = dir.parent().filter(|p| !p.as_os_str().is_empty()) {
                 segment::sync_dir(parent).map_err(OpenError::io("sync", parent))?;
             }
         }
+
         let log = recovery::recover(&dir, segment_bytes, fsync, &hook, visit, is_whole)?;
         let space = Space::new(dir, segment_bytes, fsync, hook, log.segments, log.spares);
         let mut wal = Self {
@@ -217,6 +220,8 @@ impl Wal {
             threads: Mutex::new(Vec::new()),
             preallocator: None,
         };
+
+        // Start the preallocator first, because the writer needs its thread to wake it.
         wal.preallocator = if background {
             let shared = Arc::clone(&wal.shared);
             Some(wal.spawn("wal-prealloc", move || {
@@ -233,7 +238,7 @@ impl Wal {
             wal.preallocator.clone(),
         );
         if let Err(error) = wal.spawn("wal-writer", move || writer.run()) {
-            // Dropping the log waits for the preallocator.
+            // Dropping the log waits for the preallocator. There is no writer to wake it, so do that here.
             wal.shared.close();
             wal.make_room();
             return Err(error);
@@ -259,6 +264,8 @@ impl Wal {
     /// Returns the bytes of the segments on disk, without asking the file system, which may hang.
     pub fn disk_bytes(&self) -> u64 {
         let space = &self.shared.space;
+
+        // A file counts with its full size, even if its records end earlier.
         let sizes = space.list().into_iter().map(|segment| segment.end());
         sizes
             .map(|end| u64::from(end.max(space.segment_bytes)))
@@ -371,6 +378,8 @@ impl Journal for Wal {
 
     fn close(&self) -> io::Result<()> {
         self.shared.close();
+
+        // Join the writer first. It wakes the preallocator when it ends.
         let threads = std::mem::take(&mut *self.threads.lock());
         for handle in threads.into_iter().rev() {
             // A callback may drop the log, and a thread cannot join itself.
@@ -391,7 +400,7 @@ impl Journal for Wal {
 
 impl Drop for Wal {
     fn drop(&mut self) {
-        // The hook and the callbacks get errors.
+        // Ignore a failure, because `on_failure` and the callbacks have got it already.
         let _ = self.close();
     }
 }

@@ -279,7 +279,7 @@ impl Writer {
         }
     }
 
-    /// Writes all runs of the flight, and syncs if anyone has asked for that.
+    /// Writes the flight, which has one [`Run`] of records for each segment, and syncs if anyone has asked for that.
     fn persist(&mut self, taken: &Taken) -> io::Result<()> {
         // Copy the list of runs, because each write locks the flight again.
         let runs = {
@@ -411,7 +411,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes a mark that proves that all records are durable.
+    /// Writes a mark that proves that all records are durable. It writes none into a segment that is full or has only its
+    /// header page, or if syncs are off.
     fn mark_close(&mut self) -> io::Result<()> {
         let end = self.active.end();
         let fits = end + HEADER as u32 <= self.shared.space.segment_bytes;

@@ -63,7 +63,7 @@ pub use ledger::{Credit, Ledger};
 pub use waiters::Woken;
 use waiters::{Ticket, Waiters};
 
-/// Events to search under the lock, for which writers wait.
+/// The most events that a search passes while it holds the lock. Writers wait for that long.
 const PIECE: usize = 2048;
 
 /// The keys of a watch.
@@ -124,8 +124,10 @@ pub struct Hub {
 }
 
 struct State {
+    /// The recent events in memory. This is not the stored history of a namespace.
     history: History,
     waiters: Waiters,
+    /// The registrations of each [`Guard`].
     guards: Waiters,
     /// The last published index.
     published: u64,
@@ -289,11 +291,11 @@ impl Hub {
         }
     }
 
-    /// Returns the events of a selection from a position on. If no others follow yet, it parks the watcher: the next one
-    /// sends its name to the queue.
+    /// Returns the events of a selection from a position on. If no others follow yet, it parks the watcher. The next
+    /// matching event then sends the watcher's `name` to the `queue`.
     ///
-    /// That happens before its revision counts as [published](Self::published). So a task that reads that number, and
-    /// then empties the queue, knows each watcher that lags behind it.
+    /// That happens before the event's revision counts as [published](Self::published). So a task that reads that
+    /// number, and then empties the queue, knows each watcher that lags behind it.
     pub async fn search_or_park(
         &self,
         selection: &Selection<'_>,

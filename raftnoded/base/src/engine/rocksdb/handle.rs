@@ -1,4 +1,17 @@
 //! An open database: its writes, its properties and its errors.
+//!
+//! A write reaches the disk in three steps. A crash loses it until the last one, and the Raft log then replays it.
+//!
+//! | function | where the write is then |
+//! | --- | --- |
+//! | [`Handle::store`] | in our [`Buffer`], in memory |
+//! | [`Handle::drain`] | in a memtable of RocksDB, also in memory |
+//! | [`Handle::flush`] | in a table on disk |
+//!
+//! A large value goes into a separate file of [`Values`]. RocksDB then has only a *placeholder* under its key. Replaced
+//! values stay in those files as *waste*, until a file is emptied and a flush frees it.
+//!
+//! [`fault`] sorts the errors of RocksDB into damage, a full disk, and all others.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,12 +37,14 @@ use crate::{engine::LARGE_BATCH, process::disk::names_lack_of_space};
 /// The pause between two checks whether RocksDB takes writes again.
 const STOPPED_PAUSE: Duration = Duration::from_millis(1);
 
+/// A database with its buffer and caches. The engine and its views share it, so it may outlive its replacement.
 pub struct Handle {
     // Declared before `files`, so that the database is closed before its files are deleted.
     pub(super) db: rdb::DB,
     pub(super) values: Values,
     files: Files,
-    /// A view or scan of `db` must begin under this lock. Then it has no write that is newer than the buffer.
+    /// The writes that RocksDB does not have yet. A view or scan of `db` must begin under this lock, so that it has no
+    /// write that is newer than the buffer.
     pub(super) buffer: RwLock<Buffer>,
     /// Locked while writes leave the buffer. That may wait for the disk, so readers never take it.
     draining: Mutex<()>,
@@ -38,8 +53,11 @@ pub struct Handle {
     has_flushed: AtomicBool,
     /// The number of [errors](Self::background_errors) after which RocksDB is known to take writes.
     overcome_errors: AtomicU64,
+    /// The cache of recent records.
     pub(super) recent: Recent,
+    /// The filter of all keys.
     pub(super) presence: Presence,
+    /// The attempts to resume after a lack of space.
     pub(super) attempts: Mutex<Attempts>,
     pub(super) damage: Damage,
 }
@@ -49,14 +67,14 @@ pub struct Handle {
 pub(super) struct Damage(OnceLock<String>);
 
 impl Damage {
-    /// Converts an error, and remembers it if it is damage. Many callers drop their errors.
+    /// Converts an error, and remembers it if it is damage. So damage is reported even if the caller drops the error.
     pub(super) fn note(&self, action: &'static str, error: rdb::Error) -> EngineError {
         let error = fault(action, error);
         self.inspect(&error);
         error
     }
 
-    /// The same, for a result whose error needs no conversion.
+    /// Returns a result unchanged, and remembers its error if that is damage.
     pub(super) fn remember<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
         result.inspect_err(|error| self.inspect(error))
     }
@@ -68,7 +86,7 @@ impl Damage {
     }
 }
 
-/// The directory of a database. If the database is obsolete, it is deleted at the end.
+/// The directory of a database. Dropping this deletes the directory if the database is obsolete.
 struct Files {
     path: PathBuf,
     obsolete: AtomicBool,
@@ -77,13 +95,14 @@ struct Files {
 impl Drop for Files {
     fn drop(&mut self) {
         if self.obsolete.load(Ordering::Acquire) {
-            // The next open deletes what is left.
+            // Ignore a failed removal, because the next open deletes what is left.
             let _ = fs::remove_dir_all(&self.path);
         }
     }
 }
 
 impl Handle {
+    /// Opens a database and its value files for reads and writes.
     pub fn open(
         options: &rdb::Options,
         path: PathBuf,
@@ -127,7 +146,7 @@ impl Handle {
         }
     }
 
-    /// Deletes the files after the last read.
+    /// Marks the database, so that its files are deleted when the handle is dropped.
     pub fn make_obsolete(&self) {
         self.files.obsolete.store(true, Ordering::Release);
     }
@@ -151,7 +170,10 @@ impl Handle {
         Ok(found.map(|value| Slice::from(&*value)))
     }
 
-    /// The same, for a key of the engine's user. The reader has begun in `epoch`.
+    /// Like [`get`](Self::get), but asks the filter of all keys first. The key must be one that a caller of the engine
+    /// has chosen, not one of the engine's own records.
+    ///
+    /// `epoch` identifies the content of the filter when the reader began. A filter that was rebuilt since then is ignored.
     pub fn look_up(
         &self,
         key: &[u8],
@@ -206,16 +228,16 @@ impl Handle {
         self.drain_until(|| false)
     }
 
-    /// Drains the buffer before it is full, and starts what must follow.
+    /// Drains the buffer before it is full, and starts a flush if one is due. A background thread runs this.
     pub fn drain_early(&self) -> Result<(), EngineError> {
         self.drain()?;
 
-        // Only a flush frees value files, and the replay of a log asks for none.
+        // Flush now if the value files waste far too much. Only a flush frees them, and the replay of a log asks for none.
         if self.values.is_overdue() {
             return self.persist();
         }
 
-        // The check starts the flush of the full memtable.
+        // The check makes an empty write, which starts the flush of a full memtable.
         self.check_background()
     }
 
@@ -246,6 +268,7 @@ impl Handle {
         self.is_closing.load(Ordering::Relaxed)
     }
 
+    /// Writes a batch directly into RocksDB, past the buffer and the cache.
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
         self.await_room()
             .and_then(|()| self.db.write_without_wal(batch))
@@ -258,12 +281,14 @@ impl Handle {
     /// recovery would queue behind the write.
     fn await_room(&self) -> Result<(), rdb::Error> {
         loop {
+            // `Incomplete` means that a write would have to wait. Any other result is final.
             let may_wait = !self.is_closing();
             match self.write_nothing() {
                 Err(error) if may_wait && error.kind() == rdb::ErrorKind::Incomplete => {}
                 result => return result,
             }
-            // A mere slowdown ends by itself.
+
+            // RocksDB also says that if it only slows writes down. Such a wait ends by itself, so the write may proceed.
             if self.number(rdb::properties::IS_WRITE_STOPPED) == 0 {
                 return Ok(());
             }
@@ -283,12 +308,15 @@ impl Handle {
     pub fn flush(&self) -> Result<(), EngineError> {
         self.drain()?;
 
+        // List the empty value files before the flush, and retire them only after it. Until then, a crash could bring back
+        // keys that refer to them.
         let empty = self.values.close_empty_files();
         self.db
             .flush()
             .map_err(|error| self.damage.note("flush", error))?;
         self.values.retire(empty);
         self.values.retired.delete_surplus();
+
         self.has_flushed.store(true, Ordering::Relaxed);
         Ok(())
     }
@@ -304,19 +332,21 @@ impl Handle {
     ///
     /// Only a flush frees those files. Deletes add little to the log, so the next regular one may be days away.
     pub fn free_waste(&self) -> Result<(), EngineError> {
+        // A store that flushes by itself needs no help, and neither does one with small value files.
         let is_busy = self.has_flushed.swap(false, Ordering::Relaxed);
         if is_busy || self.values.are_few() {
             return Ok(());
         }
 
-        // The waste shows only when the deletes have left the buffer.
+        // Drain first, because the waste shows only when the deletes have left the buffer. A flush would not help while
+        // views still hold many retired files.
         self.drain()?;
         if self.values.wasteful_files(Tolerance::Usual).is_empty() || self.values.is_held_up() {
             return Ok(());
         }
         self.persist()?;
 
-        // That flush does not make the store busy.
+        // Forget that flush, so that the next call does not take the store for busy.
         self.has_flushed.store(false, Ordering::Relaxed);
         Ok(())
     }
@@ -348,24 +378,26 @@ impl Handle {
             .db
             .property_int_value("rocksdb.oldest-snapshot-sequence");
         let oldest = oldest.map_err(|error| fault("list its views", error))?;
-        // It is 0 without views, and also for a view from before the first drain.
+
+        // The number is 0 without views, but also for a view from before the first drain. So count the views, too.
         Ok(oldest.filter(|_| self.number(rdb::properties::NUM_SNAPSHOTS) > 0))
     }
 
     /// Returns the bytes of level 0 and of the level that it is merged into, rounded up.
     pub fn level_0_merge_bytes(&self) -> u64 {
-        let base = self.number(rdb::properties::BASE_LEVEL);
-        let table = self.db.property_value(rdb::properties::LEVELSTATS);
-        // A row has a level, its number of files, and their size in MiB.
-        let mebibytes = |row: &str| {
-            let mut numbers = row
-                .split_whitespace()
-                .map_while(|it| it.parse::<u64>().ok());
-            let (level, size) = (numbers.next()?, numbers.nth(1)?);
-            (level == 0 || level == base).then_some(size)
-        };
-        let table = table.ok().flatten().unwrap_or_default();
-        (table.lines().filter_map(mebibytes).sum::<u64>() + 1) << 20
+        let base_level = self.number(rdb::properties::BASE_LEVEL);
+        let report = self.db.property_value(rdb::properties::LEVELSTATS);
+        let report = report.ok().flatten().unwrap_or_default();
+
+        let mebibytes: u64 = report
+            .lines()
+            .filter_map(parse_level_size)
+            .filter(|(level, _)| *level == 0 || *level == base_level)
+            .map(|(_, size)| size)
+            .sum();
+
+        // The report has only whole MiB, so add one.
+        (mebibytes + 1) << 20
     }
 
     /// Returns the error of a flush or compaction because of which RocksDB takes no writes.
@@ -373,10 +405,11 @@ impl Handle {
         if self.background_errors() == 0 {
             return None;
         }
-        // Only a write tells why a compaction has failed.
+
+        // Only a write tells why a compaction has failed. `Incomplete` is no failure: the write would just have to wait.
         self.write_nothing()
             .err()
-            .filter(|it| it.kind() != rdb::ErrorKind::Incomplete)
+            .filter(|error| error.kind() != rdb::ErrorKind::Incomplete)
     }
 
     /// See [`Engine::damage`](super::Engine::damage).
@@ -400,21 +433,41 @@ impl Handle {
     }
 }
 
+/// Returns the level and its size in MiB from a row of the report on levels, or `None` for a heading.
+fn parse_level_size(row: &str) -> Option<(u64, u64)> {
+    let mut numbers = row
+        .split_whitespace()
+        .map_while(|word| word.parse::<u64>().ok());
+
+    let level = numbers.next()?;
+    let _files = numbers.next()?;
+    let mebibytes = numbers.next()?;
+    Some((level, mebibytes))
+}
+
 /// Returns whether a message of RocksDB says that a file is gone, or that the disk cannot read it.
 pub(super) fn is_unreadable(message: &str) -> bool {
-    let has = |words: &[&str]| words.iter().any(|it| message.contains(it));
-    has(&[
+    // The message names both the operation and the error of the system. A failed write has the same errors.
+    let reads = [
         "While pread",
         "While reading",
         "for random read:",
         "for sequentially reading:",
-    ]) && has(&[
+    ];
+    let causes = [
         "Input/output error",
         "I/O error",
         "No such file or directory",
-    ])
+    ];
+
+    let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
+    has_any(&reads) && has_any(&causes)
 }
 
+/// Converts an error of RocksDB. `action` completes the sentence "rocksdb failed to ...".
+///
+/// The variant decides what follows: the member repairs damage, may repeat a call that found the disk full, and
+/// otherwise stops. An open database uses [`Damage::note`], which also remembers damage.
 pub fn fault(action: &'static str, error: rdb::Error) -> EngineError {
     if error.kind() == rdb::ErrorKind::Corruption || is_unreadable(error.as_ref()) {
         return EngineError::Damaged {
@@ -422,11 +475,13 @@ pub fn fault(action: &'static str, error: rdb::Error) -> EngineError {
             reason: error.into_string(),
         };
     }
-    // The crate has no kind for it.
+
+    // The crate has no kind of error for a full disk, so search the message.
     if names_lack_of_space(error.as_ref()) {
         let reason = format!("rocksdb failed to {action}: {error}");
         return EngineError::Full { reason };
     }
+
     EngineError::RocksDb {
         action,
         message: error.into_string(),

@@ -114,8 +114,10 @@ const TABLE_BYTES: u64 = 16 << 20;
 /// The size of a compaction below level 0, in tables.
 const COMPACTION_TABLES: u64 = 16;
 
+/// The engine. It owns the directory and the threads, and passes most calls to the current [`Handle`].
 pub struct RocksDb {
     directory: Directory,
+    /// The block cache. The current database shares it with its replacement.
     cache: rdb::Cache,
     sizes: Sizes,
     limits: values::Limits,
@@ -125,27 +127,36 @@ pub struct RocksDb {
     filterer: Worker,
     /// Frees the value files of a store that has few writes.
     cleaner: Worker,
+    /// The database that gets the writes and new views.
     current: RwLock<Arc<Handle>>,
     /// Locked during every change, so that no write goes to a database while it is replaced.
     writer: Arc<Mutex<()>>,
     /// The `N` of the next directory.
     next_generation: AtomicU64,
+    /// Whether a change has failed permanently. No other may follow.
     stopped: AtomicBool,
 }
 
-/// The bytes of a memtable, of the caches, of a table, of level 1, and of the waste in value files.
+/// The sizes that depend on the memory and the disk of the member, in bytes.
 #[derive(Clone, Copy)]
 struct Sizes {
+    /// One memtable, and also the buffer.
     memtable: usize,
+    /// The block cache of RocksDB.
     cache: usize,
+    /// The cache of recent records.
     recent: usize,
+    /// The filter of all keys.
     presence: usize,
+    /// One table, and also one file of values.
     table: u64,
     level_1: u64,
+    /// The most that replaced values may take in the files of values.
     waste: u64,
 }
 
 impl Sizes {
+    /// The sizes with ample memory and disk space.
     const FULL: Self = Self {
         memtable: MEMTABLE_BYTES,
         cache: CACHE_BYTES,
@@ -156,10 +167,15 @@ impl Sizes {
         waste: u64::MAX,
     };
 
+    /// Returns the sizes for a member with this much memory, and a disk of this capacity.
     fn within(memory: u64, disk: Capacity) -> Self {
+        // Shrink all parts by the same factor, so that together they take at most a quarter of the memory.
+        let wanted = Self::FULL.total();
+        let allowed = wanted.min(memory / 4);
+        let shrink = |size: usize| (size as u64 * allowed / wanted) as usize;
+
+        // A small disk limits level 1. Memtables and tables must then stay a fraction of that level.
         let level_1 = disk.file(LEVEL_1_BYTES);
-        let full = Self::FULL.total();
-        let shrink = |size: usize| (size as u64 * full.min(memory / 4) / full) as usize;
         Self {
             memtable: shrink(MEMTABLE_BYTES).min(level_1 as usize / 2),
             cache: shrink(CACHE_BYTES),
@@ -180,6 +196,7 @@ impl Sizes {
         }
     }
 
+    /// Returns the memory of all memtables, buffers and caches.
     fn total(self) -> u64 {
         // The buffer, and its copy during a drain.
         let buffer = 2 * self.memtable;
@@ -195,15 +212,21 @@ impl RocksDb {
     }
 
     /// Opens the engine in a directory, or creates it. No other process may use the directory.
+    ///
+    /// `memory` is that of the whole member. `gate` says whether the stored state allows files of values yet.
     pub fn open_within(path: &Path, memory: u64, gate: Gate) -> Result<Self, EngineError> {
         let directory = Directory::open(path)?;
         let sizes = Sizes::within(memory, Capacity::of(path));
         let limits = sizes.value_limits(gate);
+
+        // Delete the other databases, which a replacement or a crash has left.
         let generation = directory.current()?;
         directory.remove_all_but(generation)?;
-        let cache = block_cache(sizes.cache);
 
-        let (database, options) = (directory.database(generation), options(&cache, sizes)?);
+        // Check the manifest before the open, which deletes the tables that the manifest does not name.
+        let cache = block_cache(sizes.cache);
+        let database = directory.database(generation);
+        let options = options(&cache, sizes)?;
         manifest::check_end(&database, &options, limits)?;
         let handle = Handle::open(&options, database, sizes, limits)?;
         directory.sync()?;
@@ -230,6 +253,7 @@ impl RocksDb {
         self.current.read().clone()
     }
 
+    /// Fails if the engine has stopped after an error.
     fn check(&self) -> Result<(), EngineError> {
         if self.stopped.load(Ordering::Acquire) {
             return Err(EngineError::Stopped { engine: "rocksdb" });
@@ -237,7 +261,8 @@ impl RocksDb {
         Ok(())
     }
 
-    /// Stops the engine after a failed change, because the state on disk is unknown.
+    /// Stops the engine after a failed change, because the state on disk is unknown. A full disk is the exception: the
+    /// content is unchanged, and the call can be repeated.
     fn stop_on_error<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
         if !matches!(result, Ok(_) | Err(EngineError::Full { .. })) {
             self.stopped.store(true, Ordering::Release);
@@ -348,20 +373,14 @@ impl Engine for RocksDb {
 
     fn rewrite(&self) -> Option<Box<dyn Rewrite>> {
         let directory = self.directory.clone();
-        Some(Box::new(Compactor::new(
-            self.handle(),
-            directory,
-            Goal::Erase,
-        )))
+        let compactor = Compactor::new(self.handle(), directory, Goal::Erase);
+        Some(Box::new(compactor))
     }
 
     fn compact(&self) -> Option<Box<dyn Rewrite>> {
         let directory = self.directory.clone();
-        Some(Box::new(Compactor::new(
-            self.handle(),
-            directory,
-            Goal::Shrink,
-        )))
+        let compactor = Compactor::new(self.handle(), directory, Goal::Shrink);
+        Some(Box::new(compactor))
     }
 
     fn resume(&self) -> bool {
@@ -384,13 +403,18 @@ impl Engine for RocksDb {
 
     fn compaction_bytes(&self) -> u64 {
         let handle = self.handle();
-        let largest = handle
-            .level_0_merge_bytes()
-            .max(COMPACTION_TABLES * self.sizes.table);
-        let tables = handle.number(rdb::properties::TOTAL_SST_FILES_SIZE);
-        // A compaction in progress has taken a part of its room already.
-        let taken = directory::table_bytes(handle.path()).saturating_sub(tables);
-        largest.min(tables).saturating_sub(taken) + handle.values.evacuation_bytes()
+
+        // The largest compaction is either the merge of level 0, or one below it. None writes more than all tables have.
+        let lower_compaction = COMPACTION_TABLES * self.sizes.table;
+        let largest = handle.level_0_merge_bytes().max(lower_compaction);
+        let all_tables = handle.number(rdb::properties::TOTAL_SST_FILES_SIZE);
+        let needed = largest.min(all_tables);
+
+        // A compaction in progress has taken a part of its room already: the files that RocksDB does not count yet.
+        let taken = directory::table_bytes(handle.path()).saturating_sub(all_tables);
+
+        // Emptying a wasteful file of values needs room, too, because its live values are copied first.
+        needed.saturating_sub(taken) + handle.values.evacuation_bytes()
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -425,59 +449,107 @@ fn block_cache(bytes: usize) -> rdb::Cache {
     rdb::Cache::new_lru_cache_opts(&options)
 }
 
+/// Returns the options of a database.
 fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError> {
-    // The crate has no setter for these options. Each kind of record gets its own tables, so a compaction of one kind
-    // does not rewrite its neighbours.
+    // The crate has no setters for these options, so RocksDB parses them.
+    let without_setters = concat!(
+        // Do not retry after an error in the background.
+        "max_bgerror_resume_count=0;",
+        // Split tables by the first byte of their keys, so a compaction of one kind of record rewrites no other kind.
+        "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}",
+    );
     let mut options = rdb::Options::default()
-        .get_options_from_string("max_bgerror_resume_count=0;sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}")
+        .get_options_from_string(without_setters)
         .map_err(|error| handle::fault("set its options", error))?;
     options.create_if_missing(true);
-    // A memtable takes two drains. So the flush for the log usually comes first, and all tables have about its size.
+
+    configure_memtables(&mut options, sizes);
+    configure_compactions(&mut options, sizes);
+    configure_files(&mut options, sizes);
+    options.set_block_based_table_factory(&table_options(cache));
+    Ok(options)
+}
+
+fn configure_memtables(options: &mut rdb::Options, sizes: Sizes) {
+    // A memtable is full only after two drains of the buffer. So the flush that the Raft log asks for usually comes first,
+    // and all tables have about the size of that flush.
     options.set_write_buffer_size(sizes.memtable);
-    options.set_allow_concurrent_memtable_write(false);
     options.set_max_write_buffer_number(MEMTABLES);
-    let open_files = i32::try_from(Files::of_process().tables).unwrap_or(i32::MAX);
-    options.set_max_open_files(open_files);
-    // The stacks of the default 16 threads take 128 MiB of `ulimit -d`, and RocksDB aborts if one is refused.
-    options.set_max_file_opening_threads(1);
+    options.set_allow_concurrent_memtable_write(false);
+
+    // Give each memtable a Bloom filter of its whole keys.
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM);
     options.set_memtable_whole_key_filtering(true);
+}
+
+fn configure_compactions(options: &mut rdb::Options, sizes: Sizes) {
+    // These sizes bound the disk space that a compaction needs. `compaction_bytes` must agree with them.
     options.set_level_zero_file_num_compaction_trigger(LEVEL_0_TABLES);
     options.set_max_bytes_for_level_base(sizes.level_1);
+    options.set_level_compaction_dynamic_level_bytes(true);
     options.set_target_file_size_base(sizes.table);
     options.set_max_compaction_bytes(COMPACTION_TABLES * sizes.table);
-    options.set_max_manifest_file_size(sizes.table as usize);
-    options.set_manifest_preallocation_size(sizes.table as usize / 4);
-    // Otherwise the scan that last used a table deletes it, which may be in `apply`.
-    options.set_avoid_unnecessary_blocking_io(true);
+
+    // Run one flush and one compaction at a time, and write their tables back in small steps.
     options.set_max_background_jobs(2);
     options.set_bytes_per_sync(1 << 20);
-    options.set_level_compaction_dynamic_level_bytes(true);
-    // Zstandard for the last level would take a quarter of the CPU time of a busy member.
+
+    // Use LZ4 for all levels. Zstandard for the last one would take a quarter of the CPU time of a busy member.
     options.set_compression_type(rdb::DBCompressionType::Lz4);
-    // A queue deletes at one end. Scans from that end would read all tombstones, so files with many
-    // of them are compacted at once. Only a long, dense run counts. A full history deletes its oldest chunks all the
-    // time, and with a shorter or wider run, each flush would start a compaction.
-    options.add_compact_on_deletion_collector_factory(4608, 4096, 0.5);
-    options.set_log_level(rdb::LogLevel::Warn);
+
+    // A queue deletes at one end. Scans from that end would read all tombstones, so tables with many of them are
+    // compacted at once: those with a long, dense run, and those that are half tombstones. A full history deletes its
+    // oldest chunks all the time, and with a shorter or wider run, each flush would start a compaction.
+    let (run_length, tombstones_in_run, share_of_table) = (4608, 4096, 0.5);
+    options.add_compact_on_deletion_collector_factory(
+        run_length,
+        tombstones_in_run,
+        share_of_table,
+    );
+}
+
+fn configure_files(options: &mut rdb::Options, sizes: Sizes) {
+    let open_files = i32::try_from(Files::of_process().tables).unwrap_or(i32::MAX);
+    options.set_max_open_files(open_files);
+
+    // Open the tables on one thread. The stacks of the default 16 threads take 128 MiB of `ulimit -d`, and RocksDB aborts
+    // if it cannot start one.
+    options.set_max_file_opening_threads(1);
+
+    // Delete old tables in the background. Otherwise the scan that last used one deletes it, which may delay `apply`.
+    options.set_avoid_unnecessary_blocking_io(true);
+
+    // Let the manifest and the diagnostic log shrink with the tables, so that they fit on a small disk.
+    options.set_max_manifest_file_size(sizes.table as usize);
+    options.set_manifest_preallocation_size(sizes.table as usize / 4);
     options.set_max_log_file_size(sizes.table as usize / 4);
     options.set_keep_log_file_num(3);
+
+    // Log only warnings and errors, and no periodic statistics.
+    options.set_log_level(rdb::LogLevel::Warn);
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
+}
+
+/// Returns the format of the tables, and how they use the block cache.
+fn table_options(cache: &rdb::Cache) -> rdb::BlockBasedOptions {
     let mut tables = rdb::BlockBasedOptions::default();
     tables.set_block_cache(cache);
     tables.set_block_size(BLOCK_BYTES);
     tables.set_bloom_filter(BLOOM_BITS, false);
     tables.set_optimize_filters_for_memory(true);
+
+    // Split indexes and filters into partitions, so that each fits into a shard of the cache.
     tables.set_index_type(rdb::BlockBasedIndexType::TwoLevelIndexSearch);
     tables.set_partition_filters(true);
     tables.set_metadata_block_size(METADATA_BYTES);
+
+    // Keep them in the cache, so that their memory does not grow with the data. Pin those that most lookups need.
     tables.set_cache_index_and_filter_blocks(true);
     tables.set_cache_index_and_filter_blocks_with_high_priority(true);
     tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
     tables.set_pin_top_level_index_and_filter(true);
-    options.set_block_based_table_factory(&tables);
-    Ok(options)
+    tables
 }
 
 #[cfg(test)]

@@ -3,6 +3,9 @@
 //! [`Draft::load`] fills the directory `db-N+1` and flushes it, while `db-N` keeps serving reads and writes.
 //! [`Draft::commit`] then names the new directory in `CURRENT`. That rename is the one step that decides: a crash before it
 //! leaves the old content, and a crash after it the new one.
+//!
+//! The new database has only the loaded records, so the switch discards the writes that `db-N` took during the load. A
+//! caller that must keep them holds the lock of the writer throughout, and uses [`Replacement::switch`].
 
 use std::{
     mem,
@@ -16,10 +19,12 @@ use crate::engine::{Aborted, Draft, EngineError, Record, ReplaceError};
 /// The size of a batch when a snapshot is loaded.
 const LOAD_BATCH_BYTES: usize = 4 << 20;
 
-/// A [`Draft`] that borrows or shares its engine.
+/// A [`Draft`] of RocksDB. It is loaded once, and then committed or dropped.
+///
+/// `E` is a reference to the engine, or an `Arc` for a draft that outlives the call.
 pub(super) struct Replacement<E> {
     engine: E,
-    /// The generation and the database, from the load until the switch.
+    /// The `N` of the new directory and its database, from the load until the switch.
     loaded: Option<(u64, Handle)>,
 }
 
@@ -35,11 +40,13 @@ impl<E: Deref<Target = RocksDb>> Replacement<E> {
     pub(super) fn switch(&mut self) -> Result<(), EngineError> {
         let engine = &*self.engine;
         engine.check()?;
+
         let (generation, fresh) = self
             .loaded
             .take()
             .expect("a draft is loaded before its commit");
 
+        // Name the new directory in `CURRENT` before any write goes there.
         match engine.directory.switch(generation) {
             Ok(()) => {}
             // Nothing has changed, so keep the draft for another attempt.
@@ -72,6 +79,7 @@ impl<E: Deref<Target = RocksDb> + Send + Sync> Draft for Replacement<E> {
         let options = options(&engine.cache, engine.sizes)?;
         let path = engine.directory.database(generation);
 
+        // After an error, the handle is closed before its directory is removed.
         let filled = Handle::open(&options, path, engine.sizes, engine.limits)
             .map_err(ReplaceError::from)
             .and_then(|handle| fill(&handle, records).map(|()| handle));
@@ -93,6 +101,7 @@ impl<E: Deref<Target = RocksDb> + Send + Sync> Draft for Replacement<E> {
 
 impl<E> Drop for Replacement<E> {
     fn drop(&mut self) {
+        // The draft was loaded but never committed, so let its handle delete the files.
         if let Some((_, handle)) = &self.loaded {
             handle.make_obsolete();
         }

@@ -45,6 +45,7 @@ const LOOKUPS: usize = 32;
 /// The memory of a node with its reference counts. It is a size class of the allocator.
 pub(super) const NODE_BYTES: usize = 1024;
 
+// The two reference counts of an `Arc` take 16 bytes.
 const _: () = assert!(size_of::<Node<Slice>>() + 16 <= NODE_BYTES);
 
 /// A sorted map.
@@ -59,7 +60,7 @@ pub(super) enum Tree {
 pub(super) struct Node<T> {
     keys: Keys,
     items: ArrayVec<T, FANOUT>,
-    /// The index after that of the last insert.
+    /// The index after that of the last insert. An insert there suggests that keys arrive in order.
     next: Option<u8>,
 }
 
@@ -163,6 +164,8 @@ pub(super) fn prefetch<'a>(
 ) {
     loop {
         let mut group: ArrayVec<_, LOOKUPS> = lookups.by_ref().take(LOOKUPS).collect();
+
+        // A single lookup has no other with which to overlap, so leave it to the caller.
         if group.len() < 2 {
             return;
         }

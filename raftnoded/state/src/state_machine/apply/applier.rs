@@ -152,7 +152,8 @@ impl<'a> Applier<'a> {
         };
 
         // Refuse the command if any rights have changed since the leader checked them. This precedes the handling of the
-        // tag, so the refusal is not kept, and a retry with the same tag is applied.
+        // tag, so the refusal is not kept, and a retry with the same tag is applied. User 0 is the cluster itself, which
+        // has all rights.
         let author = proposal.author;
         if author.user != 0 && author.access != access_revision(store)? {
             return Ok(Err(Rejection::AccessChanged.into()));
@@ -213,8 +214,12 @@ impl<'a> Applier<'a> {
         proposal: &Proposal,
     ) -> Result<Store<'_>, EngineError> {
         let mut scratch = Store::new(&self.store.batch)?;
+
+        // No watcher sees a scratch store, so it keeps no events. But it must meet the same locks.
         scratch.events.limit(0);
         scratch.cx.locks.enforce(&mut scratch.cx.batch);
+
+        // Start the entry as `perform` does.
         (scratch.index, scratch.clock) = (index, self.store.clock);
         date::set_time(&mut scratch, proposal.now, proposal.date)?;
         if let Action::Write { policy, .. } = proposal.action {

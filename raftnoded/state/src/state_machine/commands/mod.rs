@@ -1,8 +1,8 @@
-//! The effects of commands, and the reads of records that only one of them knows.
+//! The effects of commands. A module also has the reads of the records that only it knows.
 //!
 //! A command checks its conditions, and then passes each new or removed entry to the store. It makes all checks before
-//! its first write, or works [atomically](Store::atomically). Larger commands are made of smaller ones, so those are at
-//! the bottom.
+//! its first write, or works [atomically](Store::atomically). Larger commands are made of smaller ones, so the
+//! smaller ones are lower in this table.
 //!
 //! | layer | job |
 //! | --- | --- |

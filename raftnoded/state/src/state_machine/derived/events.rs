@@ -7,6 +7,10 @@
 //! events leave the state machine in an [`Applied`]. The Raft layer first writes the changes to the engine, and then
 //! passes the events to the [hub](crate::hub). So a watcher that reads a key after its event sees the change.
 //!
+//! Some records in an event are [brief](record::brief): they have the head and the size of an entry, but not its value.
+//! The kind [`EventKind::Change`] is for entries that never show a value here: *sketches* (HyperLogLogs and Bloom
+//! filters), and collections other than short bitmaps.
+//!
 //! # Invariants
 //!
 //! - Every member creates the same events in the same order, so a position among them means the same
@@ -48,7 +52,9 @@ pub struct Event {
     pub namespace: Arc<str>,
     /// The engine's key of the entry; empty for a namespace.
     pub(crate) place: RawKey,
+    /// The record after the change, unless the key is gone.
     pub(crate) new: Option<Slice>,
+    /// The record before the change, if there was one and it is needed.
     pub(crate) old: Option<Slice>,
 }
 
@@ -97,32 +103,35 @@ impl Event {
     pub fn purge(&mut self, purge: &Purge) {
         let is_covered = purge.key.as_ref().is_none_or(|key| key == self.key());
         if is_covered && *self.namespace == *purge.namespace {
-            // A damaged record has no value that a watcher could get.
+            // Leave a damaged record as it is, because no watcher can get a value from it.
             let brief =
                 |stored: Slice| record::brief(Key::Entry(0, &[]), &stored).unwrap_or(stored);
-            (self.new, self.old) = (self.new.take().map(brief), self.old.take().map(brief));
+            self.new = self.new.take().map(brief);
+            self.old = self.old.take().map(brief);
         }
     }
 
-    /// Returns the key after the event as etcd clients see it, and with `previous` also before it. A key that is gone has
-    /// only the revision.
+    /// Returns the entry after the event as etcd clients see it, and with `previous` also the one before it. The pair of a
+    /// removed entry has only its key and the revision.
     ///
     /// # Errors
     /// If a record is damaged.
     pub fn read_pairs(&self, previous: bool) -> Result<(Pair, Option<Pair>), EngineError> {
         let key = Bytes::copy_from_slice(self.key());
         let read = |stored| entry::pair(key.clone(), stored, true);
+
         let old = self.old.as_ref().filter(|_| previous).map(read);
         let new = self.new.as_ref().map(read).transpose()?;
-        let gone = || Pair {
+
+        let removed = || Pair {
             key: key.clone(),
             revision: self.revision,
             ..Pair::default()
         };
-        Ok((new.unwrap_or_else(gone), old.transpose()?))
+        Ok((new.unwrap_or_else(removed), old.transpose()?))
     }
 
-    /// Returns the event as a watcher sees it.
+    /// Returns the event as a watcher sees it. `previous` adds the replaced entry, and `keys_only` omits all values.
     ///
     /// # Errors
     /// If a record is damaged.
@@ -168,7 +177,7 @@ impl Event {
     }
 }
 
-/// The names of the namespaces in a run, shared by its events.
+/// The names of the namespaces in a batch. Its events share them, so that each needs no allocation for its name.
 #[derive(Default)]
 pub(crate) struct Names(Vec<Arc<str>>);
 
@@ -176,10 +185,12 @@ impl Names {
     /// The maximum number of names. Further names are not shared.
     const MAX: usize = 16;
 
+    /// Returns the shared copy of a name, and creates it at its first use.
     pub(crate) fn shared(&mut self, name: &str) -> Arc<str> {
         if let Some(known) = self.0.iter().find(|known| &***known == name) {
             return Arc::clone(known);
         }
+
         let new: Arc<str> = name.into();
         if self.0.len() < Self::MAX {
             self.0.push(Arc::clone(&new));
@@ -262,10 +273,14 @@ pub struct Erased {
 }
 
 /// Collects everything that a batch tells the layers above the state machine.
+///
+/// A rollback takes back only what a [`Savepoint`] counts: ordinary events, touched keys and messages. All other notes
+/// stay. So a new kind of note must be made after the last step that can fail, be harmless, or be added to the savepoint.
 pub(crate) struct Events {
     applied: Applied,
     /// The size of the events of the current log entry, including those that were not kept.
     bytes: usize,
+    /// The limit for `bytes`. It is below `usize::MAX`, so that [`skip`](Self::skip) always exceeds it.
     max_bytes: usize,
     names: Names,
 }
@@ -324,8 +339,10 @@ impl Events {
             old,
         };
 
+        // The hub holds the events of a large change back until it is complete, and limits their size itself.
         if large.is_some() {
-            return self.applied.large_changes.events.push(event);
+            self.applied.large_changes.events.push(event);
+            return;
         }
 
         // Count the event even if there is no room for it. That tells `end_entry` that the entry has lost events.
@@ -364,6 +381,7 @@ impl Events {
         self.bytes = usize::MAX;
     }
 
+    /// Adds a message for the subscribers of a channel.
     pub fn publish(&mut self, message: Message) {
         self.applied.messages.push(message);
     }
@@ -380,6 +398,7 @@ impl Events {
         self.applied.erased.push(erased);
     }
 
+    /// Notes that a large change has started. Watchers of its keys must not pass it until it is complete.
     pub fn note_start(&mut self, large: &LargeChange) {
         let started = (
             large.revision,
@@ -389,13 +408,15 @@ impl Events {
         self.applied.large_changes.started.push(started);
     }
 
+    /// Notes that a large change is complete, so that watchers get its events.
     pub fn note_completion(&mut self, large: &LargeChange) {
         self.applied.large_changes.completed.push(large.revision);
     }
 
-    /// Notes the jobs that steps have popped.
+    /// Notes the jobs that steps have popped. `results` has the result of each step, in the same order.
     pub fn note_pops(&mut self, steps: &[Step], results: &[StepResult]) {
         for pair in steps.iter().zip(results) {
+            // Skip all steps but the pops that have returned elements.
             let (Step::Mutate(step), StepResult::Mutated(answer @ Answer::Numbered(..))) = pair
             else {
                 continue;
@@ -403,13 +424,16 @@ impl Events {
             let Mutation::Pop { end, .. } = step.operation else {
                 continue;
             };
-            let (end, bytes) = (
-                (step.kind == CollectionKind::List).then_some(end),
-                answer.size(),
-            );
+
+            // Only the ends of a list are told apart.
+            let end = (step.kind == CollectionKind::List).then_some(end);
+            let bytes = answer.size();
+
+            // Sum up consecutive pops from the same end in one namespace.
             match self.applied.popped.last_mut() {
-                Some(last) if (&last.namespace, last.end) == (&step.namespace, end) => {
-                    (last.pops, last.bytes) = (last.pops + 1, last.bytes + bytes);
+                Some(last) if last.namespace == step.namespace && last.end == end => {
+                    last.pops += 1;
+                    last.bytes += bytes;
                 }
                 _ => self.applied.popped.push(Popped {
                     namespace: step.namespace.clone(),
@@ -421,7 +445,8 @@ impl Events {
         }
     }
 
-    /// Returns numbers that change with each event, message and purge.
+    /// Returns numbers that change with each event, message and purge. An assertion compares them, to check that a refused
+    /// command has left none of those.
     pub fn progress(&self) -> [usize; 3] {
         let applied = &self.applied;
         [self.bytes, applied.messages.len(), applied.purges.len()]

@@ -3,8 +3,18 @@
 //! A [`Found`] is a stored record with its decoded head. It may have expired, because the leader removes expired entries
 //! only a little later. So a reader asks [`Found::is_live`] before it turns the record into an [`Entry`] for a user.
 //!
-//! The record of a Bloom filter or collection has no value. It has the id of its *parts*: the records with its blocks or
+//! A record is a head and some content. The field [`EntryHead::sketch`] tells what that content is:
+//!
+//! | `sketch` | content | the record is |
+//! | --- | --- | --- |
+//! | `None` | the value | an ordinary entry |
+//! | the size of the parts | a [`FilterRecord`] or a [`CollectionRecord`] | a Bloom filter or a collection |
+//! | the size of the value | nothing | a [brief](record::brief) entry, which only events and histories have |
+//!
+//! So the record of a Bloom filter or collection has no value. It has the id of its *parts*: the records with its blocks or
 //! elements.
+//!
+//! A bitmap is a collection of blocks. While it is small enough for a value, it is *short*, and users see it as one.
 
 use std::time::Duration;
 
@@ -18,7 +28,7 @@ use raftnoded_base::engine::{EngineError, Reader, Slice};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    collection::Record,
+    collection::Record as CollectionRecord,
     keys::Key,
     lease,
     record::{self, EntryHead, Life},
@@ -28,35 +38,40 @@ use super::{
 /// A stored entry. It may have expired.
 pub struct Found {
     pub head: EntryHead,
-    /// The record.
+    /// The whole record: the encoded head, and then the content.
     pub stored: Slice,
     /// Where the value starts in the record.
     value_at: usize,
     /// When its TTL or its lease ends, by the clock of the cluster.
     end: Option<u64>,
+    /// The decoded content, if the entry is a Bloom filter or a collection.
     parts: Option<Box<Parts>>,
 }
 
 /// The content of an entry that stands for other records.
 enum Parts {
     Filter(FilterRecord),
-    Collection(Record),
+    Collection(CollectionRecord),
 }
 
 impl Parts {
+    /// Decodes the content of a record. Returns `None` for an ordinary or brief entry.
     #[inline]
     fn decode(
         key: Key<'_>,
         head: &EntryHead,
         value: &[u8],
     ) -> Result<Option<Box<Self>>, EngineError> {
-        Ok(match head.sketch {
-            Some(_) if !value.is_empty() => Some(Box::new(match Record::decode(key, value)? {
-                Some(collection) => Self::Collection(collection),
-                None => Self::Filter(decode_filter(key, value)?),
-            })),
-            _ => None,
-        })
+        if head.sketch.is_none() || value.is_empty() {
+            return Ok(None);
+        }
+
+        // The first byte marks a collection. Everything else is a filter.
+        let parts = match CollectionRecord::decode(key, value)? {
+            Some(collection) => Self::Collection(collection),
+            None => Self::Filter(decode_filter(key, value)?),
+        };
+        Ok(Some(Box::new(parts)))
     }
 
     fn id(&self) -> u64 {
@@ -80,7 +95,7 @@ pub(crate) fn kept_size(stored: &[u8]) -> u64 {
     let key = Key::Entry(0, &[]);
     let decode_collection = |stored| {
         let (_, value) = record::decode_entry(key, stored).ok()?;
-        Record::decode(key, value).ok()?
+        CollectionRecord::decode(key, value).ok()?
     };
 
     // The history copies the blocks of a short bitmap, so they count, too.
@@ -101,7 +116,7 @@ impl Found {
         Ok(Some(Self::read(reader, key, stored)?))
     }
 
-    /// Decodes the record of an entry. It looks up the lease or the epoch, if the end of the entry depends on one.
+    /// Decodes the record of an entry. It uses `reader` only to find the [end](end_of) of a lease or a date.
     pub fn read(reader: &dyn Reader, key: Key<'_>, stored: Slice) -> Result<Self, EngineError> {
         let (head, value) = record::decode_entry(key, &stored)?;
         Ok(Self {
@@ -115,8 +130,8 @@ impl Found {
 
     /// Returns when reads start to hide the entry. An entry of an etcd lease stays visible until it is removed.
     pub fn expires(&self) -> Option<u64> {
-        let is_hidden = !matches!(self.head.life, Life::EtcdLease { .. });
-        self.end.filter(|_| is_hidden)
+        let is_hidden_at_end = !matches!(self.head.life, Life::EtcdLease { .. });
+        self.end.filter(|_| is_hidden_at_end)
     }
 
     /// Returns whether its TTL or its lease has ended.
@@ -172,7 +187,7 @@ impl Found {
     }
 
     /// Returns the collection, if it is one.
-    pub fn collection(&self) -> Option<&Record> {
+    pub fn collection(&self) -> Option<&CollectionRecord> {
         match self.parts.as_deref()? {
             Parts::Filter(_) => None,
             Parts::Collection(collection) => Some(collection),
@@ -180,17 +195,19 @@ impl Found {
     }
 
     /// Returns the record of a bitmap, if it is one.
-    pub(crate) fn bitmap(&self) -> Option<&Record> {
+    pub(crate) fn bitmap(&self) -> Option<&CollectionRecord> {
         self.collection()
-            .filter(|it| it.kind == CollectionKind::Bitmap)
+            .filter(|collection| collection.kind == CollectionKind::Bitmap)
     }
 
     /// Returns the record of a [short bitmap](raftnoded_base::limits::SHORT_BITMAP), if it is one.
-    pub(crate) fn short_bitmap(&self) -> Option<&Record> {
-        self.collection().filter(|it| it.value_size().is_some())
+    pub(crate) fn short_bitmap(&self) -> Option<&CollectionRecord> {
+        self.collection()
+            .filter(|collection| collection.value_size().is_some())
     }
 
-    /// Returns whether a history would keep its contents.
+    /// Returns whether the change that replaces it is enough to restore it. That holds for a value and a short bitmap. Any
+    /// other entry comes back only if the history also takes over its parts.
     pub(crate) fn is_restorable(&self) -> bool {
         self.parts.is_none() || self.short_bitmap().is_some()
     }
@@ -225,7 +242,7 @@ impl Found {
     /// Returns the [`entry`](Self::entry) for a listing without values. A short bitmap looks like a value there.
     pub(crate) fn listed(&self, key: Bytes, now: u64) -> Entry {
         let mut entry = self.entry(key, true, now);
-        if let Some(size) = self.collection().and_then(Record::value_size) {
+        if let Some(size) = self.collection().and_then(CollectionRecord::value_size) {
             entry.size = size;
             entry.value = Bytes::new();
         }
@@ -233,16 +250,16 @@ impl Found {
     }
 
     /// Returns the entry as users see it, with its TTL from `now` on. The value shares the memory of
-    /// the engine.
+    /// the engine, and is left out with `keys_only`.
     pub fn entry(&self, key: Bytes, keys_only: bool, now: u64) -> Entry {
         // A collection shows a summary instead of a value, and a Bloom filter shows nothing.
         let value = match self.collection() {
             Some(record) => Collection::new(record.kind, record.length).to_value(self.size()),
             None if keys_only || self.parts.is_some() => Bytes::new(),
             None => {
-                let mut record = Bytes::from_owner(Slice::clone(&self.stored));
-                record.advance(self.value_at);
-                record
+                let mut bytes = Bytes::from_owner(Slice::clone(&self.stored));
+                bytes.advance(self.value_at);
+                bytes
             }
         };
         let time_left = |end: u64| Duration::from_millis(end.saturating_sub(now));
@@ -270,7 +287,7 @@ pub(crate) fn not_a_filter(namespace: &str, key: &Bytes) -> Rejection {
     }
 }
 
-/// Checks the condition of a write.
+/// Checks the condition of a write. `live` is the current entry, or `None` if it is absent or has expired.
 pub fn check(
     condition: Option<Condition>,
     namespace: &str,
@@ -307,11 +324,15 @@ pub fn size(key: &[u8], found: &Found) -> u64 {
 
 /// Returns a stored entry as etcd clients see it. The value shares the memory of the record.
 pub(crate) fn pair(key: Bytes, stored: &Slice, with_value: bool) -> Result<Pair, EngineError> {
+    // The key appears only in errors, so the id of its namespace does not matter.
     let (head, value) = record::decode_entry(Key::Entry(0, &key), stored)?;
+
+    // The value is the end of the record.
     let value = match with_value && !value.is_empty() {
         true => Bytes::from_owner(Slice::clone(stored)).slice(stored.len() - value.len()..),
         false => Bytes::new(),
     };
+
     Ok(Pair {
         key,
         value,
@@ -325,10 +346,11 @@ pub(crate) fn pair(key: Bytes, stored: &Slice, with_value: bool) -> Result<Pair,
     })
 }
 
+/// Returns whether an entry is a hash with a record for each field. A small hash is an ordinary value instead.
 pub(crate) fn is_large_hash(found: &Found) -> bool {
     found
         .collection()
-        .is_some_and(|it| it.kind == CollectionKind::Hash)
+        .is_some_and(|collection| collection.kind == CollectionKind::Hash)
 }
 
 /// The content of a filter's entry.
@@ -343,14 +365,17 @@ pub(crate) fn decode_filter(key: Key<'_>, value: &[u8]) -> Result<FilterRecord, 
     postcard::from_bytes(value).map_err(|error| record::corrupt(key, error.to_string()))
 }
 
-/// Returns when the TTL or the lease of an entry ends, if it has one. A missing lease has ended.
+/// Returns when the TTL or the lease of an entry ends, by the clock of the cluster.
 pub(crate) fn end_of(reader: &dyn Reader, life: Life) -> Result<Option<u64>, EngineError> {
     match life {
         Life::Forever => Ok(None),
         Life::Until(end) => Ok(Some(end)),
+        // The epoch is the date at which the clock was zero, so it converts a date to a time of the clock.
         Life::Date(date) => Ok(Some(Epoch::of(reader)?.clock(date))),
-        Life::Lease(lease) | Life::EtcdLease { lease, .. } => Ok(Some(
-            lease::find(reader, lease)?.map_or(0, |record| record.ends),
-        )),
+        // A missing lease has ended.
+        Life::Lease(id) | Life::EtcdLease { lease: id, .. } => {
+            let lease = lease::find(reader, id)?;
+            Ok(Some(lease.map_or(0, |record| record.ends)))
+        }
     }
 }

@@ -10,6 +10,9 @@
 //! | [`get_many`] | a view | Several gets, whose lookups are prefetched together. |
 //!
 //! Whether an entry has expired depends only on the stored clock. The argument `now` is used only for the TTL in the reply.
+//!
+//! A listing has two halves. [`listed`] iterates over the live keys after the token of the request, and [`page()`] takes
+//! as many as fit. The token for the next page holds the last key, so the member keeps nothing between two pages.
 
 use std::ops::Bound::{Excluded, Unbounded};
 
@@ -35,7 +38,7 @@ use crate::state_machine::layout::{collection, namespace};
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
-/// The format of page tokens: this byte, the direction, and the last key of the page.
+/// The first byte of a page token. The direction and the last key of the page follow it.
 const TOKEN_FORM: u8 = 1;
 
 /// Returns an entry, with its TTL from `now` on.
@@ -93,7 +96,8 @@ pub fn get_many(
     let clock = clock(reader)?;
     let keys = &keys[..keys.len().min(MAX_GET_KEYS)];
 
-    // The prefetch finds most records of a large namespace. They need no second lookup.
+    // Load the records together, and keep those that the prefetch passes on. It may skip any key, so `None` does not mean
+    // that the key is absent.
     let mut batch = Batch::new(reader);
     let mut prefetched = vec![None; keys.len()];
     let names = keys.iter().map(|get| Some((&*get.namespace, &*get.key)));
@@ -159,13 +163,8 @@ pub fn list_typed(
     max_bytes: usize,
     now: u64,
 ) -> Result<TypedPage, StoreError> {
-    page(
-        list,
-        listed(reader, list)?,
-        max_bytes,
-        revision(reader)?,
-        now,
-    )
+    let keys = listed(reader, list)?;
+    page(list, keys, max_bytes, revision(reader)?, now)
 }
 
 /// Returns the keys that remain of a listing, with their values if it wants those.
@@ -176,8 +175,9 @@ pub(super) fn listed<'r>(
     let id = namespace::require(reader, &list.namespace)?.id;
     let keys = live(reader, id, remaining(list)?, list.reverse)?;
 
+    // A short bitmap is listed like a value, so join its blocks if values are wanted.
     let has_values = !list.keys_only;
-    Ok(keys.map(move |found| match found? {
+    Ok(keys.map(move |item| match item? {
         (key, found) if has_values => Ok((key, bits::joined(reader, found)?)),
         without_value => Ok(without_value),
     }))
@@ -191,16 +191,18 @@ pub(crate) fn live<'r>(
     reverse: bool,
 ) -> Result<impl Iterator<Item = Result<(Bytes, Found), StoreError>> + use<'r>, StoreError> {
     let clock = clock(reader)?;
-    let read = move |found: Result<Record, EngineError>| {
-        let (place, stored) = found?;
+    let read_if_live = move |scanned: Result<Record, EngineError>| {
+        let (place, stored) = scanned?;
         let (_, key) = namespace::entry_key(&place)?;
         let found = Found::read(reader, Key::Entry(id, key), stored)?;
-        Ok(found
-            .is_live(clock)
-            .then(|| (Bytes::copy_from_slice(key), found)))
+
+        let is_live = found.is_live(clock);
+        Ok(is_live.then(|| (Bytes::copy_from_slice(key), found)))
     };
-    let stored = scan(reader, keys::entries(id, range), reverse);
-    Ok(stored.map(read).filter_map(Result::transpose))
+
+    // Skip the expired entries, but pass the errors on.
+    let records = scan(reader, keys::entries(id, range), reverse);
+    Ok(records.map(read_if_live).filter_map(Result::transpose))
 }
 
 /// Returns the maximum number of items in a page. A request that names no limit gets the highest one.
@@ -211,7 +213,7 @@ pub(crate) fn page_limit(requested: u32, highest: usize) -> usize {
     }
 }
 
-/// Returns the size of an entry in a reply, without its key.
+/// Returns the size of an entry in a reply, without its key: its value, or the description of its Bloom filter.
 fn content_size(entry: &Entry) -> usize {
     let layers = entry
         .bloom
@@ -220,7 +222,7 @@ fn content_size(entry: &Entry) -> usize {
     entry.value.len() + layers.unwrap_or(0)
 }
 
-/// Returns the first keys as a page, with their TTLs from `now` on.
+/// Returns the first keys as a page, with their TTLs from `now` on. The page has a token only if more keys follow.
 pub fn page(
     list: &List,
     keys: impl Iterator<Item = Result<(Bytes, Found), StoreError>>,
@@ -246,23 +248,31 @@ pub(super) fn page_with_room(
         revision,
         staleness: None,
     };
-    let (mut types, mut bytes) = (Vec::new(), 0);
-    let size = |entry: &Entry| entry.key.len() + content_size(entry);
-    for found in keys {
-        let value_type = found.as_ref().ok().and_then(|(_, it)| it.head.value_type);
-        bytes += found.as_ref().map_or(0, |(_, found)| room_for(found));
-        let entry = found.map(|(key, found)| match list.keys_only {
-            true => found.listed(key, now),
-            false => found.entry(key, false, now),
+    let mut types = Vec::new();
+    let mut bytes: usize = 0;
+    let max_entries = page_limit(list.limit, MAX_PAGE);
+
+    for item in keys {
+        // Convert and measure the next key. Hold its error back, because that must not fail a page that is full without it.
+        let converted = item.map(|(key, found)| {
+            bytes += room_for(&found);
+            let entry = match list.keys_only {
+                true => found.listed(key, now),
+                false => found.entry(key, false, now),
+            };
+            bytes += entry.key.len() + content_size(&entry);
+            (entry, found.head.value_type)
         });
-        bytes += entry.as_ref().map_or(0, size);
-        if let Some(last) = reply.entries.last()
-            && (reply.entries.len() >= page_limit(list.limit, MAX_PAGE) || bytes > max_bytes)
-        {
+
+        // Leave the key to the next page if it does not fit. The first one always fits, so that the client makes progress.
+        let is_full = reply.entries.len() >= max_entries || bytes > max_bytes;
+        if is_full && let Some(last) = reply.entries.last() {
             reply.next = Some(page_after(&last.key, list.reverse));
             break;
         }
-        reply.entries.push(entry?);
+
+        let (entry, value_type) = converted?;
+        reply.entries.push(entry);
         types.push(value_type);
     }
     Ok(TypedPage { page: reply, types })
@@ -278,23 +288,26 @@ pub fn page_after(key: &[u8], is_reverse: bool) -> Bytes {
 /// # Errors
 /// [`Rejection::NamespaceNotFound`]
 pub fn count(reader: &dyn Reader, count: &Count) -> Result<u64, StoreError> {
+    // A namespace knows its number of keys. That needs no scan, which would meet the locks, so check them here.
     let range = KeyRange::from(count);
     if range == KeyRange::ALL {
         require_unlocked(reader, &count.namespace, range)?;
         return Ok(usage::describe(reader, &count.namespace)?.keys);
     }
+
+    // Any other range needs a scan. Decode each entry, because expired ones do not count.
     let id = namespace::require(reader, &count.namespace)?.id;
     let clock = clock(reader)?;
-    let mut keys = 0;
-    for found in scan(reader, keys::entries(id, range), false) {
-        let (place, stored) = found?;
+    let mut live_keys = 0;
+    for scanned in scan(reader, keys::entries(id, range), false) {
+        let (place, stored) = scanned?;
         let found = Found::read(reader, Key::decode(&place)?, stored)?;
-        keys += u64::from(found.is_live(clock));
+        live_keys += u64::from(found.is_live(clock));
     }
-    Ok(keys)
+    Ok(live_keys)
 }
 
-/// Returns the keys of a listing that its earlier pages have not passed.
+/// Returns the keys of a listing that its earlier pages have not passed. It decodes the token of [`page_after`].
 pub(crate) fn remaining(list: &List) -> Result<KeyRange<'_>, Rejection> {
     let range = KeyRange::from(list);
     match list.page.as_deref() {

@@ -234,12 +234,13 @@ pub struct Successor {
     pub header: Header,
     /// The date at which it starts.
     pub date: u64,
-    /// The last revision of the survivor whose histories it continues. Otherwise it has no past before `date`.
+    /// After a recovery, the last revision of the surviving member, whose histories it continues. With `None`, its
+    /// histories start at `date`.
     pub survived: Option<u64>,
 }
 
 impl Successor {
-    /// Returns the highest revision that it never uses.
+    /// Returns the revision of its first state. All of its own changes have higher ones.
     pub fn beyond(&self) -> u64 {
         self.header.applied.map_or(0, |position| position.index)
     }

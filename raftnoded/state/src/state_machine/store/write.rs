@@ -142,9 +142,10 @@ impl Content<'_> {
 pub enum Fate {
     /// The history keeps them, if it can.
     Kept,
-    /// The same, but the new entry has a copy of their elements.
+    /// Like `Kept`, but the new entry has a copy of their elements.
     Merged(Option<Added>),
-    /// The same, but they are the result of a merge, and the new entry is the newer collection of that merge.
+    /// Like `Kept`, for an undo that reverts a merge. The parts are the result of that merge, and the new entry is the
+    /// newer of the two collections that went into it.
     Unmerged(Option<Added>),
     /// They are of no use to an undo.
     Dropped,

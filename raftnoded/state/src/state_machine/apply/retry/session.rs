@@ -90,6 +90,7 @@ struct Open {
     record: SessionRecord,
     /// See [`SmallReplies`].
     small: Vec<u8>,
+    /// Which numbers of the window have a reply in `small`. `record.saved` has those with a reply of any size.
     present: u64,
     is_changed: bool,
 }
@@ -244,7 +245,7 @@ fn save(batch: &mut Batch<'_>, id: u64, session: &SessionRecord, small: &[u8]) {
     batch.put(Key::Session(id).encode(), stored);
 }
 
-/// Returns the size of the large replies in the sessions of a user. It is 0 at level 0.
+/// Returns the size of the large replies in the sessions of a user. It is 0 at feature level 0.
 fn session_bytes(
     store: &mut Store<'_>,
     sessions: &mut Sessions,
@@ -319,9 +320,12 @@ pub(crate) fn expire(
     let key = Key::Session(id);
     let stored = record::require(&store.batch, key)?;
     let (mut session, small) = decode(id, &stored)?;
+
+    // Replace the deadline in the index with the one that follows from the last use.
     let due = |at| Key::Deadline(at, Due::Session(id)).encode();
     store.batch.delete(due(session.due));
     session.due = time::after(session.used, session.ttl);
+
     if session.due <= store.clock {
         remove_replies(store, sessions, id, &session, small.present, SESSION_WINDOW)?;
         store.batch.delete(key.encode());

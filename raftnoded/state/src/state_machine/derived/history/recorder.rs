@@ -1,7 +1,10 @@
 //! Appends changes to histories.
 //!
+//! A history is a series of [chunks](log). Each chunk is stored as two records: one lists the changes, and the other has
+//! the entries that they replaced. A [`HistoryRecord`] says which chunks exist.
+//!
 //! The changes of a log entry wait until it is complete, because a transaction may roll back. The last chunk of
-//! each history stays in memory until the end of the batch, so many writes share its two records.
+//! each history stays in memory until the end of the batch, so many changes cost only one write of its records.
 //!
 //! The change of a put takes three steps:
 //!
@@ -12,6 +15,19 @@
 //! | at the end of the batch | [`Recorder::flush`] | in the batch |
 //!
 //! A chunk that is complete goes into the batch at once.
+//!
+//! # Gaps
+//!
+//! The leader gives each log entry some *room*: the memory that its changes may take. A change that does not fit leaves
+//! a *gap*. A history promises to have every change after one revision, its *floor*. So a gap clears the history, and
+//! raises the floor to the current revision.
+//!
+//! # Invariants
+//!
+//! - The stored bytes must not depend on where a batch ends, because members split the log differently. So whatever
+//!   decides the end of a chunk must be stored, and not only be in [`Open`].
+//! - The write of an ordinary key may be rolled back. So recording it changes only the fields that a [`Savepoint`]
+//!   covers, and leaves the content of the open histories to [`Recorder::append_changes`].
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -42,37 +58,57 @@ use crate::state_machine::layout::record::{self, NamespaceRecord};
 pub(super) struct Waiting {
     pub id: NamespaceId,
     kind: EventKind,
+    /// The engine's key of the entry.
     place: RawKey,
+    /// The record that the change has replaced or removed.
     pub old: Option<Slice>,
+    /// See [`Head::gives_parts`].
     gives_parts: bool,
+    /// See [`Head::keeps_expiry`].
     keeps_expiry: bool,
-    /// The fields of its [`Link`].
-    link: Option<Box<(bool, KeyName, Stamp)>>,
+    /// The other name of the key, if the change is a side of a move.
+    link: Option<Box<OwnedLink>>,
+}
+
+/// A [`Link`] that owns its name.
+struct OwnedLink {
+    is_arrival: bool,
+    other: KeyName,
+    entry: Stamp,
 }
 
 impl Waiting {
     pub(super) fn link(&self) -> Option<Link<'_>> {
-        self.link.as_deref().map(|(is_arrival, other, entry)| Link {
-            is_arrival: *is_arrival,
-            namespace: &other.namespace,
-            key: &other.key,
-            entry: *entry,
+        self.link.as_deref().map(|link| Link {
+            is_arrival: link.is_arrival,
+            namespace: &link.other.namespace,
+            key: &link.other.key,
+            entry: link.entry,
         })
     }
 
+    /// Returns the key within its namespace.
     pub(super) fn key(&self) -> &[u8] {
         &self.place[Key::ENTRY_PREFIX..]
     }
 
+    /// Returns the fields that a chunk stores for the change.
     pub(super) fn head(&self, revision: u64, date: u64, user: u64) -> Result<Head, EngineError> {
         let old = self.old.as_deref();
-        let old_head = old.map(|old| record::decode_entry(Key::Entry(self.id, self.key()), old));
+        let old_revision = match old {
+            Some(old) => {
+                let (old_head, _) = record::decode_entry(Key::Entry(self.id, self.key()), old)?;
+                old_head.revision
+            }
+            None => 0,
+        };
+
         Ok(Head {
             revision,
             date,
             user,
             kind: self.kind,
-            old_revision: old_head.transpose()?.map_or(0, |(head, _)| head.revision),
+            old_revision,
             old_length: old.map_or(0, <[u8]>::len),
             key_length: self.key().len(),
             gives_parts: self.gives_parts,
@@ -89,19 +125,24 @@ pub(crate) fn memory_of(place: &[u8], old: Option<&Slice>) -> u64 {
 /// A history that the batch uses.
 struct Open {
     history: HistoryRecord,
-    /// The records of the last chunk, once the batch has added to it.
+    /// The first record of the last chunk. It is empty unless that chunk is in memory.
     changes: Vec<u8>,
+    /// The second record of that chunk: the replaced entries.
     replaced: Vec<u8>,
+    /// Whether [`Recorder::flush`] must write the history.
     is_changed: bool,
-    /// The last revision that was added, and its size so far.
-    added: (u64, u64),
+    /// The revision of the last appended change.
+    last_revision: u64,
+    /// The bytes that this revision has added so far.
+    last_revision_bytes: u64,
 }
 
 /// The state of the histories during a batch.
 #[derive(Default)]
 pub(crate) struct Recorder {
-    /// `None` for a namespace without a history.
+    /// The histories that the batch has looked up. A namespace without a history has `None`.
     open: BTreeMap<NamespaceId, Option<Open>>,
+    /// The changes of the current log entry, in their order.
     waiting: Vec<Waiting>,
     /// The changes of locked keys. Only upkeep makes them, and it never rolls back.
     pub(super) locked: Vec<Waiting>,
@@ -113,6 +154,7 @@ pub(crate) struct Recorder {
     bytes: u64,
     /// The memory that the leader has left for the current log entry.
     room: u64,
+    /// The author of the current log entry.
     user: u64,
 }
 
@@ -141,11 +183,12 @@ impl Recorder {
         self.room.max(DEFAULT_ROOM)
     }
 
+    /// Returns whether the changes of the current log entry can grow by `more` bytes.
     fn has_room(&self, more: u64) -> bool {
         retention::fits(self.bytes.saturating_add(more), self.room)
     }
 
-    /// See [`retention::is_short`].
+    /// Returns whether memory is so short that histories must not grow.
     pub(crate) fn is_short(&self) -> bool {
         retention::is_short(self.room)
     }
@@ -155,7 +198,8 @@ impl Recorder {
         Space::with_room(self.room)
     }
 
-    /// Whether work that can be split should leave the rest to another log entry.
+    /// Returns whether the changes so far take more than half of the room. Work that can be split should then leave the
+    /// rest to another log entry.
     pub(crate) fn is_half_full(&self) -> bool {
         !self.has_room(self.bytes)
     }
@@ -169,6 +213,7 @@ impl Recorder {
         }
     }
 
+    /// Takes back what was noted after a savepoint.
     pub(crate) fn roll_back(&mut self, to: Savepoint) {
         debug_assert!(to.waiting <= self.waiting.len() && to.gaps <= self.gaps.len());
         self.waiting.truncate(to.waiting);
@@ -203,7 +248,8 @@ impl Recorder {
                     changes: Vec::new(),
                     replaced: Vec::new(),
                     is_changed: false,
-                    added: (0, 0),
+                    last_revision: 0,
+                    last_revision_bytes: 0,
                 }))
             }
         };
@@ -238,9 +284,12 @@ impl Recorder {
 
     /// Returns whether the next change in a namespace is recorded.
     pub fn is_recording(&mut self, cx: &Context<'_>, id: NamespaceId) -> Result<bool, EngineError> {
+        if self.open(&cx.batch, id)?.is_none() {
+            return Ok(false);
+        }
+
         // Without room, the change leaves a gap, unless a large change runs.
-        Ok(self.open(&cx.batch, id)?.is_some()
-            && (self.has_room(0) || !cx.locks.holders().is_empty()))
+        Ok(self.has_room(0) || !cx.locks.holders().is_empty())
     }
 
     /// Offers the parts of a removed entry to the history of its namespace. Returns whether it takes them.
@@ -278,13 +327,13 @@ impl Recorder {
         if !cx.has(Feature::Histories) {
             return Ok(());
         }
-        let (earlier, space) = (self.bytes, self.space());
+        let (earlier_bytes, space) = (self.bytes, self.space());
         let Some(open) = self.open(&cx.batch, id)? else {
             return Ok(());
         };
 
         // Ask whether the changes of this log entry still fit into memory with this one.
-        let bytes = earlier + memory_of(place, old);
+        let bytes = earlier_bytes + memory_of(place, old);
         let verdict = retention::decide(&open.history, Item::NewChanges { bytes }, space);
         self.bytes = bytes;
 
@@ -314,20 +363,25 @@ impl Recorder {
         Ok(())
     }
 
-    /// Returns the numbers of the changes that wait, for [`link`](Self::link).
+    /// Returns how many ordinary changes wait, and how many of locked keys.
+    ///
+    /// A write may or may not be recorded. So a caller that wants to mark its change takes these numbers before the
+    /// write, and passes them to [`link`](Self::link) or [`note_kept_expiry`](Self::note_kept_expiry) after it.
     pub(crate) fn lengths(&self) -> [usize; 2] {
         [self.waiting.len(), self.locked.len()]
     }
 
     /// Makes the last change a side of a move, if it was recorded after the [`lengths`](Self::lengths) were taken.
     pub(crate) fn link(&mut self, lengths: [usize; 2], link: Link<'_>) {
-        for (changes, length) in [&mut self.waiting, &mut self.locked]
-            .into_iter()
-            .zip(lengths)
-        {
-            if let Some(change) = changes[length..].last_mut() {
+        let lists = [&mut self.waiting, &mut self.locked];
+        for (changes, length_before) in lists.into_iter().zip(lengths) {
+            if let Some(change) = changes[length_before..].last_mut() {
                 let other = KeyName::new(link.namespace, link.key.to_vec());
-                change.link = Some(Box::new((link.is_arrival, other, link.entry)));
+                change.link = Some(Box::new(OwnedLink {
+                    is_arrival: link.is_arrival,
+                    other,
+                    entry: link.entry,
+                }));
                 self.bytes += (link.namespace.len() + link.key.len()) as u64;
             }
         }
@@ -336,11 +390,9 @@ impl Recorder {
     /// Notes that the last change has [kept the expiry](Head::keeps_expiry) of its key, if it was recorded after the
     /// [`lengths`](Self::lengths) were taken.
     pub(crate) fn note_kept_expiry(&mut self, lengths: [usize; 2]) {
-        for (changes, length) in [&mut self.waiting, &mut self.locked]
-            .into_iter()
-            .zip(lengths)
-        {
-            if let Some(change) = changes[length..].last_mut() {
+        let lists = [&mut self.waiting, &mut self.locked];
+        for (changes, length_before) in lists.into_iter().zip(lengths) {
+            if let Some(change) = changes[length_before..].last_mut() {
                 change.keeps_expiry = true;
             }
         }
@@ -359,6 +411,7 @@ impl Recorder {
 
     /// Appends the changes of the current log entry.
     pub(crate) fn append_changes(&mut self, cx: &mut Context<'_>) -> Result<(), EngineError> {
+        // The changes of locked keys go into the chunks that their large change has reserved.
         large::append_changes(self, cx)?;
 
         // A history must have every change above its floor. So clear each one that misses a change of this log entry.
@@ -380,7 +433,8 @@ impl Recorder {
             let head = change.head(cx.index, cx.date, user)?;
             let completed = open.append(cx, &change, head)?;
 
-            // Trim at once if memory is short, because writes could fill it before the leader trims.
+            // Trim at once if memory is short, because writes could fill it before the leader trims. Leave that to
+            // the leader if the history spares a large revision for an undo.
             if is_short && open.history.spared().next().is_none() {
                 open.trim_in_shortage(cx, change.id, completed)?;
             }
@@ -388,6 +442,8 @@ impl Recorder {
 
         // Put the empty vector back, so that the next log entry reuses its memory.
         self.waiting = waiting;
+
+        // Count the parts that this log entry has given to a history, or taken from one.
         kept::settle(self, cx)
     }
 }
@@ -403,8 +459,8 @@ impl Open {
         }
     }
 
-    /// Appends a change, and removes more than that if the history is too large. Returns the size of the chunk that the
-    /// change has completed, or 0.
+    /// Appends a change, and trims the history if it is too large. Returns the size of the chunk that the change has
+    /// completed, or 0.
     fn append(
         &mut self,
         cx: &mut Context<'_>,
@@ -427,8 +483,9 @@ impl Open {
         let large_entry = change.old.as_ref().filter(is_large);
 
         // Start a new chunk, or continue the last one. Only whole chunks are trimmed, so each covers a limited time.
-        let span = (self.history.max_age / CHUNKS_PER_AGE).as_millis();
-        let is_recent = |first: u64| u128::from(head.date.abs_diff(first)) <= span;
+        // `open_ms` is the date of the first change in the last chunk, or `None` if that chunk is complete.
+        let max_span_ms = (self.history.max_age / CHUNKS_PER_AGE).as_millis();
+        let is_recent = |first_ms: u64| u128::from(head.date.abs_diff(first_ms)) <= max_span_ms;
         if large_entry.is_some() || !self.history.open_ms.is_some_and(is_recent) {
             self.start_chunk(batch, id, head.date);
         } else if self.changes.is_empty() {
@@ -464,10 +521,11 @@ impl Open {
         }
 
         let added = self.history.bytes - bytes_before;
-        self.count(head.revision, added);
+        self.count_revision(head.revision, added);
 
         // Trim the history if it is too large. Removing up to twice the added bytes lets it shrink, and keeps each write
-        // cheap. A write enforces only the size. The leader removes what is too old, or below the floor.
+        // cheap. A write enforces only the size, and the leader removes what is too old or below the floor. So ask about
+        // changes that are neither, and assume ample space.
         let recorded = Item::Changes {
             revision: u64::MAX,
             is_too_old: false,
@@ -525,13 +583,14 @@ impl Open {
         Ok(())
     }
 
-    /// Returns whether the last chunk has filled so quickly that it takes more than [`CHUNK_BYTES`].
+    /// Returns whether the last chunk should stay open beyond [`CHUNK_BYTES`]. With [`BUSY_CHUNK_BYTES`], it becomes a large
+    /// value, which the compactions of RocksDB do not copy.
     ///
-    /// Each batch rewrites that chunk. So it stays short in a history that would keep it open for long. Its changes stay
-    /// short in any case, because readers decode all of them.
+    /// Each batch rewrites an open chunk, so only one that fills quickly may grow. Its list of changes stays short in any
+    /// case, because readers decode all of it.
     fn is_busy(&self) -> bool {
         let history = &self.history;
-        let is_young = |first: u64| history.newest_ms.abs_diff(first) <= BUSY_CHUNK_MS;
+        let is_young = |first_ms: u64| history.newest_ms.abs_diff(first_ms) <= BUSY_CHUNK_MS;
 
         history.open_ms.is_some_and(is_young)
             && history.limit() >= MIN_BUSY_CHUNKS * BUSY_CHUNK_BYTES as u64
@@ -548,7 +607,7 @@ impl Open {
     ) -> Result<(), EngineError> {
         let (history, mut removed) = (&mut self.history, 0);
 
-        // Never remove the last chunk, because it may not be in the batch yet.
+        // Keep the chunks that a running large change needs. Keep the last one, too, because it may not be in the batch yet.
         let end = history.unpinned().end.min(history.end - 1);
         while is_due(history, removed)
             && let Some(first) = log::first_chunk(&cx.batch, id, history.first..end)?
@@ -559,20 +618,20 @@ impl Open {
     }
 
     /// Adds to the size of the last revision, and notes that revision in the history if it has become large.
-    fn count(&mut self, revision: u64, added: u64) {
-        let (last_revision, last_bytes) = self.added;
-        let earlier = if last_revision == revision {
-            last_bytes
-        } else {
-            0
-        };
-        let bytes = earlier + added;
-        self.added = (revision, bytes);
+    fn count_revision(&mut self, revision: u64, added: u64) {
+        if self.last_revision != revision {
+            self.last_revision = revision;
+            self.last_revision_bytes = 0;
+        }
+        self.last_revision_bytes += added;
+        let bytes = self.last_revision_bytes;
 
         // The list has only the revisions that are larger than all later ones, so drop those that this one has reached.
         let history = &mut self.history;
         if retention::is_large(history, bytes) && revision > history.floor {
-            history.largest.retain(|(_, other)| *other > bytes);
+            history
+                .largest
+                .retain(|(_, other_bytes)| *other_bytes > bytes);
             history.largest.push((revision, bytes));
         }
     }

@@ -1,6 +1,7 @@
 //! The changes in a history as events: newest first for users, and oldest first for watches.
 //!
-//! The log has no new values. That of a change is the entry that the next change of the key replaced, or the
+//! In this file, the *log* is the [`Log`] of a history, not that of Raft. It stores only the entry that each change
+//! replaced. So the new value of a change is the entry that the next change of the key replaced, or else the
 //! current entry. For example, three puts of one key leave this:
 //!
 //! | revision | put | the log has the replaced entry | so the new value comes from |
@@ -9,7 +10,12 @@
 //! | 7 | `b` | `a` | the change at revision 9 |
 //! | 9 | `c` | `b` | the current entry |
 //!
-//! A watch uses [`events`] when it resumes at a revision that the [hub](crate::hub) no longer has.
+//! A watch uses [`events`] when it resumes at a revision that the [hub](crate::hub) no longer has. Users call
+//! [`list_changes`]. Both take the same three steps:
+//!
+//! 1. A scan picks the changes for a page into a [`Selection`], without their values.
+//! 2. [`find_written`] scans again, for the places of their new values.
+//! 3. [`events_of`] reads the values, and may end the page earlier if they are large.
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc};
 
@@ -47,16 +53,17 @@ pub(crate) const MAX_CHANGES: usize = 5000;
 /// The maximum size of the keys in a page.
 const MAX_KEY_BYTES: usize = 1 << 20;
 
-/// A page without values may read this many times its size.
+/// A page without values still reads them, but does not send them. So it may read this many times its limit of bytes.
 pub(crate) const UNSENT_FACTOR: usize = 16;
 
 /// A change in a page.
 struct Picked {
     head: Head,
     key: Vec<u8>,
-    place: ChangePosition,
+    position: ChangePosition,
+    /// Where the log has the entry that the change replaced.
     old: Option<Old>,
-    /// The entry that the change wrote, unless it is current.
+    /// Where the log has the entry that the change wrote. It is `None` after a removal, and if that entry is still current.
     new: Option<Old>,
     /// Whether it is the arrival of a move, and the other name.
     link: Option<(bool, KeyName)>,
@@ -70,7 +77,7 @@ struct Selection {
 }
 
 impl Selection {
-    /// Adds a change, unless the page is full.
+    /// Adds a change, unless the page is full. Returns whether it was added.
     fn add(&mut self, namespace: &str, change: &Change<'_>, limit: usize) -> bool {
         let has_room = self.picked.len() < limit && self.key_bytes < MAX_KEY_BYTES;
         if has_room {
@@ -78,7 +85,7 @@ impl Selection {
             self.picked.push(Picked {
                 head: change.head,
                 key: change.key.to_vec(),
-                place: change.place,
+                position: change.place,
                 old: change.old,
                 new: None,
                 link: change
@@ -95,7 +102,7 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
     let Some(first) = picked.first() else {
         return Ok(());
     };
-    let (first_chunk, _) = first.place;
+    let (first_chunk, _) = first.position;
 
     let mut written = vec![None; picked.len()];
     // For each key, the number of the picked change that waits for the next change of that key.
@@ -109,7 +116,7 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
         }
 
         // If this change was picked and has written an entry, it waits in turn.
-        if let Some((number, own)) = ahead.next_if(|(_, next)| next.place == change.place)
+        if let Some((number, own)) = ahead.next_if(|(_, next)| next.position == change.place)
             && own.head.leaves_key()
         {
             waiting.insert(&own.key, number);
@@ -139,8 +146,8 @@ fn last_written(reader: &dyn Reader, place: Key<'_>) -> Result<Slice, EngineErro
     })
 }
 
-/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one. Bitmaps have their values
-/// only if it `joins` them.
+/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one. With `joins`, short
+/// bitmaps get their values instead of patches.
 fn events_of(
     log: &Log<'_>,
     picked: &[Picked],
@@ -207,7 +214,7 @@ fn events_of(
     // Give the bitmaps their values. Go newest first, because each value is computed from the next one.
     if joins && events.iter().any(|event| event.unjoined_size() > 0) {
         let mut all = Vec::from_iter(events.iter_mut().zip(picked));
-        all.sort_by_key(|(_, picked)| Reverse(picked.place));
+        all.sort_by_key(|(_, picked)| Reverse(picked.position));
 
         let mut rewinder = Rewinder::default();
         for (event, Picked { key, new, .. }) in all {
@@ -221,6 +228,8 @@ fn events_of(
 }
 
 /// Returns whether no key of a range has changed from a revision up to the floor, as far as that can be proved.
+///
+/// The floor is the last revision whose changes the history no longer promises to have.
 fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, EngineError> {
     let (dropped, floor) = (log.history.dropped, log.history.floor);
     let is_one_key = range.as_key().is_some();
@@ -272,7 +281,8 @@ fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, Engin
 
 /// Returns the events of a watch from a position on, and the position after them.
 ///
-/// A watch with a `sieve` may start before the history does, if it has missed nothing.
+/// A `sieve` lets the scans skip the chunks that have nothing for the watch. A watch with one may also start before the
+/// history does, if it has missed nothing.
 ///
 /// # Errors
 /// [`Error::RevisionUnavailable`](common::Error::RevisionUnavailable) if the position is too old, or the namespace
@@ -345,73 +355,108 @@ pub fn list_changes(
     max_bytes: usize,
 ) -> Result<HistoryPage, StoreError> {
     let log = Log::of_view(view, &list.namespace)?;
-    let mut before = list
-        .page
-        .as_deref()
-        .map_or(Ok((u64::MAX, 0)), decode_token)?;
-    if let Some(revision) = list.revision {
-        log.check_changes(revision)?;
-        before = before.min((log.search(|head| head.revision > revision)?, u32::MAX));
-    }
-    let limit = page_limit(list.limit, MAX_CHANGES);
+    let before = start_of_page(&log, list)?;
     let range = KeyRange::from(&list.target);
     require_unlocked(view, &list.namespace, range)?;
-    let (mut selection, mut is_complete) = (Selection::default(), true);
-    log.visit(before.0, true, |change| {
-        let revision = change.head.revision;
-        if list.revision.is_some_and(|wanted| revision < wanted) {
-            return STOP;
-        }
-        let is_deleted = || -> Result<bool, EngineError> {
-            let place = Key::Entry(log.space.id, change.key);
-            Ok(!change.head.leaves_key() && view.get(&place.encode())?.is_none())
-        };
-        if change.place < before
-            && list.revision.is_none_or(|wanted| revision == wanted)
-            && range.contains(change.key)
-            && (!list.only_deleted || is_deleted()?)
-        {
-            is_complete = selection.add(log.name, change, limit);
-        }
-        if is_complete { CONTINUE } else { STOP }
-    })?;
-    let picked = &mut selection.picked;
+
+    let (mut picked, is_complete) = pick_newest(&log, list, range, before)?;
+
+    // `find_written` needs the changes oldest first.
     picked.reverse();
-    find_written(&log, picked)?;
+    find_written(&log, &mut picked)?;
     picked.reverse();
+
+    // Read the values. If they are large, there are fewer events than picked changes.
     let factor = if list.with_values { 1 } else { UNSENT_FACTOR };
-    let events = events_of(
-        &log,
-        picked,
-        max_bytes.saturating_mul(factor),
-        list.with_values,
-    )?;
-    let users = user::user_names(view, picked.iter().map(|it| it.head.user))?;
+    let max_read_bytes = max_bytes.saturating_mul(factor);
+    let events = events_of(&log, &picked, max_read_bytes, list.with_values)?;
+
+    let users = user::user_names(view, picked.iter().map(|change| change.head.user))?;
     let rights = user::KeyRights::new(view, user);
     let mut page = HistoryPage::default();
-    for (event, picked) in events.iter().zip(&*picked) {
+    for (event, source) in events.iter().zip(&picked) {
         let mut change = PastChange::from(event.read(true, !list.with_values)?);
-        change.user = users.get(&picked.head.user).cloned();
-        let is_sketch = event.kind == EventKind::Change;
-        change.lacks_value = is_sketch || event.lacks_value();
-        change.lacks_previous = (is_sketch && picked.old.is_some()) || event.lacks_previous();
-        change.moved = match picked.link.clone() {
+        change.user = users.get(&source.head.user).cloned();
+
+        // The change of a sketch or a collection never has values. Other changes may have lost theirs.
+        let hides_values = event.kind == EventKind::Change;
+        change.lacks_value = hides_values || event.lacks_value();
+        change.lacks_previous = (hides_values && source.old.is_some()) || event.lacks_previous();
+
+        change.moved = match source.link.clone() {
             Some((true, old_name)) => Some(Moved::From(rights.shown(old_name)?)),
             Some((false, new_name)) => Some(Moved::To(rights.shown(new_name)?)),
             None => None,
         };
         page.changes.push(change);
     }
+
+    // If either limit has cut the page, the next one continues before its last change.
     if !is_complete || events.len() < picked.len() {
-        page.next = picked[..events.len()]
-            .last()
-            .map(|it| encode_token(it.place));
+        let last_sent = picked[..events.len()].last();
+        page.next = last_sent.map(|change| encode_token(change.position));
     }
-    (page.oldest, page.since_ms) = (log.history.floor, log.history.floor_ms);
+
+    page.oldest = log.history.floor;
+    page.since_ms = log.history.floor_ms;
     page.revision = log.newest;
     Ok(page)
 }
 
+/// Returns the position from which a page goes back through the log. The page has only changes before it.
+fn start_of_page(log: &Log<'_>, list: &ListChanges) -> Result<ChangePosition, StoreError> {
+    let mut before = match list.page.as_deref() {
+        Some(token) => decode_token(token)?,
+        None => (u64::MAX, 0),
+    };
+
+    // For a single revision, skip the chunks after the first one that has a later change.
+    if let Some(revision) = list.revision {
+        log.check_changes(revision)?;
+        let last_chunk = log.search(|head| head.revision > revision)?;
+        before = before.min((last_chunk, u32::MAX));
+    }
+    Ok(before)
+}
+
+/// Picks the changes before a position that a listing wants, newest first. Also returns whether those are all of them.
+fn pick_newest(
+    log: &Log<'_>,
+    list: &ListChanges,
+    range: KeyRange<'_>,
+    before: ChangePosition,
+) -> Result<(Vec<Picked>, bool), EngineError> {
+    let limit = page_limit(list.limit, MAX_CHANGES);
+    let mut selection = Selection::default();
+    let mut is_complete = true;
+
+    let (last_chunk, _) = before;
+    log.visit(last_chunk, true, |change| {
+        // The scan goes backwards, so nothing after an earlier revision can match.
+        let revision = change.head.revision;
+        if list.revision.is_some_and(|wanted| revision < wanted) {
+            return STOP;
+        }
+
+        // This filter needs a lookup, so it runs last.
+        let is_still_deleted = || -> Result<bool, EngineError> {
+            let place = Key::Entry(log.space.id, change.key);
+            Ok(!change.head.leaves_key() && log.reader.get(&place.encode())?.is_none())
+        };
+        let is_wanted = change.place < before
+            && list.revision.is_none_or(|wanted| revision == wanted)
+            && range.contains(change.key)
+            && (!list.only_deleted || is_still_deleted()?);
+
+        if is_wanted {
+            is_complete = selection.add(log.name, change, limit);
+        }
+        if is_complete { CONTINUE } else { STOP }
+    })?;
+    Ok((selection.picked, is_complete))
+}
+
+/// Returns the token for the page before a position.
 fn encode_token((chunk, number): ChangePosition) -> Bytes {
     [&chunk.to_be_bytes()[..], &number.to_be_bytes()]
         .concat()
