@@ -396,7 +396,8 @@ impl Proposer {
 
             // Wait until a batch ends, or until there may be writes and room for them. The bell also rings for a batch
             // that has become large, so listen to it whenever a large batch could start.
-            let has_room = self.has_room(&started, true);
+            let assume_large = true;
+            let has_room = self.has_room(&started, assume_large);
             tokio::select! {
                 biased;
                 Some(()) = ends.next() => {
@@ -474,14 +475,14 @@ impl Proposer {
         };
 
         // If the date has jumped, the log must record that before the first write with the new date.
-        let today = self.date.millis();
+        let date = self.date.millis();
         if self.date.has_jumped()
-            && let Some(jump) = self.clock.due_jump(now, today)
+            && let Some(jump) = self.clock.due_jump(now, date)
         {
             batch.insert(0, Waiting::unanswered(jump.encode()));
         }
 
-        stamp(&mut batch, now, today);
+        stamp(&mut batch, now, date);
         rehearse(&self.rehearsals, &mut batch).await;
         batch
     }

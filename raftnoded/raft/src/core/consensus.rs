@@ -2,6 +2,19 @@
 //!
 //! [`Consensus`] answers the questions that every other part has: who leads, who the members are, and what is applied.
 //! It also lends them the layers below. It knows none of those parts, and has none of their state.
+//!
+//! # Three memberships
+//!
+//! | membership | is the last one that | see |
+//! | --- | --- | --- |
+//! | latest, or *effective* | the log has; another leader may still replace it | [`Consensus::effective_members`] |
+//! | committed | a majority has | [`Consensus::members`] |
+//! | applied | the state has | [`Consensus::applied_members`] |
+//!
+//! # Two times
+//!
+//! The [`Clock`] measures TTLs, and stops during an outage. The [`Date`] is the wall-clock time of a majority. The state
+//! learns both only from log entries. So an idle leader writes a *tick*, an entry that brings the time, when that matters.
 
 use std::{
     collections::BTreeMap,
@@ -61,6 +74,7 @@ use crate::{
 pub struct View {
     pub role: Role,
     pub term: u64,
+    /// The leader of that term, if this member hears it.
     pub leader: Option<u64>,
     /// The index of the last log entry.
     pub last_log: u64,
@@ -94,6 +108,7 @@ pub struct Consensus {
     leadership: Arc<Leadership>,
     /// The feature level of the state when it was last read. It never falls.
     known_level: AtomicU8,
+    /// The reason for [`Self::must_stop`], once there is one.
     stop: StopSender,
 }
 
@@ -146,8 +161,10 @@ impl Consensus {
         let raft = stretch::scope(Arc::clone(&timing), raft).await;
         let raft = raft.map_err(start_failure)?;
 
-        // This wait has a limit, because a member with a disk that hangs must still start, and say so.
-        let _ = tokio::time::timeout(timing.timeouts().silence(), published(&raft, &log)).await;
+        // Wait for openraft's first metrics. The wait has a limit, because a member whose disk hangs must still start, and
+        // report that.
+        let _ =
+            tokio::time::timeout(timing.timeouts().silence(), wait_for_metrics(&raft, &log)).await;
 
         // Start the tasks that follow openraft's state.
         let server_metrics = ServerMetrics::start(raft.server_metrics());
@@ -207,7 +224,8 @@ impl Consensus {
         let committed = &metrics.committed_membership_config;
         let latest = &metrics.membership_config;
 
-        // Take the voters from the committed membership. A member that knows none yet uses the latest one.
+        // Take the voters from the committed membership. A member that knows none yet uses the latest one. A membership
+        // has one set of voters, or the old and the new set during a change.
         let configs = committed.membership().get_joint_config();
         let configs = match configs.first() {
             Some(voters) if !voters.is_empty() => configs,
@@ -215,6 +233,7 @@ impl Consensus {
         };
         let voters = configs.first();
 
+        // List the members of both. For a member that is in both, the latest information wins.
         let all: BTreeMap<_, _> = committed.nodes().chain(latest.nodes()).collect();
         let members = all.into_iter().map(|(id, info)| {
             let voter = voters.is_some_and(|voters| voters.contains(id));
@@ -229,8 +248,10 @@ impl Consensus {
         let latest = self.server_state().membership_config;
         let next = latest.membership().get_joint_config().last()?;
 
+        // Both lists are ordered by id, so they can be compared item by item.
         let voters = self.members().into_iter().filter(|member| member.voter);
-        let is_change = voters.map(|member| member.id).ne(next.iter().copied());
+        let voter_ids = voters.map(|member| member.id);
+        let is_change = voter_ids.ne(next.iter().copied());
         is_change.then(|| next.iter().copied().collect())
     }
 
@@ -247,6 +268,7 @@ impl Consensus {
         ids.fold(self.applied_members().highest_id, u64::max)
     }
 
+    /// Returns the role, the term and the progress of this member.
     pub fn view(&self) -> View {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -259,7 +281,7 @@ impl Consensus {
                 _ => Role::Follower,
             },
             term: metrics.current_term,
-            // Another task tracks the leader, and may still have that of the previous term.
+            // Another task tracks the leader, and may still have that of the previous term. Then report none.
             leader: self
                 .leadership
                 .leader()
@@ -308,9 +330,12 @@ impl Consensus {
 
     /// Waits until the leader differs from `before`, or until the timeout.
     pub async fn leader_changed(&self, before: Option<u64>, timeout: Duration) {
-        // A node that joins can hear a leader before it knows that member. Its caller sees no leader, and would spin.
+        // A node that joins can hear a leader before its membership has that member. The caller then passes `None`, which
+        // differs from the heard leader already, so it would spin. Wait for a change from the heard leader instead.
         let heard = self.leadership.leader();
-        let before = before.or_else(|| heard.filter(|_| self.leader().is_none()));
+        let heard_but_unknown = || heard.filter(|_| self.leader().is_none());
+        let before = before.or_else(heard_but_unknown);
+
         let _ = tokio::time::timeout(timeout, self.leadership.changed(before)).await;
     }
 
@@ -323,7 +348,8 @@ impl Consensus {
                 return;
             }
         }
-        // Consensus has stopped.
+
+        // Consensus has stopped, so no other membership will come.
         std::future::pending().await
     }
 
@@ -347,21 +373,25 @@ impl Consensus {
         &self.date
     }
 
-    /// Returns whether the date has jumped after the last log entry.
+    /// Returns whether the date has jumped, for example because the clocks were set, and no log entry records that yet.
     pub fn has_new_jump(&self) -> bool {
         let clock = &self.clock;
         let date = &self.date;
         date.has_jumped() && clock.due_jump(clock.now(), date.millis()).is_some()
     }
 
-    /// Returns the time until the leader must write a tick of the clock, if something has a deadline or the date has
-    /// jumped.
+    /// Returns the time until the leader must write a tick, or `None` if no tick is needed.
     pub fn until_tick(&self) -> Option<Duration> {
         if self.has_new_jump() {
             return Some(Duration::ZERO);
         }
-        // If the state cannot be read, the member stops when it applies the next entry.
-        let left = self.clock.until_tick().ok()??;
+
+        // Otherwise only a deadline needs ticks. An error gives `None`, too: if the state cannot be read, the member stops
+        // when it applies the next entry.
+        let next_tick: Option<Duration> = self.clock.until_tick().ok()?;
+        let left = next_tick?;
+
+        // The tick is due at once if the state's date is so far off that a key would expire at the wrong time.
         let is_due =
             state_machine::is_date_outdated(&*self.engine, self.clock(), self.date.millis());
         Some(if is_due.ok()? { Duration::ZERO } else { left })
@@ -372,6 +402,7 @@ impl Consensus {
         self.progress.snapshot_bytes.load(Ordering::Relaxed)
     }
 
+    /// Returns the membership that the state has.
     pub(crate) fn applied_members(&self) -> AppliedMembers {
         self.progress.members.lock().clone()
     }
@@ -393,7 +424,7 @@ impl Consensus {
         self.raft.metrics().borrow_watched().running_state.is_ok()
     }
 
-    /// Returns the keys of this member, if the cluster is closed.
+    /// Returns the keys of this member, if the cluster is secured.
     pub(crate) fn keys(&self) -> Option<&Keys> {
         self.settings.keys.as_deref()
     }
@@ -439,7 +470,9 @@ impl Consensus {
         self.leadership.has_lost_quorum()
     }
 
-    /// Returns this member with its latest term. The log has each vote before another member learns of it.
+    /// Returns this member with its latest term, as a witness for a [term proof](super::term_proof).
+    ///
+    /// The term comes from the log, which has each vote before another member learns of it. The metrics may lag.
     pub fn own_term(&self) -> Option<Witness> {
         Some(Witness {
             cluster: self.id().cluster,
@@ -486,7 +519,7 @@ impl Consensus {
                 info.peer_address = address;
             }
             if *id == self.node_id() {
-                // The membership may not have it yet.
+                // Use the key that this member really has, because the membership may lack it.
                 info.key = self.keys().map(Keys::key);
             }
             (*id, info)
@@ -494,6 +527,7 @@ impl Consensus {
         members.collect()
     }
 
+    /// Returns the error for a request that needs the leader. It names the leader, if that is another member.
     pub(crate) fn not_leader(&self) -> Error {
         let leader = self.leader().filter(|leader| leader.id != self.node_id());
         Error::NotLeader { leader }
@@ -516,10 +550,11 @@ impl Consensus {
     pub fn level(&self) -> FeatureLevel {
         // If the state cannot be read, the member stops when it applies the next entry.
         let level = state_machine::level(&*self.engine).unwrap_or(0);
-        level.max(self.known_level.fetch_max(level, Ordering::Relaxed))
+        let known_before = self.known_level.fetch_max(level, Ordering::Relaxed);
+        level.max(known_before)
     }
 
-    /// Returns whether the state has a feature level. It reads the state only until it does.
+    /// Returns whether the state has a feature level. Once that level is known, the state is not read again.
     pub fn has_level(&self, level: FeatureLevel) -> bool {
         level <= self.known_level.load(Ordering::Relaxed) || level <= self.level()
     }
@@ -533,10 +568,12 @@ impl Consensus {
         &self.hub
     }
 
+    /// Returns whether the log has waited so long for the disk that the disk counts as hanging.
     pub(crate) fn disk_hangs(&self) -> bool {
         self.log.waiting() >= HANG_TIMEOUT
     }
 
+    /// Returns the last index that was removed from the log.
     pub(crate) fn purged(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let purged = metrics.borrow_watched().purged;
@@ -561,13 +598,16 @@ impl Consensus {
 
     /// Waits until consensus has stopped because of a fault, and returns the reason.
     pub async fn stopped(&self) -> Failure {
+        // The channel of the metrics closes when openraft has stopped.
         let mut metrics = self.server_metrics.clone();
         while metrics.changed().await.is_ok() {}
+
         let reason = match &self.raft.metrics().borrow_watched().running_state {
             Err(fatal) => fatal.to_string(),
             Ok(()) => "the consensus task ended".to_owned(),
         };
-        Failure::new(1, format!("consensus stopped: {reason}"))
+        let exit_code = 1;
+        Failure::new(exit_code, format!("consensus stopped: {reason}"))
             .for_lack_of_space(self.progress.ran_out_of_space())
     }
 
@@ -583,7 +623,7 @@ impl Consensus {
 
     /// Stops consensus and closes the log.
     pub async fn shutdown(&self) -> io::Result<()> {
-        // An earlier fault was reported by `stopped`.
+        // Ignore the error. It is an earlier fault, which `stopped` reports.
         let _ = self.raft.shutdown().await;
         let log = self.log.clone();
         run_blocking(move || log.close()).await?
@@ -670,11 +710,12 @@ fn new_term_proof(context: &Arc<Context>) -> TermProof<TermClient> {
 
 fn start_failure(error: impl std::fmt::Display) -> Failure {
     let message = format!("cannot start from the log and state on disk: {error}");
-    Failure::new(1, message)
+    let exit_code = 1;
+    Failure::new(exit_code, message)
 }
 
 /// Waits until the metrics of openraft show the stored state. Until its task has run, they name term 0 and no members.
-async fn published(raft: &RaftHandle, log: &LogStore) {
+async fn wait_for_metrics(raft: &RaftHandle, log: &LogStore) {
     let term = log.vote().map_or(0, |vote| vote.leader_id.term);
     let mut metrics = raft.metrics();
     while metrics.borrow_and_update().current_term < term {

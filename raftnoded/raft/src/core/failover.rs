@@ -11,8 +11,8 @@
 //!
 //! # The election
 //!
-//! With that proof, a member drops the leader's lease (its promise of pre-vote not to vote for
-//! anybody else) and runs for leader, pre-vote first. Members without proof refuse, so a mistake
+//! With that proof, a member drops the leader's lease (its promise not to vote for anybody else
+//! while that leader is heard) and runs for leader, pre-vote first. Members without proof refuse, so a mistake
 //! changes nothing, not even the term. Safety depends on votes, terms and logs as always, and reads
 //! use the read index and not the lease.
 //!
@@ -46,8 +46,11 @@ use crate::{
 /// The least time between the turns of two survivors: more than an election takes in a fast cluster.
 const TURN: Duration = Duration::from_millis(15);
 
-/// The first and the longest pause between two attempts. Other members may get their proof later.
+/// The first pause between two attempts to be elected. An attempt is repeated, because other members may get their proof
+/// later.
 const FIRST_PAUSE: Duration = Duration::from_millis(3);
+
+/// The longest such pause.
 const MAX_PAUSE: Duration = Duration::from_millis(40);
 
 /// How long another member's election is left alone in a fast cluster.
@@ -234,11 +237,12 @@ impl Failover {
     fn distant_survivors(&self, membership: &StoredMembership, dead: u64) -> Vec<u64> {
         let survivors = membership.voter_ids().filter(|id| *id != dead);
         let mut trips = self.consensus.timing().round_trips(survivors);
-        let Some(own) = distance::to_majority(&trips, membership.voter_ids().count()) else {
+        let Some(to_majority) = distance::to_majority(&trips, membership.voter_ids().count())
+        else {
             return Vec::new();
         };
 
-        trips.retain(|_, trip| distance::is_much_longer(*trip, own));
+        trips.retain(|_, trip| distance::is_much_longer(*trip, to_majority));
         trips.into_keys().collect()
     }
 
@@ -332,7 +336,8 @@ impl Failover {
                 own_turn
             } else {
                 tracing::debug!(term = vote.leader_id().term, "running for leader");
-                if raft.trigger().elect(true).await.is_err() {
+                let pre_vote = true;
+                if raft.trigger().elect(pre_vote).await.is_err() {
                     return;
                 }
 

@@ -36,6 +36,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long a waiting client waits for the purge after its snapshot.
+const PURGE_WAIT: Duration = Duration::from_millis(500);
+
 /// How often a waiting client's snapshot is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
@@ -79,7 +82,7 @@ impl Compactor {
 
         // Keep no log for those members, so that they get the snapshot. They have no room for the log, but the snapshot
         // may fit if keys were deleted since.
-        let wait_until = until.min(Instant::now() + FAST_RETRY_INTERVAL);
+        let wait_until = until.min(Instant::now() + PURGE_WAIT);
         let mut retain = self.consensus.settings().compaction.retain;
         for lag in self.replication.lags().into_iter().filter(is_stuck) {
             self.consensus
@@ -88,7 +91,8 @@ impl Compactor {
             retain = 0;
         }
 
-        // Wait briefly for the purge. openraft delays it while a follower reads those entries.
+        // Purge, but spare the entries that members need after their snapshots. Wait only briefly, because openraft delays
+        // the purge while a follower reads those entries.
         let upto = || self.consensus.peers().spare_needed(self.purgeable(retain));
         while self.purge(upto()).await? && Instant::now() < wait_until {
             tokio::time::sleep(POLL_EVERY).await;

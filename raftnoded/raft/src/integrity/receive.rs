@@ -55,7 +55,7 @@ struct Shortfall {
 }
 
 impl Shortfall {
-    /// Returns the space for another offer. It is less if the leader's data has shrunk.
+    /// Returns the space that another offer probably needs. It is less, in proportion, if the leader's data has shrunk.
     fn space_for(self, offered: u64) -> u64 {
         let share = if offered < self.offered {
             offered as f64 / self.offered as f64
@@ -108,7 +108,8 @@ struct Arrival {
 }
 
 impl Arrival {
-    /// Returns the failure for a disk that is full before the end. The next attempt needs notably more room.
+    /// Returns the failure for a disk that is full before the end. The next attempt needs a quarter more room than
+    /// this one has used, and at least what was offered.
     fn overflow(&self) -> Failure {
         // RocksDB compresses, so it may store far less than it receives.
         let stored = self.received.min(self.free);

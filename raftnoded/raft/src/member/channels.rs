@@ -313,8 +313,9 @@ fn has_gap(request: &AppendEntriesRequest<TypeConfig>) -> bool {
 /// Limits the commit index of a request to its own entries, until the log has an entry of that leader. `last` is the end
 /// of the log.
 ///
-/// openraft remembers a commit index beyond the log, and applies it to the entries of any later leader. But a leader that
-/// runs from an old image counts the entries of another history, which this member will refuse.
+/// openraft remembers a commit index beyond the log, and applies it to the entries of any later leader. But a leader whose
+/// disk was rolled back has another history. Its commit index refers to entries that this member will refuse, and must not
+/// commit the entries that take their place.
 fn with_proven_commit(
     mut request: AppendEntriesRequest<TypeConfig>,
     last: Option<Position>,

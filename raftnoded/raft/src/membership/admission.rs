@@ -1,4 +1,4 @@
-//! Decides the role of a new node, and whose place it takes. This is a pure function.
+//! Decides the role of a new node, and whose place it takes. It has no side effects.
 //!
 //! A replacement may fail before it votes, and the operator then tries another node. That one supersedes it:
 //!
@@ -6,6 +6,8 @@
 //! before   1 n1   2 n2   3 n3 (dead)   4 n3 (dead, was to replace 3)
 //! after    1 n1   2 n2   3 n3 (dead)   5 n3 (is to replace 3)
 //! ```
+//!
+//! The request for node 5 may name either 3 or 4 as the member to replace.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +19,7 @@ use crate::types::{MemberInfo, TargetRole};
 /// How a node is added.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Admission {
+    /// The role that the node is to reach. It always starts as a learner.
     pub(super) target: TargetRole,
     /// The learners that are removed in the same change.
     pub(super) superseded: BTreeSet<u64>,
@@ -36,16 +39,17 @@ pub(super) fn admit(
         });
     };
 
-    // Find the member whose place the node takes. If the named one is a replacement without a vote, that is the member
-    // which it was to replace.
+    // The named member may itself be the replacement of a `predecessor`. If it has no vote yet, it is only a failed
+    // attempt, and the node takes the place of that predecessor.
     let voters = view.voters();
-    let original = view.replaced_by(named);
-    let old_id = original
+    let predecessor = view.replaced_by(named);
+    let old_id = predecessor
         .filter(|_| !voters.contains(&named))
         .unwrap_or(named);
     let old = view.member(old_id)?;
 
-    // A running voter goes only if the request names it, or its successor has its name.
+    // The request has not named the predecessor, so do not remove one that runs. The exception is a node with the same
+    // name, which is evidently meant for its place.
     if old_id != named && view.alive.contains(&old_id) && old.name != node.name {
         let name = &old.name;
         return Err(invalid(format!(
@@ -54,13 +58,16 @@ pub(super) fn admit(
         )));
     }
 
-    // All attempts to fill that place will be gone, so the node may have their name and their addresses.
+    // These members will be gone in the end, so the node may have their names and their addresses: the old member, all
+    // attempts to fill its place, and the predecessor. That differs from the old member only if the named one votes.
     let members = view.members.keys().copied();
     let attempts = members.filter(|id| view.replaced_by(*id) == Some(old_id));
-    let leaving = BTreeSet::from_iter(attempts.chain([old_id]).chain(original));
+    let mut leaving = BTreeSet::from_iter(attempts);
+    leaving.insert(old_id);
+    leaving.extend(predecessor);
     check_unique(view, node, &leaving)?;
 
-    // A voter stays until its replacement has caught up. The successor of a permanent learner is one, too.
+    // A voter stays until its replacement has caught up. A node that replaces a permanent learner stays a learner, too.
     let old_votes = voters.contains(&old_id);
     let target = match (old_votes, node.target) {
         (true, TargetRole::Learner) => {

@@ -31,9 +31,10 @@ use crate::{
     types::{MemberInfo, TargetRole, TypeConfig, majority::quorum, step::Change},
 };
 
-/// How often the leader looks for the next step, while there may be one and while there is none.
+/// How often the leader looks for the next step while there may be one.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
+/// How often a member looks while it does not lead, or while the membership is settled.
 const CHECK_SETTLED_EVERY: Duration = Duration::from_secs(1);
 
 /// The pause after a step that failed.
@@ -48,7 +49,7 @@ pub(crate) struct Changes {
     /// Held during a change.
     turn: Mutex<()>,
     /// Describes the last request that has had its turn, for the error of those that wait in vain.
-    current: parking_lot::Mutex<String>,
+    last_request: parking_lot::Mutex<String>,
     /// Wakes the leader to look for the next step.
     wake: Notify,
 }
@@ -66,7 +67,7 @@ impl Changes {
             handover: Arc::clone(handover),
             notifier: Arc::clone(notifier),
             turn: Mutex::default(),
-            current: parking_lot::Mutex::default(),
+            last_request: parking_lot::Mutex::default(),
             wake: Notify::new(),
         })
     }
@@ -76,8 +77,9 @@ impl Changes {
         situation::current(&self.consensus, &self.replication)
     }
 
+    /// Returns the error for a change that has met another one.
     fn in_progress(&self) -> Error {
-        let what = self.current.lock().clone();
+        let what = self.last_request.lock().clone();
         Error::ChangeInProgress { what }
     }
 
@@ -127,7 +129,9 @@ impl Changes {
         Ok(())
     }
 
-    /// Waits for the turn of a change, which `what` describes.
+    /// Waits for the turn of a change, which `what` describes. The turn lasts until the guard is dropped.
+    ///
+    /// The caller must get its [situation](Self::situation) afterwards, because the membership may change until then.
     pub(super) async fn turn(&self, what: String) -> Result<MutexGuard<'_, ()>, Error> {
         if !self.consensus.leads() {
             return Err(self.consensus.not_leader());
@@ -137,7 +141,7 @@ impl Changes {
         let Ok(turn) = tokio::time::timeout(timeout, self.turn.lock()).await else {
             return Err(self.in_progress());
         };
-        *self.current.lock() = what;
+        *self.last_request.lock() = what;
 
         // An earlier change may have stopped at its joint configuration. Finish that one first.
         let situation = self.situation();
@@ -150,7 +154,8 @@ impl Changes {
 
     /// Makes a change and waits until it is committed. The caller must have the [turn](Self::turn()).
     ///
-    /// Voters that lose their vote stay as learners if `retain`. A change that breaks the quorum needs `force`.
+    /// Voters that lose their vote stay as learners if `retain`, and are removed otherwise. It has no effect on learners.
+    /// A change that breaks the quorum needs `force`.
     pub(super) async fn change(
         &self,
         situation: &ClusterView,
@@ -218,6 +223,7 @@ impl Changes {
     pub(crate) async fn reconcile_membership(self: Arc<Self>) {
         let mut metrics = self.consensus.server_metrics().clone();
         let mut pause = CHECK_EVERY;
+        // When the notifier last called each member that does not reply.
         let mut asked = BTreeMap::new();
 
         loop {
@@ -267,19 +273,27 @@ impl Changes {
         step: &MembershipStep,
     ) -> Result<(), Error> {
         let name = |id: &u64| situation.members.get(id).map(|info| info.name.clone());
+
+        // Only an operator may risk the quorum.
+        let force = false;
+
         match step {
             MembershipStep::Finish { stay } => {
+                // Every change ends a joint configuration, so make one that changes nothing else.
                 tracing::info!("completing an earlier membership change");
                 let nothing = vec![ChangeMembers::AddVoterIds(BTreeSet::new())];
-                self.change(situation, nothing, *stay, false).await?;
+                self.change(situation, nothing, *stay, force).await?;
+
                 if !stay {
                     self.notifier.dismiss(situation, situation.leaving());
                 }
             }
             MembershipStep::Promote { ids } => {
                 let promotion = ChangeMembers::AddVoterIds(ids.clone());
-                self.change(situation, vec![promotion], false, false)
+                let retain = false;
+                self.change(situation, vec![promotion], retain, force)
                     .await?;
+
                 for id in ids {
                     tracing::info!(id, name = name(id), "learner promoted to voter");
                 }
@@ -287,10 +301,13 @@ impl Changes {
             MembershipStep::Replace { of, by } => {
                 let mut changes = removal(situation, *of);
                 changes.push(ChangeMembers::AddVoterIds(BTreeSet::from([*by])));
-                self.change(situation, changes, false, false).await?;
+                let retain = false;
+                self.change(situation, changes, retain, force).await?;
+
                 tracing::info!(id = of, name = name(of), by, "member replaced");
                 self.notifier.dismiss(situation, [*of]);
             }
+            // Even a successful handover gives an error, which names the new leader.
             MembershipStep::HandOver => return Err(self.handover.step_down().await),
         }
         Ok(())
@@ -315,9 +332,11 @@ pub(super) fn set(id: u64, info: MemberInfo) -> Change {
     ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))
 }
 
-/// Returns the changes that remove a member, to be made without `retain`. Its replacement becomes
-/// an ordinary voter.
+/// Returns the changes that remove a member.
+///
+/// For a voter, they must be made without `retain`, or it would stay as a learner. A learner is removed either way.
 pub(super) fn removal(situation: &ClusterView, id: u64) -> Vec<Change> {
+    // A member that was to replace it now has nobody to replace, and is to become an ordinary voter.
     let mut changes = Vec::new();
     for (other, info) in &situation.members {
         if info.target == (TargetRole::Replacement { of: id }) {

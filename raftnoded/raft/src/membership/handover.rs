@@ -41,7 +41,7 @@ impl Handover {
             return Err(self.consensus.not_leader());
         }
 
-        // Check that a successor replies before giving anything up.
+        // Wait for one fresh reply of a possible successor before giving anything up.
         let situation = situation::current(&self.consensus, &self.replication);
         let voters = situation.voters();
         let others = || &voters - &BTreeSet::from([situation.me]);
@@ -124,8 +124,8 @@ impl Handover {
         candidates.retain(|id| *id != self.consensus.node_id() && !tried.contains(id));
 
         // This leader is probably near a majority, and then so is its neighbour. One that lags would delay the handover.
-        let current = &candidates & &situation.caught_up;
-        let trips = self.consensus.timing().round_trips(current);
+        let caught_up = &candidates & &situation.caught_up;
+        let trips = self.consensus.timing().round_trips(caught_up);
         let nearest = trips.values().copied().min().unwrap_or_default();
         let is_near = |trip: &Duration| !distance::is_much_longer(*trip, nearest);
 

@@ -40,7 +40,7 @@ pub(crate) async fn change(
 
     let first = step(version, change).await?;
 
-    // Any change leaves a joint configuration for its new voters, so the second step is an empty one.
+    // Every change ends a joint configuration, and keeps its new voters. So the second step changes nothing else.
     if first.membership.as_ref().is_some_and(is_joint) {
         let nothing = ChangeMembers::AddVoterIds(BTreeSet::new());
         step(Some(first.log_id), nothing).await?;

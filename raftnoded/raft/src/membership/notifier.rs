@@ -26,14 +26,16 @@ use crate::{
 /// How often the leader asks whether a member that does not reply waits to be admitted.
 const ADMIT_EVERY: Duration = Duration::from_millis(1500);
 
-/// How long and how often a removed member is notified.
+/// How long the leader tries to notify a removed member.
 const DISMISS_FOR: Duration = Duration::from_secs(10);
 
+/// The pause between two such attempts.
 const DISMISS_EVERY: Duration = Duration::from_millis(500);
 
 /// Admits and dismisses nodes.
 pub(crate) struct Notifier {
     consensus: Arc<Consensus>,
+    /// The feature level that this member has promised. During an upgrade, it is ahead of that of the state.
     required: Arc<dyn RequiredLevel>,
 }
 
@@ -46,7 +48,7 @@ impl Notifier {
     }
 
     /// Looks at the addresses of members that do not reply: a node may have missed that it was
-    /// added.
+    /// added. `asked` remembers between calls when each member was last asked.
     pub(super) fn admit_missing(
         self: &Arc<Self>,
         situation: &ClusterView,

@@ -1,7 +1,7 @@
 //! The next step towards the membership that the target roles describe.
 //!
-//! This is a pure function. Every leader computes the same step, so one leader completes what
-//! another has begun. A step is one membership change:
+//! The step depends only on a [`ClusterView`], and the target roles are part of the membership. So one leader completes
+//! what another has begun. A step is one membership change:
 //!
 //! - First comes the end of a joint configuration that a dead leader left.
 //! - A replacement that has caught up gets its vote in the step that removes the old member. If that is the leader, it
@@ -9,9 +9,9 @@
 //! - All other learners that have caught up are promoted together.
 //!
 //! So no step needs more members than the memberships before and after it. For example, 1 and 2 are a majority all the
-//! way from {1, 2, 3} to {1, 2, 4}. They would be none of {1, 2, 3, 4}.
+//! way from {1, 2, 3} to {1, 2, 4}. They would be no majority of {1, 2, 3, 4}.
 //!
-//! A step waits if after it no majority of the voters would acknowledge entries.
+//! A promotion or a replacement waits if no majority of the voters after it would acknowledge entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,25 +24,29 @@ use crate::types::{LogId, MemberInfo, TargetRole, majority::quorum};
 pub(super) struct ClusterView {
     /// The log entry with the membership. A change fails if there is another one by then.
     pub(super) version: Option<LogId>,
-    /// The leader.
+    /// The id of this member, which leads.
     pub(super) me: u64,
-    /// One set of voters, or two during a change.
+    /// One set of voters. A joint configuration has two: first the old voters, then the new ones.
     pub(super) configs: Vec<BTreeSet<u64>>,
+    /// The voters and the learners.
     pub(super) members: BTreeMap<u64, MemberInfo>,
     /// The members that have replied lately, and the leader.
     pub(super) alive: BTreeSet<u64>,
+    /// The other members whose logs are nearly as long as the leader's. A learner needs this to get a vote.
     pub(super) caught_up: BTreeSet<u64>,
-    /// The members that count for a quorum: they store entries in time.
+    /// The members that count for a quorum: they store entries in time, and their disks have room. This may include the
+    /// leader.
     pub(super) acknowledging: BTreeSet<u64>,
 }
 
+/// What the leader does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MembershipStep {
     /// Leaves the joint configuration. Members that lose their vote stay as learners if `stay`.
     Finish { stay: bool },
     /// Makes learners voters.
     Promote { ids: BTreeSet<u64> },
-    /// Removes a member, and makes its replacement a voter.
+    /// Removes the member `of`, and makes its replacement `by` a voter.
     Replace { of: u64, by: u64 },
     /// Hands leadership over, because the next step removes the leader, or it has no vote.
     HandOver,
@@ -54,6 +58,7 @@ impl ClusterView {
         self.configs.last().cloned().unwrap_or_default()
     }
 
+    /// Returns whether these `voters` could commit an entry now.
     pub(super) fn majority_acknowledges(&self, voters: &BTreeSet<u64>) -> bool {
         voters.intersection(&self.acknowledging).count() >= quorum(voters.len())
     }
@@ -69,8 +74,10 @@ impl ClusterView {
 
     /// Returns the members that lose their vote in the current change.
     pub(super) fn leaving(&self) -> BTreeSet<u64> {
-        let old = self.configs.iter().flatten().copied();
-        old.filter(|id| !self.voters().contains(id)).collect()
+        let old_and_new = self.configs.iter().flatten().copied();
+        old_and_new
+            .filter(|id| !self.voters().contains(id))
+            .collect()
     }
 
     /// Returns the next step, unless there is none or it must wait.
@@ -96,7 +103,9 @@ impl ClusterView {
         self.next_replacement().or_else(|| self.next_promotion())
     }
 
-    /// Returns the member that another one is to replace, unless it is gone.
+    /// Returns the old member that is being replaced by the member `id`. If 4 is to replace 3, `replaced_by(4)` is 3.
+    ///
+    /// Returns `None` once the old member is removed, although `id` may still have the target role of a replacement.
     pub(super) fn replaced_by(&self, id: u64) -> Option<u64> {
         match self.members.get(&id)?.target {
             TargetRole::Replacement { of } if self.members.contains_key(&of) => Some(of),
@@ -111,23 +120,29 @@ impl ClusterView {
     /// Returns the step for the first replacement that can go ahead.
     fn next_replacement(&self) -> Option<MembershipStep> {
         let voters = self.voters();
-        self.members.keys().find_map(|&by| {
-            let of = self.replaced_by(by)?;
-            if !voters.contains(&by) && !self.is_ready_to_vote(by) {
+        self.members.keys().find_map(|&new_id| {
+            let old_id = self.replaced_by(new_id)?;
+
+            // Wait until the replacement has caught up, unless it votes already.
+            if !voters.contains(&new_id) && !self.is_ready_to_vote(new_id) {
                 return None;
             }
 
             let mut voters_after = voters.clone();
-            voters_after.insert(by);
-            voters_after.remove(&of);
+            voters_after.insert(new_id);
+            voters_after.remove(&old_id);
 
-            let step = if of != self.me {
-                MembershipStep::Replace { of, by }
+            // A leader does not remove itself. It hands over, and its successor takes the step.
+            let step = if old_id != self.me {
+                MembershipStep::Replace {
+                    of: old_id,
+                    by: new_id,
+                }
             } else if voters.len() > 1 {
                 MembershipStep::HandOver
             } else {
                 // The only voter can hand over to nobody but its replacement, so that one votes first.
-                let ids = BTreeSet::from([by]);
+                let ids = BTreeSet::from([new_id]);
                 MembershipStep::Promote { ids }
             };
             self.majority_acknowledges(&voters_after).then_some(step)
@@ -146,8 +161,9 @@ impl ClusterView {
         // Promote all of them if a majority would still acknowledge. Otherwise leave out those that do not acknowledge,
         // so that they do not hold the others back.
         let acknowledging = &ready & &self.acknowledging;
+        let voters_with = |ids: &BTreeSet<u64>| -> BTreeSet<u64> { &voters | ids };
         let is_possible =
-            |ids: &BTreeSet<u64>| !ids.is_empty() && self.majority_acknowledges(&(&voters | ids));
+            |ids: &BTreeSet<u64>| !ids.is_empty() && self.majority_acknowledges(&voters_with(ids));
         let ids = [ready, acknowledging].into_iter().find(is_possible)?;
 
         debug_assert!(

@@ -44,7 +44,8 @@ impl Proposals {
 
     /// Like [`propose`](Self::propose), with an `interpreter` if the command has scripts.
     ///
-    /// If the wait ends while the command is on its way to the log, `late` gets the receiver of its answer.
+    /// If the wait ends while the command is on its way to the log, `late` gets the receiver of its answer. It is not
+    /// called for a command that the [`Upgrade`] handles.
     pub async fn propose_with(
         &self,
         command: Vec<u8>,

@@ -10,6 +10,8 @@
 //!
 //! A request first checks that the right node answers at each new address. Then it takes its turn, and commits one
 //! change. No request gives a vote: it only sets the target role, and the [`plan`](super::plan) promotes the member later.
+//!
+//! A node is recognized by its *incarnation*, which identifies its data directory. Names and addresses can be reused.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -135,6 +137,7 @@ impl Requests {
         let situation = self.changes.situation();
         let mut info = situation.member(id)?.clone();
         if id == self.consensus.node_id() {
+            // Store the key that this member really has, because the membership may lack it.
             info.key = self.consensus.keys().map(Keys::key);
         }
 
@@ -446,6 +449,8 @@ impl Requests {
             "adding a node must remove no voter"
         );
         info.target = target;
+
+        // `admit` has checked the address that the node advertises. Store the one at which it has answered.
         info.peer_address = address.to_owned();
         self.notifier.check_new_member(&info).await?;
 

@@ -6,6 +6,9 @@
 //!
 //! The reason for an election comes from evidence about the old leader: its process ended
 //! ([`failover`](crate::core::failover)), or it handed over. Without evidence it was silent.
+//!
+//! [`Elections`] keeps that history for the status and the metrics. Its evidence also has one effect on requests: a leader
+//! whose process has ended stops counting as heard, without a timeout.
 
 use std::{
     collections::VecDeque,
@@ -52,12 +55,13 @@ impl From<&Vote> for LeaderTerm {
 struct Known {
     /// The leader by the last vote.
     elected: Option<u64>,
-    /// When this member noticed that vote.
+    /// When this member noticed that vote. `None` for the vote that was stored before the start.
     since: Option<Instant>,
     /// The same leader, if it is heard.
     heard: Option<u64>,
 }
 
+/// Tells other tasks who leads. [`follow`](Self::follow) keeps it up to date.
 pub(crate) struct Leadership {
     node_id: u64,
     known: watch::Sender<Known>,
@@ -94,13 +98,14 @@ impl Leadership {
         raftnoded_base::process::overlap::batches(self.round_trip())
     }
 
-    /// Returns how long this member has led.
+    /// Returns how long this member has led. It is zero if this member is not the elected leader.
     pub(crate) fn led_for(&self) -> Duration {
         let known = *self.known.borrow();
         let since = known.since.filter(|_| known.elected == Some(self.node_id));
         since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
+    /// Returns whether this member is the elected leader, but does not count as heard.
     fn is_lost(&self, known: &Known) -> bool {
         known.elected == Some(self.node_id) && known.heard.is_none()
     }
@@ -112,7 +117,7 @@ impl Leadership {
 
     /// Waits until [`has_lost_quorum`](Self::has_lost_quorum).
     pub(crate) async fn quorum_lost(&self) {
-        // The sender is in `self`.
+        // The wait cannot fail, because `self` has the sender.
         let _ = self
             .known
             .subscribe()
@@ -148,7 +153,8 @@ impl Leadership {
     /// Returns the latest elections, oldest first.
     pub(crate) fn latest_elections(&self) -> Vec<Election> {
         let elections = self.elections.lock();
-        elections.list.iter().map(|(it, _)| it.clone()).collect()
+        let list = elections.list.iter();
+        list.map(|(election, _)| election.clone()).collect()
     }
 
     pub fn election_totals(&self) -> ElectionTotals {
@@ -168,24 +174,24 @@ impl Leadership {
         // time of the last change of the vote, starts empty.
         let mut known_vote = metrics.borrow_watched().vote;
         let mut since: Option<Instant> = None;
-        let mut membership = None;
+        let mut membership_version = None;
         let mut pause = FIRST_PAUSE;
-        let mut silence = timing.timeouts().silence();
+        let mut max_silence = timing.timeouts().silence();
 
         loop {
             // Read openraft's state, and update the addresses and the round trip from it.
             let (elected, vote) = {
                 let metrics = metrics.borrow_watched();
                 let current = &metrics.membership_config;
-                if membership != Some(*current.log_id()) {
-                    membership = Some(*current.log_id());
+                if membership_version != Some(*current.log_id()) {
+                    membership_version = Some(*current.log_id());
                     peers.set_members(current);
                 }
 
                 let round_trip = metrics
                     .current_leader
                     .and_then(|id| match id == self.node_id {
-                        true => peers.majority_round_trip(id, current, silence),
+                        true => peers.majority_round_trip(id, current, max_silence),
                         false => peers.round_trip(id),
                     });
                 self.set_round_trip(round_trip.unwrap_or_default());
@@ -200,58 +206,62 @@ impl Leadership {
             }
             let leader = LeaderTerm::from(&vote);
 
-            // Keep the timeout while a leader is missed, because a longer one would bring that leader back.
+            // Update the limit only while the leader is heard, or for a new vote. Otherwise a limit that grows would make a
+            // silent leader count as heard again.
             let known = *self.known.borrow();
             if known.heard.is_some() || known.since != since {
-                silence = timing.timeouts().silence();
+                max_silence = timing.timeouts().silence();
             }
 
-            // The elected leader counts as heard if its last sign of life is recent, and its leadership has not ended.
-            let mut silent = None;
-            let heard = elected.filter(|id| {
-                let last = if *id == self.node_id {
+            // The elected leader counts as heard if its last sign of life is recent, and its process has not ended.
+            let mut silent_for = None;
+            let mut heard = None;
+            if let Some(id) = elected {
+                let message_age = if id == self.node_id {
                     quorum_age(self.node_id, &raft.metrics().borrow_watched())
                 } else {
-                    peers.led(*id).map(|at| at.elapsed())
+                    peers.led(id).map(|at| at.elapsed())
                 };
-                silent = [last, since.map(|at| at.elapsed())]
-                    .into_iter()
-                    .flatten()
-                    .min();
+                let vote_age = since.map(|at| at.elapsed());
+                silent_for = [message_age, vote_age].into_iter().flatten().min();
 
-                let ended = self.elections.lock().has_ended(leader, peers.led(*id));
-                !ended && silent.is_some_and(|silent| silent < silence)
-            });
+                let has_ended = self.elections.lock().has_ended(leader, peers.led(id));
+                if !has_ended && silent_for.is_some_and(|time| time < max_silence) {
+                    heard = Some(id);
+                }
+            }
 
             // Update the history of elections.
             if heard.is_some() {
-                let last = self.elections.lock().last;
-                let former = last.filter(|last| last.leader != self.node_id);
+                let former = self.elections.lock().last_leader;
+                let former = former.filter(|former| former.leader != self.node_id);
                 let former_heard = former.and_then(|former| peers.led(former.leader));
                 self.elections
                     .lock()
                     .elected(leader, former_heard, Instant::now());
             } else {
-                let gone = Instant::now().checked_sub(silent.unwrap_or_default());
-                self.elections.lock().no_leader(gone);
+                let silent_since = Instant::now().checked_sub(silent_for.unwrap_or_default());
+                self.elections.lock().no_leader(silent_since);
             }
 
             // Wake the tasks that wait for a change of the leader.
-            let now = Known {
+            let latest = Known {
                 elected,
                 since,
                 heard,
             };
             self.known.send_if_modified(|known| {
-                let changed = *known != now;
-                *known = now;
+                let changed = *known != latest;
+                *known = latest;
                 changed
             });
 
+            // Neither silence nor a heartbeat wakes this task, so poll. An elected leader that is not heard is checked
+            // sooner, because requests wait for it.
             pause = if elected == heard {
-                silence / 4
+                max_silence / 4
             } else {
-                (pause * 2).min(silence / 4)
+                (pause * 2).min(max_silence / 4)
             };
             tokio::select! {
                 changed = metrics.changed() => {
@@ -270,11 +280,13 @@ pub(crate) fn quorum_age(
     node_id: u64,
     metrics: &openraft::RaftMetrics<TypeConfig>,
 ) -> Option<Duration> {
+    // A single voter is its own majority, but openraft does not count the leader's reply to itself.
     let mut voters = metrics.membership_config.voter_ids();
-    // openraft does not count the leader's reply to itself.
-    if voters.next() == Some(node_id) && voters.next().is_none() {
+    let is_only_voter = voters.next() == Some(node_id) && voters.next().is_none();
+    if is_only_voter {
         return (metrics.current_leader == Some(node_id)).then_some(Duration::ZERO);
     }
+
     metrics.last_quorum_acked.map(|at| at.elapsed())
 }
 
@@ -289,18 +301,30 @@ pub struct ElectionTotals {
     pub leaderless: Duration,
 }
 
+/// A sign that a leader has stopped leading.
+#[derive(Clone, Copy)]
+struct Evidence {
+    leader: LeaderTerm,
+    cause: ElectionCause,
+    at: Instant,
+}
+
+/// The history of the elections that this member has noticed.
 struct Elections {
+    /// When this member started. The time without a leader before the first election counts from then.
     started: Instant,
     /// Evidence does not count if the leader is heard this long after it: a handover can fail, and
     /// somebody else can refuse a connection.
     grace: Duration,
-    /// The latest elections, each with the leader before it.
+    /// The latest elections, oldest first, each with the leader before it.
     list: VecDeque<(Election, Option<LeaderTerm>)>,
     totals: ElectionTotals,
-    last: Option<LeaderTerm>,
-    /// Since when there is no leader.
-    gone: Option<Instant>,
-    evidence: Option<(LeaderTerm, ElectionCause, Instant)>,
+    /// The last leader that was heard.
+    last_leader: Option<LeaderTerm>,
+    /// The start of the current time without a leader. `None` while one is heard.
+    leaderless_since: Option<Instant>,
+    /// The evidence for the next election.
+    evidence: Option<Evidence>,
 }
 
 impl Elections {
@@ -310,87 +334,122 @@ impl Elections {
             grace,
             list: VecDeque::new(),
             totals: ElectionTotals::default(),
-            last: None,
-            gone: None,
+            last_leader: None,
+            leaderless_since: None,
             evidence: None,
         }
     }
 
+    /// Notes evidence that a `leader` stops leading, with the `cause` that the next election should have.
     fn evidence(&mut self, leader: LeaderTerm, cause: ElectionCause, now: Instant) {
-        // A process that stops hands over first.
-        let known = self.evidence.is_some_and(|(known, before, at)| {
-            known == leader
-                && now <= at + self.grace
-                && (before == ElectionCause::HandedOver || cause == ElectionCause::ProcessEnded)
+        // Keep recent evidence about the same leader, unless the new one is the first sign of a handover. A process that
+        // shuts down hands over and then ends, which must count as a handover.
+        let keeps_earlier = self.evidence.is_some_and(|earlier| {
+            let is_same_event = earlier.leader == leader && now <= earlier.at + self.grace;
+            let adds_nothing =
+                earlier.cause == ElectionCause::HandedOver || cause == ElectionCause::ProcessEnded;
+            is_same_event && adds_nothing
         });
-        if !known {
-            self.evidence = Some((leader, cause, now));
+        if !keeps_earlier {
+            self.evidence = Some(Evidence {
+                leader,
+                cause,
+                at: now,
+            });
         }
-        // Other members may have elected a new leader before this one had the evidence.
-        if let Some((last, Some(from))) = self.list.back_mut()
-            && *from == leader
-            && last.cause == ElectionCause::Silence
+
+        // Other members may have elected a new leader before this one had the evidence. Then correct the cause of that
+        // election.
+        if let Some((last_election, Some(former))) = self.list.back_mut()
+            && *former == leader
+            && last_election.cause == ElectionCause::Silence
         {
-            last.cause = cause;
+            last_election.cause = cause;
         }
     }
 
-    /// Returns whether the process of a leader ended after the leader was last heard.
-    fn has_ended(&self, leader: LeaderTerm, heard: Option<Instant>) -> bool {
-        self.evidence.is_some_and(|(known, cause, at)| {
-            (known, cause) == (leader, ElectionCause::ProcessEnded) && heard <= Some(at)
+    /// Returns whether the process of a leader has ended, and the leader was not heard after that.
+    fn has_ended(&self, leader: LeaderTerm, last_heard: Option<Instant>) -> bool {
+        self.evidence.is_some_and(|evidence| {
+            evidence.leader == leader
+                && evidence.cause == ElectionCause::ProcessEnded
+                && last_heard <= Some(evidence.at)
         })
     }
 
+    /// Notes that no leader is heard. The first call of an outage decides `since` when.
     fn no_leader(&mut self, since: Option<Instant>) {
-        self.gone = self.gone.or(since);
+        self.leaderless_since = self.leaderless_since.or(since);
     }
 
-    /// Notes a leader. `heard` says when the one before it was last heard, if that was another
-    /// member.
-    fn elected(&mut self, leader: LeaderTerm, heard: Option<Instant>, now: Instant) {
-        let gone = self.gone.take();
-        let from = self.last.replace(leader);
-        let last = self.list.back().map_or(0, |(last, _)| last.term);
-        if from == Some(leader) || leader.term <= last {
-            // The same leader has its majority again.
-            self.totals.leaderless += now.saturating_duration_since(gone.unwrap_or(now));
+    /// Notes that a `leader` is heard. Only the first call for a term adds an election.
+    ///
+    /// `former_heard` says when the leader before it was last heard, if that was another member.
+    fn elected(&mut self, leader: LeaderTerm, former_heard: Option<Instant>, now: Instant) {
+        let missed_since = self.leaderless_since.take().unwrap_or(now);
+        let former = self.last_leader.replace(leader);
+
+        // A leader that is already listed needed no election. If it was missed for a while, count only that time.
+        let listed_term = self.list.back().map_or(0, |(election, _)| election.term);
+        if former == Some(leader) || leader.term <= listed_term {
+            self.totals.leaderless += now.saturating_duration_since(missed_since);
             return;
         }
-        let (cause, since) = match from {
+
+        // Describe the election.
+        let (cause, outage_began) = match former {
             None => (ElectionCause::First, self.started),
-            Some(from) => self.cause_of(from, heard.or(gone).unwrap_or(now), gone.unwrap_or(now)),
+            Some(former) => {
+                let last_heard = former_heard.unwrap_or(missed_since);
+                self.cause_of(former, last_heard, missed_since)
+            }
         };
-        let at = SystemTime::now().duration_since(UNIX_EPOCH);
+        let date = SystemTime::now().duration_since(UNIX_EPOCH);
         let election = Election {
             term: leader.term,
-            at_ms: u64::try_from(at.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
-            from: from.map(|from| from.leader),
+            at_ms: u64::try_from(date.unwrap_or_default().as_millis()).unwrap_or(u64::MAX),
+            from: former.map(|former| former.leader),
             to: leader.leader,
-            leaderless: now.saturating_duration_since(since),
+            leaderless: now.saturating_duration_since(outage_began),
             cause,
         };
         tracing::debug!(?election, "there is a leader");
+
+        // Add it to the totals and to the list.
         match cause {
             ElectionCause::First => {}
             ElectionCause::HandedOver => self.totals.transfers += 1,
             ElectionCause::ProcessEnded | ElectionCause::Silence => self.totals.failures += 1,
         }
         self.totals.leaderless += election.leaderless;
+
         if self.list.len() == MAX_ELECTIONS {
             self.list.pop_front();
         }
-        self.list.push_back((election, from));
+        self.list.push_back((election, former));
     }
 
-    /// Returns why `from` no longer leads, and since when there was no leader.
-    fn cause_of(&self, from: LeaderTerm, led: Instant, gone: Instant) -> (ElectionCause, Instant) {
-        match self.evidence {
-            Some((leader, cause, at)) if leader == from && led <= at + self.grace => {
-                let handed_over = cause == ElectionCause::HandedOver;
-                (cause, if handed_over { gone } else { at })
-            }
-            _ => (ElectionCause::Silence, led),
+    /// Returns why the `former` leader no longer leads, and when the time without a leader began.
+    ///
+    /// `missed_since` is the time from which this member had no leader.
+    fn cause_of(
+        &self,
+        former: LeaderTerm,
+        last_heard: Instant,
+        missed_since: Instant,
+    ) -> (ElectionCause, Instant) {
+        let evidence = self
+            .evidence
+            .filter(|evidence| evidence.leader == former && last_heard <= evidence.at + self.grace);
+        let Some(Evidence { cause, at, .. }) = evidence else {
+            return (ElectionCause::Silence, last_heard);
+        };
+
+        // A leader still counts while it hands over, but not after its process has ended.
+        if cause == ElectionCause::HandedOver {
+            (cause, missed_since)
+        } else {
+            (cause, at)
         }
     }
 }

@@ -71,7 +71,9 @@ pub(super) type RpcError = RPCError<TypeConfig>;
 
 /// The shared state of all clients.
 pub struct Context {
+    /// This member.
     pub id: MemberId,
+    /// The keys of this member, if the cluster is secured.
     pub keys: Option<Arc<Keys>>,
     /// How many large append requests may be unanswered on one connection.
     pub(crate) in_flight: usize,
@@ -82,19 +84,25 @@ pub struct Context {
     pub progress: Arc<Progress>,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) log: LogStore,
-    /// Whether the state is known to have [`Feature::TermOrigins`].
+    /// Whether the state is known to have [`Feature::TermOrigins`]. The level never falls, so it is not read again then.
     pub(crate) sends_origins: AtomicBool,
+    /// Takes the reason if another member says that this one must stop.
     pub stop: StopSender,
     /// Lets one snapshot be sent at a time.
     pub(crate) snapshot_slot: Semaphore,
 }
 
 impl Context {
-    /// Returns how the term of an entry began, if this member knows that and all members understand it.
+    /// Returns the *origin* of the term of an entry: a hash of how that term began. A follower compares it with its own,
+    /// because members whose disks were rolled back use the same terms for other entries.
+    ///
+    /// Returns `None` if the log does not know the origin, or if the feature level does not allow sending it.
     pub(super) fn origin_of(&self, entry: Option<LogId>) -> Option<u64> {
         if !self.sends_origins.load(Relaxed) {
-            let level = state_machine::level(&*self.engine).ok();
-            level.filter(|level| Feature::TermOrigins.at_level(*level))?;
+            let level = state_machine::level(&*self.engine).ok()?;
+            if !Feature::TermOrigins.at_level(level) {
+                return None;
+            }
             self.sends_origins.store(true, Relaxed);
         }
 
@@ -131,9 +139,10 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
     }
 }
 
-/// The way to one member.
+/// Opens connections to one other member, and interprets its replies.
 pub(super) struct Link {
     pub(super) context: Arc<Context>,
+    /// The other member. The id of this one is in `context`.
     pub(super) id: u64,
     pub(super) info: MemberInfo,
 }
@@ -185,15 +194,17 @@ impl Link {
         peers.log_reachable(self.id, name, called.as_ref().err());
         let (connection, reply) = called?;
 
-        // Introduce this member to one that may not know it. An older member may have missed or forgotten its addition,
-        // and one that refuses may have been recovered.
+        // Introduce this member if the other one may not know it. A member with a lower id has joined earlier, and may
+        // lack the entry that added this one. A member that refuses the call may have another membership.
         let is_older = self.id < self.context.id.node;
         if is_older || matches!(reply, Reply::Refused { .. }) {
             peers.request_introduction(self.id);
         }
 
+        // An incarnation identifies a data directory. A member with another one has lost its votes and entries.
         let rejection = match reply {
             Reply::Welcome { incarnation, boot } if incarnation == self.info.incarnation => {
+                // `boot` identifies the process. After a restart, the member may accept a snapshot that it has refused.
                 peers.catch_up(self.id, |catch_up| catch_up.answers(boot));
                 return Ok(protocol::open(connection));
             }
@@ -225,6 +236,8 @@ impl Link {
     }
 
     /// Notes a follower's reply to the leader of a `term`, and translates it for openraft.
+    ///
+    /// The outer error is a failed call. The inner one is a rejection by the rules of Raft, which openraft acts on.
     #[expect(
         clippy::result_large_err,
         reason = "openraft's error has room for a member"
@@ -241,11 +254,12 @@ impl Link {
         match reply.result {
             AppendResult::Matching(matching) | AppendResult::Awaited(matching) => {
                 let matching: Option<LogId> = matching.map(Into::into);
-                let is_cut = matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
 
-                // The leader wants to purge entries that this follower still needs. openraft purges nothing that a
-                // stream needs, so end the stream.
-                if is_cut && had_entries {
+                // Note the acknowledgement. The table of peers answers whether the leader wants to purge entries that this
+                // follower still needs. openraft purges nothing that a stream needs, so end the stream then.
+                let blocks_purge =
+                    matching.is_some_and(|last| peers.acknowledged(self.id, term, last));
+                if blocks_purge && had_entries {
                     return Err(unreachable(&io::Error::other("it is too far behind")));
                 }
                 Ok(Ok(matching))
@@ -271,7 +285,8 @@ impl Link {
         }
     }
 
-    /// Takes a follower's reply that it lacks an entry. Fails if it has acknowledged that entry.
+    /// Translates a follower's reply that it lacks an entry. Fails if it has acknowledged that entry before, because its
+    /// log has then lost data.
     #[expect(
         clippy::result_large_err,
         reason = "openraft's error has room for a member"
@@ -306,7 +321,7 @@ impl Link {
         )))
     }
 
-    /// Tells a member that its log was truncated, so that it stops.
+    /// Tells the member in the background that its log has lost the entry `acknowledged`, so that it stops.
     fn report_lost_log(&self, term: u64, acknowledged: LogId) {
         let own = self.context.id;
         let request = Request::LogLost {
@@ -344,7 +359,7 @@ impl Link {
         Ok(reply)
     }
 
-    /// Sends a control request. All of them can be repeated.
+    /// Sends a control request. A slow one is sent again, so each kind of request must be safe to repeat.
     ///
     /// It waits longer than openraft asks for, because a late vote counts while its election runs.
     async fn control(&self, request: ControlRequest) -> Result<ControlReply, RpcError> {
@@ -421,15 +436,13 @@ pub(super) fn broken(error: &io::Error) -> RpcError {
 /// A client for one member, with its own append connection.
 pub(crate) struct Network {
     link: Arc<Link>,
+    /// The append connection between two streams. During a stream, the [`Pipeline`] has it.
     connection: Option<AppendConnection>,
     patience: Patience,
 }
 
 impl Network {
-    /// Opens the append connection for a request that waits.
-    ///
-    /// A leader without a majority pauses its heartbeats, so that the others can elect a new one. A heartbeat that has
-    /// waited long for its connection could arrive in each pause. So it fails, and the next one gets the connection.
+    /// Returns an append connection for the next stream: the standby one, or else a new one.
     async fn reconnect(&mut self) -> io::Result<AppendConnection> {
         let standby = self.link.take_standby(Channel::Append);
         self.patience.was_idle = standby.is_some();
@@ -437,13 +450,17 @@ impl Network {
             return Ok(connection);
         }
 
-        let deadline =
-            Instant::now() + self.patience.with(self.link.timeouts(), std::iter::empty());
+        // Connecting should take no longer than the reply to a request without entries.
+        let no_requests = std::iter::empty();
+        let deadline = Instant::now() + self.patience.with(self.link.timeouts(), no_requests);
         let connection = self.link.open(Channel::Append).await;
 
         // If the member cannot be reached at all, earlier timeouts were not caused by a slow link.
         self.patience.is_link_slow &= connection.is_ok();
 
+        // A leader without a majority pauses its heartbeats, so that the others can elect a new one. A heartbeat that has
+        // waited long for its connection could arrive during that pause, and prevent the election. So fail this stream,
+        // and keep the connection for the next one.
         let is_late = Instant::now() > deadline;
         if is_late && self.link.context.leadership.has_lost_quorum() {
             self.connection = Some(connection?);
@@ -558,7 +575,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        // A refused connection costs little, and a member that returns is noticed soon.
+        // Keep the pauses short, so that a member that returns is noticed soon. A refused connection costs little.
         let pauses = [20, 50, 100].into_iter().chain(std::iter::repeat(200));
         Some(Backoff::new(pauses.map(Duration::from_millis)))
     }

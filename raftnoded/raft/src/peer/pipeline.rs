@@ -34,7 +34,8 @@ fn bytes_of(request: &AppendEntriesRequest<TypeConfig>) -> usize {
     request.entries.iter().map(size_of).sum()
 }
 
-/// No further small batch starts while this many bytes are in progress. The link is then the limit.
+/// No further small batch starts while this many bytes are in progress. The bandwidth is then the limit, and not the
+/// round trip.
 pub(crate) const OVERLAP_BYTES: usize = 256 << 10;
 
 /// The append requests for a follower.
@@ -52,7 +53,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
         self.input.is_done() && self.commit.is_none()
     }
 
-    /// Returns the next request to send.
+    /// Returns the next request to send. It must stay safe to cancel, because a reply interrupts it.
     async fn next(&mut self) -> Option<AppendEntriesRequest<TypeConfig>> {
         loop {
             let is_due = self.commit.is_some() && self.pace.is_awaited(Instant::now());
@@ -89,7 +90,7 @@ impl<S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Requests<S> {
 pub(super) struct Pipeline<'s, S> {
     /// `None` after an error.
     connection: Option<AppendConnection>,
-    /// Stores the connection for the next stream.
+    /// The place where the pipeline leaves a sound connection for the next stream.
     home: &'s mut Option<AppendConnection>,
     link: &'s Link,
     requests: Requests<S>,
@@ -212,7 +213,8 @@ impl<'s, S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin> Pipeline<'s
 
         // Only a heartbeat measures the network alone. The reply to entries also waits for a sync.
         if self.patience.is_for_heartbeats {
-            context.timing.replied(*id, sent, 1);
+            let round_trips = 1;
+            context.timing.replied(*id, sent, round_trips);
         }
 
         self.patience.was_idle = false;

@@ -44,7 +44,8 @@ impl Timeouts {
     /// The same for a call whose reply waits for a few syncs.
     pub const SYNCED_CALL: Duration = Self::CALL.saturating_add(SLOWEST.saturating_mul(4));
 
-    /// Returns the limit for a call that delays the start of a member. If nobody answers, it gets [`Self::CALL`].
+    /// Returns the short limit for a call that delays the start of a member. A caller that needs an answer must try again
+    /// with [`Self::CALL`].
     pub fn first_call(election_timeout: Duration) -> Duration {
         election_timeout.min(FARTHEST)
     }
@@ -117,7 +118,9 @@ impl Timeouts {
 
     /// Returns whether a follower acknowledges entries in time.
     pub fn keeps_up(self, lag: &Lag) -> bool {
-        lag.beyond(self.allowance()).keeps_up(4 * self.setting)
+        // The allowance is taken off the lag, so the limit is `silence` without it.
+        let max_silence = 4 * self.setting;
+        lag.beyond(self.allowance()).keeps_up(max_silence)
     }
 }
 

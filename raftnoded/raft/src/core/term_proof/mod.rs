@@ -110,6 +110,8 @@ impl<C: AskTerm> TermProof<C> {
         // Ask the voters. This member completes the majority, so it checks its own vote, too.
         let asked = self.voters[..self.needed].iter_mut();
         let answers = join_all(asked.map(|voter| voter.confirms(term))).await;
+
+        // All three must hold after the answers: the voters' terms, this member's own term, and the membership.
         let is_proven = answers.into_iter().all(|confirms| confirms)
             && self
                 .log

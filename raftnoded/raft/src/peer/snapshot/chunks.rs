@@ -13,11 +13,12 @@ use crate::{
     types::blocking::run_blocking,
 };
 
-/// How long the receiver may accept no data, beyond the time of a chunk on a slow link. Other members wait for their
-/// turn.
+/// How long the receiver may accept no data, beyond the time of a chunk on a slow link. There must be a limit,
+/// because other members wait for their snapshots.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends a view and the last frame. `admit` gets the size of each chunk before it is sent.
+/// Sends a view and the last frame. `admit` gets the size of each chunk before it is sent, and its error ends the
+/// transfer.
 pub(crate) async fn send(
     frames: &mut (impl Sink<SnapshotFrame, Error = io::Error> + Unpin),
     view: View,

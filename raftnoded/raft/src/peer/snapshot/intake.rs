@@ -1,7 +1,8 @@
 //! Verifies and stores the data of a snapshot while it arrives.
 //!
-//! RocksDB builds its tables straight from the connection. A file in between would have the values uncompressed, and
-//! could take many times the space of the store. The memory store needs that file anyway, for its next start.
+//! RocksDB builds its tables straight from the connection, as a [`Draft`] that does not replace the state yet. A file in
+//! between would have the values uncompressed, and could take many times the space of the store. The memory store needs
+//! that file anyway, for its next start.
 
 use std::{
     io::{self, Read, Write},
@@ -100,7 +101,8 @@ fn store(
     files: &SnapshotFiles,
     has_room: impl Fn() -> bool,
 ) -> io::Result<Received> {
-    // The offered size is only an estimate, so check the free space now and then. An empty chunk marks the end.
+    // The offered size is only an estimate, so check the free space now and then. The closed channel gives an empty
+    // chunk, which ends the stream.
     let mut unchecked_bytes = 0;
     let mut next = || {
         let chunk = chunks.blocking_recv().unwrap_or_default();

@@ -24,13 +24,16 @@ use crate::{
     types::{LogId, Vote},
 };
 
-/// How long installing a snapshot may take, and the bytes for which it gets another second.
+/// How long installing a snapshot may take, apart from the time for its size.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The installation gets one more second for this many bytes.
 const MIN_INSTALL_RATE: u64 = 1 << 20;
 
 type SnapshotConnection = Connection<SnapshotReply, SnapshotFrame>;
 
-/// Releases the log behind a snapshot, unless that was installed. openraft may cancel a transfer at any time.
+/// Ends a transfer when it is dropped, so that the leader no longer keeps the log for it. It has no effect once the
+/// snapshot is installed. It is a guard, because openraft may cancel a transfer at any time.
 struct Hold<'a>(&'a Link);
 
 impl Drop for Hold<'_> {

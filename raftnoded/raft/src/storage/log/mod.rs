@@ -1,4 +1,4 @@
-//! The Raft log: votes, entries and marks as records of one ordered write-ahead log.
+//! The Raft log: votes, entries and the commit index as records of one ordered write-ahead log.
 //!
 //! Everything that openraft stores goes into the same [`Wal`], so the order on disk is the order of the calls. A vote is
 //! durable after the entries before it, and the commit index is never ahead of the entries. For example, a follower
@@ -11,14 +11,19 @@
 //! - `append` queues entries and returns. openraft's callback runs on the log's writer thread after the sync.
 //! - `save_vote` returns after the sync, if the term or the candidate is new.
 //! - `save_committed` does not sync. A restarted member may start with an older commit index.
-//! - `purge` writes owner, vote, commit index and its own mark again before it releases segments, because those may hold
-//!   the only copies.
+//! - `purge` releases old segments, which may hold the only copies of the vote, the commit index and the *owner*: the
+//!   member that the log belongs to. So it first writes those again. A new kind of lasting record needs the same.
 //! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last entry. So a
 //!   [`damaged`] log still tells what its member has promised. A [copy](seal) outside the log does that if its last block
 //!   is lost.
 //!
 //! The [`index`] has the position of each entry. The newest entries also stay in memory for the state machine and the
 //! followers. Older ones are [`read`] from the files on a thread that may block.
+//!
+//! # Invariant
+//!
+//! An entry or a vote is queued under the same lock that changes the [`State`]. Seals and purges copy that state into
+//! records, so they would otherwise write an old value after a newer one.
 
 pub mod damaged;
 #[cfg(test)]
@@ -83,6 +88,7 @@ struct State {
     index: Index,
     /// The newest entries, up to the end of the log.
     cache: VecDeque<Entry>,
+    /// The size of the entries in `cache`.
     cached_bytes: usize,
     /// See [`LogStore::limit_read_ahead`].
     read_ahead: Option<(watch::Receiver<u64>, u64)>,
@@ -104,13 +110,17 @@ pub struct LogStore {
     shared: Arc<Shared>,
 }
 
+/// What the clones of a [`LogStore`] share.
 struct Shared {
+    /// The [`Wal`], or its replacement in a simulation. There, `journal.wal()` is `None`.
     journal: Box<dyn Journal>,
     segment_bytes: u64,
     state: Mutex<State>,
+    /// See [`LogStore::report_to`].
     timing: OnceLock<Arc<Timing>>,
+    /// Writes the copy of the seal. Only [`LogStore::open_sealed`] starts it, and only if the log syncs.
     sealer: OnceLock<Sealer>,
-    /// Whether a read has met damage since the files were last found sound.
+    /// See [`LogStore::damage_flag`].
     is_damaged: watch::Sender<bool>,
 }
 
@@ -138,13 +148,15 @@ impl LogStore {
         on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
         file: SealFile,
     ) -> Result<Self, Failure> {
-        // Without syncs, nothing proves anything.
+        // Remove a copy that must not count. A log that is gone altogether needs an operator and not a repair. Without
+        // syncs, the log may end before the copy after any crash.
         if seal::is_void(&directory) || !options.fsync {
             file.remove().map_err(Failure::io("remove", &file.path))?;
         }
 
         let log = Self::open_reaching(directory, options, on_failure, file.read())?;
 
+        // Keep the copy up to date from now on, starting with what the log has already.
         if options.fsync {
             let sealer = Sealer::start(file).map_err(Failure::log)?;
             if let Some(seal) = log.state().index.seal() {
@@ -155,6 +167,7 @@ impl LogStore {
         Ok(log)
     }
 
+    /// Opens the log, which counts as damaged if it ends before the `seal`.
     fn open_reaching(
         directory: PathBuf,
         options: Options,
@@ -162,7 +175,7 @@ impl LogStore {
         seal: Option<Seal>,
     ) -> Result<Self, Failure> {
         let segment_bytes = u64::from(options.segment_bytes);
-        Self::recover(
+        let log = Self::recover(
             directory,
             segment_bytes,
             seal,
@@ -170,13 +183,17 @@ impl LogStore {
                 let wal = Wal::open_checked(directory, options, on_failure, visit, is_whole)?;
                 Ok(Box::new(wal))
             },
-        )
-        // Opening is a sync, too.
-        .inspect(Self::seal)
+        )?;
+
+        // Opening has made the records durable. So a seal follows, as after any other sync.
+        log.seal();
+        Ok(log)
     }
 
-    /// Builds the log from the records that a journal visits when it is opened. The last argument of `open` tells whether
-    /// they have reached the `seal`.
+    /// Builds the log from the records that a journal visits when it is opened.
+    ///
+    /// `open` gets the directory, the visitor for each record, and a function that tells whether the records so far have
+    /// reached the `seal`.
     pub(crate) fn recover(
         directory: PathBuf,
         segment_bytes: u64,
@@ -187,6 +204,7 @@ impl LogStore {
             &dyn Fn() -> bool,
         ) -> Result<Box<dyn Journal>, OpenError>,
     ) -> Result<Self, Failure> {
+        // Replay each record into the index. The visitor cannot return an error, so it leaves the reason in `fault`.
         let mut index = Index::default();
         let mut fault = String::new();
         let unreached = Cell::new(seal);
@@ -206,6 +224,7 @@ impl LogStore {
 
         let opened = open(&directory, &mut visit, &|| unreached.get().is_none());
         let journal = opened.map_err(|error| match error {
+            // The visitor has refused a record.
             OpenError::Unwanted { path, offset } => {
                 let path = path.display();
                 let message =
@@ -215,10 +234,13 @@ impl LogStore {
             error if error.is_damage() => Failure::damage(error),
             error => Failure::new(DATA, &error).for_lack_of_space(error.lacks_space()),
         })?;
+
+        // Each record was valid, but whole segments may be missing.
         index.check().map_err(|reason| {
             let directory = directory.display();
             Failure::damage(format!("the log in {directory} is incomplete: {reason}"))
         })?;
+
         Ok(Self {
             shared: Arc::new(Shared {
                 journal,
@@ -271,12 +293,15 @@ impl LogStore {
         })
     }
 
-    /// Queues a seal. Earlier releases read it as a vote.
+    /// Queues a seal: a vote record that also names the last entry. Earlier releases read it as a plain vote.
+    ///
+    /// It takes the lock of the state, so the caller must not hold that.
     fn seal(&self) {
         if self.shared.journal.wal().is_none() {
             return;
         }
 
+        // A record with the index 0 would be a plain vote, so a log that ends there gets no seal.
         let state = self.state();
         if let Some(vote) = state.index.vote
             && let Some(last) = state.index.last().filter(|id| id.index() > 0)
@@ -301,7 +326,7 @@ impl LogStore {
         }
     }
 
-    /// Reports that the copy of the seal cannot be written.
+    /// Returns a problem if the copy of the seal cannot be written.
     pub(crate) fn problem(&self) -> Option<Problem> {
         let failure = self.shared.sealer.get()?.failure()?;
         Some(Problem::new(ProblemCode::FileDamaged, failure))
@@ -337,10 +362,9 @@ impl LogStore {
     /// Returns the bytes of log from an index on, approximately. A restart replays them.
     pub fn bytes_from(&self, index: u64) -> u64 {
         let state = self.state();
-        match state.index.position(index.max(state.index.first())) {
-            Some(start) => self
-                .linear(self.shared.journal.end())
-                .saturating_sub(self.linear(start)),
+        let first_present = index.max(state.index.first());
+        match state.index.position(first_present) {
+            Some(start) => self.written().saturating_sub(self.linear(start)),
             None => 0,
         }
     }
@@ -350,22 +374,28 @@ impl LogStore {
         self.linear(self.shared.journal.end())
     }
 
-    /// Converts a position to the number of bytes before it.
+    /// Converts a position to the number of bytes before it, as if all earlier segments were full.
     fn linear(&self, position: RecordPosition) -> u64 {
         u64::from(position.segment()) * self.shared.segment_bytes + u64::from(position.offset())
     }
 
-    /// Returns the first index in about the last `bytes` of the log.
+    /// The inverse of [`linear`](Self::linear).
+    fn position_at(&self, linear: u64) -> RecordPosition {
+        let segment = linear / self.shared.segment_bytes;
+        let offset = linear % self.shared.segment_bytes;
+        RecordPosition::from_u64((segment << 32) | offset)
+    }
+
+    /// Returns the first index in about the last `bytes` of the log, unless fewer bytes were ever written.
     fn index_before_end(&self, state: &State, bytes: u64) -> Option<u64> {
-        let bound = self.linear(self.shared.journal.end()).checked_sub(bytes)?;
-        let segment_bytes = self.shared.segment_bytes;
-        let bound = ((bound / segment_bytes) << 32) | (bound % segment_bytes);
-        Some(state.index.index_at(RecordPosition::from_u64(bound)))
+        let start = self.written().checked_sub(bytes)?;
+        Some(state.index.index_at(self.position_at(start)))
     }
 
     /// Returns the last index to purge so that about `keep` bytes of entries remain.
     pub fn purgeable(&self, keep: u64) -> Option<u64> {
-        self.index_before_end(&self.state(), keep)?.checked_sub(1)
+        let first_kept = self.index_before_end(&self.state(), keep)?;
+        first_kept.checked_sub(1)
     }
 
     /// See [`Wal::disk_bytes`].
@@ -430,12 +460,12 @@ impl LogStore {
         synced.await
     }
 
-    /// Returns whether an entry is in the log.
+    /// Returns whether an entry is in the log. Unlike [`holds`](Self::holds), it is false for a purged one.
     pub(crate) fn contains(&self, entry: state_machine::Position) -> bool {
         self.state().index.id(entry.index) == Some(log_id(entry.term, entry.index))
     }
 
-    /// Returns whether an entry is in the log or was purged.
+    /// Returns whether an entry is in the log, or its index is purged. The term of a purged entry is not checked.
     pub fn holds(&self, entry: state_machine::Position) -> bool {
         let index = &self.state().index;
         let purged = index.purged.map(|purged| purged.index());
@@ -446,7 +476,7 @@ impl LogStore {
     /// Returns the last entry that is known to be committed.
     pub fn committed(&self) -> Option<state_machine::Position> {
         let index = &self.state().index;
-        // With `--fsync never`, the entries may be lost and the mark not.
+        // With `--fsync never`, a crash may lose entries and keep the commit index. So limit it to the end of the log.
         index.committed.min(index.last()).map(position)
     }
 
@@ -455,19 +485,20 @@ impl LogStore {
         self.state().index.purged.map(position)
     }
 
-    /// Returns whether the member has never taken part.
+    /// Returns whether the member has never voted, and never had an entry.
     pub fn is_pristine(&self) -> bool {
         let state = self.state();
         state.index.last().is_none() && state.index.vote.is_none()
     }
 
+    /// Returns whether the log has an entry that is not purged.
     pub fn has_entries(&self) -> bool {
         let state = self.state();
         state.index.next() > state.index.first()
     }
 
-    /// Begins the log of a new cluster of one after a restored state, with an entry that names the
-    /// member. It can be repeated after a crash.
+    /// Begins the log of a new cluster whose state was restored up to `applied`. Its first entry makes the member
+    /// `node_id` the only voter. It can be repeated after a crash.
     pub async fn begin_after(
         &self,
         applied: state_machine::Position,
@@ -480,10 +511,14 @@ impl LogStore {
             log_id: log_id(applied.term, applied.index + 1),
             payload: EntryPayload::Membership(membership.map_err(io::Error::other)?),
         };
+
+        // The log starts right after the state, as if all earlier entries were purged.
         let mut log = self.clone();
         log.purge(log_id(applied.term, applied.index)).await?;
-        // The next term must be higher than that of the state.
+
+        // Vote in the term of the state, so that the first election has a higher one.
         log.save_vote(&Vote::new(applied.term, node_id)).await?;
+
         log.append([entry], IOFlushed::noop()).await?;
         self.append_synced(&[])?.await
     }
@@ -502,13 +537,16 @@ impl LogStore {
         self.clone().save_vote(&Vote::new(term, node_id)).await
     }
 
-    /// Lets the log continue after a state that came from another member. If it lacks the last entry of that state,
-    /// the state covers all its committed entries, and the others can never be committed.
+    /// Lets the log continue after a state that came from another member, and that ends at `applied`.
     pub async fn continue_after(&self, applied: state_machine::Position) -> io::Result<()> {
         if self.holds(applied) {
             return Ok(());
         }
-        let (mut log, id) = (self.clone(), log_id(applied.term, applied.index));
+
+        // The log lacks the last entry of the state. So the state covers all committed entries of the log, and the others
+        // can never be committed. Drop them all.
+        let mut log = self.clone();
+        let id = log_id(applied.term, applied.index);
         log.truncate_after(Some(id)).await?;
         log.purge(id).await?;
         self.append_synced(&[])?.await
@@ -540,6 +578,7 @@ impl LogStore {
         let Some(purged) = state.index.purged.filter(|id| id.index() >= last) else {
             return Ok(false);
         };
+
         state.index.forget_void(segment);
         self.release(&mut state, purged).map(|()| true)
     }
@@ -550,7 +589,7 @@ impl LogStore {
         wal.map_or(Ok(true), |wal| wal.has_deleted(before_segment))
     }
 
-    /// Writes the marks of a purge up to `id`, and releases the segments that are no longer needed.
+    /// Writes the record of a purge up to `id`, and releases the segments that are no longer needed.
     fn release(&self, state: &mut State, id: LogId) -> io::Result<()> {
         let owner = state.index.owner.map(|owner| codec::encode(&owner));
         let vote = state.index.vote;
@@ -590,7 +629,8 @@ impl LogStore {
         appended.map_err(io::Error::other)
     }
 
-    /// Queues records. The future completes when they, and all earlier ones, are durable.
+    /// Queues records. The future completes when they, and all earlier ones, are durable. So it serves as a plain sync if
+    /// there are no records.
     fn append_synced(
         &self,
         records: &[RecordRef<'_>],
@@ -598,7 +638,7 @@ impl LogStore {
         self.append_promising(records, None)
     }
 
-    /// Like [`append_synced`](Self::append_synced), for records after which the member has `promised` more.
+    /// Like [`append_synced`](Self::append_synced), and copies the seal `promised` to its file after the sync.
     fn append_promising(
         &self,
         records: &[RecordRef<'_>],
@@ -775,13 +815,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     /// Drops the entries after `last`, or all entries. The files keep them, and a record declares them void.
     ///
-    /// It waits for the sync, because later records may be durable and contradict the dropped entries.
+    /// It waits for the sync, so that a crash cannot bring the dropped entries back.
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let synced = {
             let mut state = self.state();
             let old_end = state.index.next();
             state.index.truncate_after(last.map(|id| id.index()));
 
+            // The cache ends where the log ends, so it loses as many entries.
             for _ in state.index.next()..old_end {
                 match state.cache.pop_back() {
                     Some(gone) => state.cached_bytes -= size_of(&gone),

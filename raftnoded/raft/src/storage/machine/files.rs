@@ -1,7 +1,14 @@
-//! The snapshot files of the memory engine, and snapshots that are being received.
+//! The directory of a member's snapshots. It also has the small files in which other parts keep their notes.
 //!
-//! `current.snap` is replaced atomically: written under a temporary name, synced, renamed, and the
-//! directory synced. Reading it verifies its checksums.
+//! | file | content |
+//! | --- | --- |
+//! | `current.snap` | the state of the memory engine, for its next start |
+//! | `incoming-*` | a file that is being written or received; removed at the next start |
+//! | `scrubbed`, `differing` | see [`ERASED`] and [`DIFFERING`] |
+//! | others | what other parts store with [`SnapshotFiles::replace`] |
+//!
+//! Each file is replaced atomically: it is written under a temporary name, synced and renamed, and then the directory is
+//! synced. Reading a snapshot verifies its checksums. A small file that cannot be read counts as empty.
 
 use std::{
     collections::BTreeSet,
@@ -27,18 +34,23 @@ use tempfile::{NamedTempFile, TempPath};
 use super::throttle::{PIECE, Throttle};
 
 const CURRENT: &str = "current.snap";
+
 /// The cluster and the revision of the last [erasure](crate::integrity::erase).
 const ERASED: &str = "scrubbed";
+
 /// The members whose data [differs](crate::integrity::comparison), one on each line.
 const DIFFERING: &str = "differing";
+
+/// The prefix of the temporary files.
 const TEMPORARY: &str = "incoming-";
 
 /// A sync of the log waits for the writes that the disk has queued. So a snapshot is synced after this many bytes.
 const SYNC_EVERY: usize = 2 << 20;
 
-/// A snapshot that is being written. It is removed unless [`SnapshotFiles::adopt`] takes it.
+/// A temporary file that is being written. It is removed unless it gets its name, as in [`SnapshotFiles::adopt`].
 pub struct Incoming {
     file: NamedTempFile,
+    /// The bytes that were written since the last sync.
     unsynced: usize,
 }
 
@@ -75,8 +87,9 @@ impl Incoming {
 #[derive(Clone, Debug)]
 pub struct SnapshotFiles {
     directory: PathBuf,
-    /// The first index after the current file. An older snapshot must not replace it.
-    current: Arc<Mutex<u64>>,
+    /// The first index that the current file lacks, or 0 if none was loaded or saved. An older snapshot must not replace
+    /// that file, so the lock is held during the rename.
+    next_index: Arc<Mutex<u64>>,
 }
 
 impl SnapshotFiles {
@@ -91,7 +104,7 @@ impl SnapshotFiles {
         }
         Ok(Self {
             directory,
-            current: Arc::default(),
+            next_index: Arc::default(),
         })
     }
 
@@ -102,7 +115,7 @@ impl SnapshotFiles {
 
     /// Returns whether there should be a current file.
     pub(crate) fn has_current(&self) -> bool {
-        *self.current.lock() > 0
+        *self.next_index.lock() > 0
     }
 
     /// Returns the size of the current file; 0 if there is none.
@@ -118,11 +131,12 @@ impl SnapshotFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             file => file.map_err(Failure::io("read", &path))?,
         };
+
         let restored = state_machine::restore(file, engine, Some(cluster_id));
         let (header, _) = restored.map_err(|error| {
             let message = format!("the snapshot {} cannot be used: {error}", path.display());
             match error {
-                // No checksum covers the version before it is known.
+                // The version is read before any checksum is verified, so damage can look like a newer format.
                 SnapshotError::Format(FormatError::Newer { .. }) => {
                     let advice = "If no newer program has used this directory, the file is damaged: move it \
                                   elsewhere and start again, so that the member repairs its state";
@@ -132,15 +146,18 @@ impl SnapshotFiles {
                 _ => Failure::new(DATA, format!("{message}; {REPLACE}")),
             }
         })?;
-        *self.current.lock() = header.applied.map_or(0, |position| position.index + 1);
+
+        *self.next_index.lock() = header.applied.map_or(0, |position| position.index + 1);
         Ok(())
     }
 
     /// Returns the revision of the last erasure. Without a valid file it is 0, which only repeats the work.
     pub fn erased(&self, cluster_id: u128) -> u64 {
         let text = self.read(ERASED);
-        let revision = text.strip_prefix(&format!("{cluster_id:032x} "));
-        revision.and_then(|it| it.trim().parse().ok()).unwrap_or(0)
+        let digits = text.strip_prefix(&format!("{cluster_id:032x} "));
+        digits
+            .and_then(|digits| digits.trim().parse().ok())
+            .unwrap_or(0)
     }
 
     /// Stores the revision of a complete erasure.
@@ -151,16 +168,19 @@ impl SnapshotFiles {
     /// Returns the members that are known to differ.
     pub(crate) fn differing(&self, cluster_id: u128) -> BTreeSet<u64> {
         let text = self.read(DIFFERING);
+
+        // Skip a line with a wrong checksum. It is damaged, or belongs to another cluster.
         let parse = |line: &str| {
-            let id = line.split_once(' ')?.0.parse().ok()?;
-            (verdict(cluster_id, id) == line).then_some(id)
+            let (digits, _checksum) = line.split_once(' ')?;
+            let id = digits.parse().ok()?;
+            (differing_line(cluster_id, id) == line).then_some(id)
         };
         text.lines().filter_map(parse).collect()
     }
 
     /// Stores the members that are known to differ.
     pub(crate) fn set_differing(&self, cluster_id: u128, ids: &BTreeSet<u64>) -> io::Result<()> {
-        let lines = ids.iter().map(|id| verdict(cluster_id, *id) + "\n");
+        let lines = ids.iter().map(|id| differing_line(cluster_id, *id) + "\n");
         self.replace(DIFFERING, String::from_iter(lines))
     }
 
@@ -169,7 +189,7 @@ impl SnapshotFiles {
         fs::read_to_string(self.directory.join(name)).unwrap_or_default()
     }
 
-    /// The same for a file that is no text.
+    /// Like [`read`](Self::read), for a binary file.
     pub(crate) fn read_bytes(&self, name: &str) -> Vec<u8> {
         fs::read(self.directory.join(name)).unwrap_or_default()
     }
@@ -190,13 +210,15 @@ impl SnapshotFiles {
 
     /// Returns the bytes of the temporary files.
     pub(crate) fn incoming_bytes(&self) -> u64 {
-        let files = fs::read_dir(&self.directory)
-            .into_iter()
+        // This is only an estimate, so skip whatever cannot be read.
+        let Ok(listing) = fs::read_dir(&self.directory) else {
+            return 0;
+        };
+
+        listing
             .flatten()
-            .flatten();
-        let incoming = files.filter(|it| it.file_name().to_string_lossy().starts_with(TEMPORARY));
-        incoming
-            .filter_map(|it| Some(it.metadata().ok()?.len()))
+            .filter(|file| file.file_name().to_string_lossy().starts_with(TEMPORARY))
+            .filter_map(|file| Some(file.metadata().ok()?.len()))
             .sum()
     }
 
@@ -235,7 +257,10 @@ impl SnapshotFiles {
         self.save_beside(view, cluster_id, next, || None)
     }
 
-    /// Like [`save`](Self::save), with pauses for the clients that write. `log_bytes` feeds the [`Throttle`].
+    /// Like [`save`](Self::save), but runs beside the writes of clients, and pauses for them.
+    ///
+    /// `log_bytes` returns the size of the log after the view, whose growth tells the [`Throttle`] that clients write. It
+    /// returns `None` if the snapshot is urgent, and must not pause.
     pub(super) fn save_beside(
         &self,
         view: View,
@@ -254,6 +279,8 @@ impl SnapshotFiles {
             if throttle.should_yield(0) {
                 throttle.pause();
             }
+
+            // Go on in steps, unless the space is needed urgently. Then the rest is freed at once.
             log_bytes().is_some()
         });
 
@@ -262,15 +289,15 @@ impl SnapshotFiles {
 
     /// Makes a synced file the current one, unless that is newer. `next` is the first index after the file.
     pub fn adopt(&self, file: TempPath, next: u64) -> io::Result<()> {
-        let mut current = self.current.lock();
-        if next < *current {
+        let mut current_next = self.next_index.lock();
+        if next < *current_next {
             return Ok(());
         }
 
         // A rename can fail on a full disk, so the file counts only afterwards.
         failpoint!(SnapshotRenameBefore);
         file.persist(self.path()).map_err(|error| error.error)?;
-        *current = next;
+        *current_next = next;
         failpoint!(SnapshotRenameAfter);
 
         // The new name must be durable before the log that the old file needs is purged.
@@ -280,7 +307,7 @@ impl SnapshotFiles {
 }
 
 /// Returns the line for a member that differs. It has a checksum, because a wrong id would stop a sound member.
-fn verdict(cluster_id: u128, id: u64) -> String {
+fn differing_line(cluster_id: u128, id: u64) -> String {
     let checksum = state_machine::hash_bytes(format!("{cluster_id} {id}").as_bytes());
     format!("{id} {checksum:016x}")
 }

@@ -17,9 +17,12 @@
 //! A change of threads costs more than most entries, so the memory engine applies them on the runtime. But the size of an
 //! entry does not tell its work. A batch that turns out to be long is dropped, and repeated on another thread.
 //!
+//! The code tells the engines apart in two ways. RocksDB [may block](Engine::may_block), and the memory engine is
+//! *volatile*: it forgets everything when the process ends.
+//!
 //! # Snapshots
 //!
-//! A snapshot is a pinned view of the engine, streamed when another member needs it. Creating one costs nothing. But the
+//! A snapshot is an immutable view of the engine, streamed when another member needs it. Creating one costs nothing. But the
 //! log may be purged only after the state survives a restart without it. The [`Builder`] sees to that: it flushes RocksDB,
 //! or writes the memory engine's view to a [file](files).
 
@@ -81,7 +84,7 @@ const MAX_RUN: usize = 4096;
 /// A run is complete when it has this many bytes.
 const MAX_RUN_BYTES: usize = 1 << 20;
 
-/// The keys of this many entries are prefetched together. More would leave the cache before their turn.
+/// The keys of this many entries are prefetched together. With more, the cache would drop some before their turn.
 const PREFETCHED: usize = 32;
 
 /// A larger entry is decoded and applied on a thread that may block. For a smaller one, the change of threads would
@@ -97,10 +100,12 @@ const INLINE_WORK: u64 = 3 << 20;
 /// Other tasks run after a batch with more work than this.
 const YIELD_WORK: u64 = 256 << 10;
 
-/// The events of an entry are published up to this size, even if the history is smaller. Guards need them.
+/// The events of an entry are published up to this size, even if the hub keeps fewer.
+///
+/// A [guard](raftnoded_state::hub::Guard) needs them to tell whether its keys have changed.
 const MIN_EVENT_BYTES: usize = 16 << 20;
 
-/// More events than this are published on a thread that may block.
+/// More events, or deliveries of messages, than this are handled on a thread that may block.
 const MANY_EVENTS: usize = 20_000;
 
 /// The content of a snapshot.
@@ -133,12 +138,16 @@ pub struct Progress {
     pub lacks_space: AtomicBool,
     /// Whether a full disk has caused an error that stops consensus.
     ran_out_of_space: AtomicBool,
-    /// Whether a snapshot may take its time, although it keeps old values, the log and the previous file until it ends.
+    /// Whether there is enough space to throttle a snapshot. Until it ends, a snapshot keeps old values, the log and the
+    /// previous file.
     pub(crate) has_spare_room: AtomicBool,
     /// See [`Self::announced()`].
     announced: AtomicU64,
+    /// The membership that the state has.
     pub members: Mutex<AppliedMembers>,
+    /// How long each batch took to apply.
     pub apply_durations: Durations,
+    /// The indexes at which other tasks want a view of the state.
     pub(crate) pins: pins::Pins,
 }
 
@@ -148,7 +157,7 @@ impl Progress {
         self.durable.load(Ordering::Acquire)
     }
 
-    /// Returns a figure that follows the size of the data.
+    /// Returns a cheap measure of the size of the data: on disk for RocksDB, and in memory for the memory engine.
     pub(crate) fn data_bytes(&self, engine: &dyn Engine) -> u64 {
         match engine.may_block() {
             true => self.snapshot_bytes.load(Ordering::Relaxed),
@@ -156,13 +165,14 @@ impl Progress {
         }
     }
 
-    /// Returns the approximate size of a snapshot. The data may have grown or shrunk since the last one.
+    /// Returns the approximate size of a snapshot, for the offer to another member.
     pub(crate) fn offered_bytes(&self, engine: &dyn Engine) -> u64 {
         match engine.may_block() {
-            true => self
-                .snapshot_bytes
-                .load(Ordering::Relaxed)
-                .min(engine.table_bytes() + engine.persist_bytes()),
+            true => {
+                // The data may have shrunk since the last flush, so take the smaller size.
+                let at_last_flush = self.snapshot_bytes.load(Ordering::Relaxed);
+                at_last_flush.min(engine.table_bytes() + engine.persist_bytes())
+            }
             false => engine.persist_bytes(),
         }
     }
@@ -193,7 +203,8 @@ pub struct Machine {
     /// Held while a snapshot is built or installed. The view of a build would keep the old state in memory,
     /// next to the new one.
     snapshotting: Arc<tokio::sync::Mutex<()>>,
-    /// The log, if it has a [`backlog`].
+    /// The log, for the [`backlog`], for the throttle of snapshots, and to check that only committed entries are applied.
+    /// It is `None` until [`limit_read_ahead`](Self::limit_read_ahead), and so during the replay at the start.
     log: Option<LogStore>,
 }
 
@@ -208,8 +219,10 @@ impl Machine {
         hub: Hub,
     ) -> Result<Self, EngineError> {
         let clock = Clock::new(source, Arc::clone(&engine))?;
+
+        // The state has just been loaded from disk, so all of it is durable.
         let progress = Progress {
-            durable: AtomicU64::new(durable_in(&*engine)?),
+            durable: AtomicU64::new(next_index_of(&*engine)?),
             snapshot_bytes: AtomicU64::new(if volatile {
                 files.bytes()
             } else {
@@ -218,6 +231,7 @@ impl Machine {
             access: AtomicU64::new(state_machine::access_revision(&*engine)?),
             ..Progress::default()
         };
+
         Ok(Self {
             engine,
             cluster_id,
@@ -277,9 +291,10 @@ impl Machine {
         );
         let mut responders = responders.into_iter();
 
+        // Decode the entries, on another thread if one of them is large.
         let is_large = entries.iter().any(|entry| size_of(entry) > LARGE_ENTRY);
         let decode = || {
-            // `collect` would copy each entry three more times.
+            // Use a loop, because `collect` would copy each entry three more times.
             let mut decoded = VecDeque::with_capacity(entries.len());
             for entry in entries {
                 decoded.push_back(DecodedEntry::new(entry)?);
@@ -352,6 +367,7 @@ impl Machine {
     /// Delivers published messages to their subscribers, on another thread if that is much work.
     async fn deliver(&self, messages: Vec<Message>) -> io::Result<()> {
         let channels = self.hub.channels();
+        // Each message may go to every subscriber.
         if messages.len() > 1 && messages.len() * channels.subscribers() > MANY_EVENTS {
             let channels = channels.clone();
             return run_blocking(move || channels.deliver(messages)).await;
@@ -401,7 +417,7 @@ impl Machine {
     /// Makes the state in `view`, which ends before `next_index`, survive a restart. Returns its size on disk. Blocks.
     fn save_state(&self, view: View, next_index: u64) -> io::Result<u64> {
         if self.volatile {
-            // The throttle watches the log grow. Without that figure, it does not pause.
+            // The throttle pauses the snapshot while the log grows. If space is short, it gets no size, and never pauses.
             let log_bytes = || {
                 let has_time = self.progress.has_spare_room.load(Ordering::Relaxed);
                 let log = self.log.as_ref().filter(|_| has_time)?;
@@ -419,22 +435,25 @@ impl Machine {
     }
 }
 
+/// Returns whether [`apply_batch`] has given up because of its limit of work.
 fn is_interrupted(error: &io::Error) -> bool {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
     matches!(cause, Some(EngineError::Interrupted))
 }
 
-/// Returns the first index after the content of an engine.
-fn durable_in(reader: &dyn Reader) -> Result<u64, EngineError> {
-    Ok(state_machine::applied(reader)?.map_or(0, |position| position.index + 1))
+/// Returns the index of the first entry that a state has not applied.
+fn next_index_of(reader: &dyn Reader) -> Result<u64, EngineError> {
+    let last_applied = state_machine::applied(reader)?;
+    Ok(last_applied.map_or(0, |position| position.index + 1))
 }
 
-/// A decoded entry.
+/// A log entry whose command is decoded.
 pub(crate) struct DecodedEntry {
     id: LogId,
     change: Change,
 }
 
+/// What an entry does to the state.
 #[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 enum Change {
     /// The blank entry with which a leader begins its term.
@@ -462,12 +481,11 @@ impl DecodedEntry {
         let change = match entry.payload {
             EntryPayload::Blank => Change::Nothing,
             EntryPayload::Normal(proposal) => {
-                Change::Command(Proposal::decode_sharing(&proposal.0).map_err(|error| {
-                    io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        format!("log entry {}: {error}", id.index()),
-                    )
-                })?)
+                let decoded = Proposal::decode_sharing(&proposal.0).map_err(|error| {
+                    let message = format!("log entry {}: {error}", id.index());
+                    io::Error::new(io::ErrorKind::InvalidData, message)
+                })?;
+                Change::Command(decoded)
             }
             EntryPayload::Membership(membership) => {
                 Change::Membership(StoredMembership::new(Some(id), membership))
@@ -477,26 +495,37 @@ impl DecodedEntry {
     }
 }
 
-/// The result of applying a batch of entries.
+/// What is left to do after a batch was written to the engine. Most fields come from [`Applied`].
 struct Done {
     /// One reply for each entry, in order.
     replies: Vec<Reply>,
+    /// The last entry of the batch.
     last: Option<LogId>,
     /// The cluster's clock after the entries.
     clock: u64,
+    /// The events for watchers.
     events: Vec<Event>,
+    /// The events of large changes, which watchers get when their change is complete.
     large_changes: LargeChangeEvents,
+    /// The keys whose expiry may have changed, without an event.
     touched: Vec<Event>,
+    /// The past values that the hub must drop from earlier events. This has nothing to do with a purge of the log.
     purges: Vec<Purge>,
+    /// The commands that have erased values.
     erased: Vec<Erased>,
+    /// The messages for subscribers.
     messages: Vec<Message>,
+    /// Whether `messages` lacks keyspace notifications, because there were too many.
     lost_notifications: bool,
+    /// The positions of scans.
     bookmarks: Vec<Bookmark>,
+    /// The jobs that clients have popped.
     popped: Vec<Popped>,
-    /// See [`Applied::skipped`].
+    /// The last entry with too many events. `events` has only those after it.
     skipped: Option<u64>,
     /// The new membership, if the batch changed it.
     members: Option<AppliedMembers>,
+    /// The [work](raftnoded_base::engine::Batch::work) that the batch took.
     work: u64,
 }
 
@@ -522,7 +551,9 @@ pub(crate) fn apply(
 /// What the watchers and subscribers of this member can use.
 #[derive(Clone, Copy, Default)]
 struct Audience {
+    /// The events of an entry are skipped if they are larger.
     max_event_bytes: usize,
+    /// Whether a client has subscribed to keyspace notifications.
     wants_notifications: bool,
 }
 
@@ -558,6 +589,7 @@ fn apply_batch(
             break;
         }
 
+        // Prefetch the keys of the next entries. `replies` has one item for each entry that has run.
         if replies.len().is_multiple_of(PREFETCHED) {
             let next = pending.range(replies.len()..).take(PREFETCHED);
             applier.prefetch(next.len(), next.filter_map(DecodedEntry::proposal));
@@ -566,11 +598,10 @@ fn apply_batch(
         last = Some(*id);
         replies.push(match change {
             Change::Nothing => None,
-            Change::Command(proposal) => Some(
-                applier
-                    .apply(id.index(), proposal)
-                    .map_err(io::Error::other)?,
-            ),
+            Change::Command(proposal) => {
+                let applied = applier.apply(id.index(), proposal);
+                Some(applied.map_err(io::Error::other)?)
+            }
             Change::Membership(membership) => {
                 let changed = members_after(membership, members.as_ref(), engine)?;
                 applier.set_membership(&codec::encode_applied_members(&changed));
@@ -652,6 +683,7 @@ pub(crate) struct AppliedState {
     pub(crate) members: AppliedMembers,
 }
 
+/// Reads the last applied entry and the membership from a state.
 pub(crate) fn applied_state(reader: &dyn Reader) -> io::Result<AppliedState> {
     let last = state_machine::applied(reader).map_err(io::Error::other)?;
     let members = match state_machine::membership(reader).map_err(io::Error::other)? {
@@ -695,6 +727,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
         while let Some(first) = entries.next().await {
             let (mut first, responder) = first?;
+
+            // The log may have left out the command to save memory. Then read it now.
             backlog.complete(&mut first).await?;
 
             let mut bytes = size_of(&first);
@@ -703,7 +737,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let mut run = vec![first];
             let mut responders = vec![responder];
 
-            // Add the entries that are ready, without waiting for more. A run ends at a pin, where a task wants a view.
+            // Add the entries that are ready, without waiting for more. A run ends at the next pin: an index at which
+            // another task wants a view of the state.
             while run.len() < MAX_RUN
                 && last < next_pin
                 && bytes < MAX_RUN_BYTES
@@ -724,6 +759,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let applied = self.apply_run(run, responders).await;
             applied.map_err(|error| self.progress.note_fatal(error))?;
 
+            // Hand out the views that were wanted up to this index.
             self.progress.pins.serve(&*self.engine, last);
         }
         Ok(())
@@ -761,15 +797,18 @@ impl RaftStateMachine<TypeConfig> for Machine {
         // Drop the buffered events. They share their values with the old state, and would keep those in memory.
         self.hub.skip_to(*self.progress.applied.borrow());
 
+        // This runs on a thread that may block, and returns the size of the new state on disk.
         let replace_state = move || -> io::Result<u64> {
             let file = match snapshot {
+                // RocksDB has built its tables during the transfer, and only needs to switch to them.
                 SnapshotData::Draft(mut draft) => {
                     progress.with_space(|| draft.commit().map_err(io::Error::other))?;
                     return Ok(engine.disk_bytes());
                 }
                 SnapshotData::File(file) => file,
                 SnapshotData::View(view) => {
-                    files.write(view, cluster_id, &mut throttle::Throttle::new(|| None))?
+                    let mut unthrottled = throttle::Throttle::new(|| None);
+                    files.write(view, cluster_id, &mut unthrottled)?
                 }
             };
 
@@ -827,8 +866,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
 /// Makes a view of the state survive a restart without the log before it.
 pub struct Builder {
+    /// The state at the time when openraft asked for the builder. The build takes it, so that it can be dropped early.
     view: Option<View>,
     machine: Machine,
+    /// The lock `snapshotting`, which keeps other builds and installations out.
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -843,7 +884,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             .take()
             .unwrap_or_else(|| machine.engine.snapshot());
         let meta = snapshot_of(Arc::clone(&view))?.meta;
-        let next_index = durable_in(&*view).map_err(io::Error::other)?;
+        let next_index = next_index_of(&*view).map_err(io::Error::other)?;
         invariants::check_snapshot(next_index, *machine.progress.applied.borrow());
 
         failpoint!(async SnapshotSaveBefore);
