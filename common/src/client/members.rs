@@ -115,7 +115,8 @@ impl Client {
                 Ok(Err(error)) if error.is_retryable() && has_time() => {}
                 Ok(reply) => return reply,
 
-                // A change has no tag. So after a lost reply, the caller must decide whether to repeat it.
+                // Unlike a write, a change has no tag by which the leader recognizes a retry. So after a lost reply,
+                // the caller must decide whether to repeat it.
                 Err(RpcError::DeadlineExceeded) => {
                     return Err(Error::OutcomeUnknown {
                         reason: format!("no reply within {:?}", self.timeout),

@@ -44,7 +44,8 @@ impl<'a> Advisers<'a> {
         }
     }
 
-    /// Starts to look out for changes of types and shapes by a write of these keys.
+    /// Starts to read what these keys hold, so that a note can tell what the write has changed. Call it before
+    /// the write.
     pub(super) async fn look_out(&mut self, namespace: &'a str, keys: &[Bytes]) {
         if let Some(lookout) = self.invocation.look_out(self.client, namespace, keys).await {
             self.lookouts.insert(namespace, lookout);
@@ -69,6 +70,7 @@ impl<'a> Advisers<'a> {
         confirm()?;
         invocation.output.flush()?;
 
+        // Note changed types and shapes, and removed TTLs.
         for outcome in outcomes {
             let lookout = self.lookouts.remove(outcome.namespace);
             invocation.report(lookout, revision, &outcome.changes).await;

@@ -1,4 +1,7 @@
 //! Finds out where a path leads: through symbolic links, to a descriptor, or to a mount.
+//!
+//! For example, `/dev/stdout` is a link to `/proc/self/fd/1`. That looks like one more link, but stands for an open
+//! descriptor, which may be a pipe or a file with a position. So [`resolve`] stops there.
 
 use std::{
     fs::{self, File},
@@ -19,7 +22,7 @@ use rustix::{
 /// Linux follows no more links than this.
 const MAX_LINKS: usize = 40;
 
-/// The end of all symbolic links of a path.
+/// Where a path leads after all its symbolic links.
 pub(super) enum PathTarget {
     /// An absolute path without links. Its last part may not exist yet.
     Name(PathBuf),
@@ -31,64 +34,98 @@ pub(super) enum PathTarget {
 
 /// Follows the links of a path, also those whose target does not exist.
 pub(super) fn resolve(path: &Path) -> io::Result<PathTarget> {
-    // The kernel may refuse to follow a link, such as that of another user in `/tmp`.
+    // Let the kernel follow the links first. It may refuse one, such as that of another user in `/tmp`, and the loop
+    // below must not get around that.
     match fs::metadata(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
+
+    // Follow the link in the last part of the path, one in each turn. `fs::canonicalize` fails if the target is
+    // missing, so it only resolves the folders.
     let mut path = path::absolute(path)?;
     for _ in 0..=MAX_LINKS {
         let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
+            // The path is the root, or ends with `..`. So it names a folder.
             return fs::canonicalize(path).map(PathTarget::Name);
         };
         let folder = fs::canonicalize(folder)?;
         let here = folder.join(name);
-        if folder.ends_with("fd") && statfs(&folder)?.f_type == PROC_SUPER_MAGIC {
+
+        // A name in `/proc/PID/fd` is the number of a descriptor.
+        let lists_descriptors =
+            folder.ends_with("fd") && statfs(&folder)?.f_type == PROC_SUPER_MAGIC;
+        if lists_descriptors {
             let is_own = fs::canonicalize("/proc/self").is_ok_and(|own| folder.starts_with(own));
-            return Ok(match name.to_str().and_then(|name| name.parse().ok()) {
+            let number: Option<RawFd> = name.to_str().and_then(|name| name.parse().ok());
+            return Ok(match number {
                 Some(number) if is_own => PathTarget::Descriptor(number),
                 _ => PathTarget::Foreign(here),
             });
         }
+
         match fs::read_link(&here) {
             Ok(next) => path = folder.join(next),
+            // The name is no link, or does not exist yet.
             Err(_) => return Ok(PathTarget::Name(here)),
         }
     }
+
     Err(Errno::LOOP.into())
 }
 
-/// Duplicates a descriptor that this process has inherited for writing. The copy shares its position.
+/// Duplicates a descriptor that this process has inherited for writing.
+///
+/// The copy shares the position of the original. If the system forbids such a copy, the result appends instead.
 pub(super) fn duplicate(number: RawFd) -> io::Result<File> {
+    // The standard library can copy stdout and stderr. It has no safe way to borrow another descriptor by its number.
     match number {
         1 => return Ok(io::stdout().as_fd().try_clone_to_owned()?.into()),
         2 => return Ok(io::stderr().as_fd().try_clone_to_owned()?.into()),
         _ => {}
     }
-    let about = fs::read_to_string(format!("/proc/self/fdinfo/{number}")).unwrap_or_default();
-    let flags = about.lines().find_map(|line| line.strip_prefix("flags:"));
-    let flags = flags.and_then(|flags| u32::from_str_radix(flags.trim(), 8).ok());
-    let flags = OFlags::from_bits_retain(flags.unwrap_or(0));
-    // Only our own descriptors, such as the connections to the cluster, are closed on exec.
-    if flags.contains(OFlags::CLOEXEC) || !flags.intersects(OFlags::WRONLY | OFlags::RDWR) {
+
+    // Refuse the descriptors that this process has opened itself, such as the connections to the cluster. Only those
+    // are closed on exec.
+    let flags = flags_of(number);
+    let is_inherited = !flags.contains(OFlags::CLOEXEC);
+    let is_writable = flags.intersects(OFlags::WRONLY | OFlags::RDWR);
+    if !is_inherited || !is_writable {
         return Err(Errno::BADF.into());
     }
-    let process = pidfd_open(getpid(), PidfdFlags::empty());
-    match process.and_then(|it| pidfd_getfd(it, number, PidfdGetfdFlags::empty())) {
+
+    // `pidfd_getfd` copies a descriptor of any process by its number, so use it on this process.
+    let copied = pidfd_open(getpid(), PidfdFlags::empty())
+        .and_then(|process| pidfd_getfd(process, number, PidfdGetfdFlags::empty()));
+    match copied {
         Ok(copy) => Ok(copy.into()),
-        // Containers may forbid these calls.
-        Err(_) => (File::options().append(true)).open(format!("/proc/self/fd/{number}")),
+        // Containers may forbid these calls, so open the file again.
+        Err(_) => {
+            let path = format!("/proc/self/fd/{number}");
+            File::options().append(true).open(path)
+        }
     }
 }
 
-/// Whether something is mounted at a path without links.
+/// Returns the flags of a descriptor of this process. They are empty if it is not open, or they cannot be read.
+fn flags_of(number: RawFd) -> OFlags {
+    // The file has a line such as `flags: 0100001`, in octal.
+    let info = fs::read_to_string(format!("/proc/self/fdinfo/{number}")).unwrap_or_default();
+    let octal = info.lines().find_map(|line| line.strip_prefix("flags:"));
+    let bits = octal.and_then(|octal| u32::from_str_radix(octal.trim(), 8).ok());
+    OFlags::from_bits_retain(bits.unwrap_or(0))
+}
+
+/// Returns whether something is mounted at a path. The path must have no links.
 pub(super) fn is_mount_point(path: &Path) -> bool {
     let root = StatxAttributes::MOUNT_ROOT;
     match statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::empty()) {
+        // The mask has the attributes that this kernel reports.
         Ok(found) if found.stx_attributes_mask.contains(root) => {
             found.stx_attributes.contains(root)
         }
-        // Before Linux 5.8, only a folder on another file system shows.
+        // Linux before 5.8 does not report mounts, so compare the device with that of the parent. This finds only a
+        // folder that is on another file system.
         _ => {
             let device = |path: &Path| Some(path.symlink_metadata().ok()?.dev());
             path.is_dir() && device(path) != path.parent().and_then(device)

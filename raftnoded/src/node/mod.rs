@@ -131,7 +131,8 @@ impl Node {
                 // Prefer the log's own failure, because openraft passes on only its text.
                 let failure = log_failed.borrow().clone().unwrap_or(failure);
 
-                // A damaged state is no reason to give up, because the next start repairs it.
+                // A damaged state is no reason to give up, because the next start repairs it. Without damage, the
+                // failure is returned.
                 let damage = state_damage().ok_or(failure)?;
                 self.damage_files().begin(&damage)?;
                 return Ok(Ending::Damaged);
@@ -161,6 +162,7 @@ impl Node {
                 raft.handover().hand_over().await;
                 Some(Failure::new(1, "RocksDB has stopped: disk quota exceeded").for_lack_of_space(true))
             }
+            // The failure stays in the channel, and is returned below.
             Ok(_) = log_failed.wait_for(Option::is_some) => None,
         };
         drop(observer);

@@ -50,7 +50,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     }
 }
 
-/// Below this, each integer is exactly one floating-point number.
+/// A floating-point number from here on may be the result of rounding another integer, so it is rejected.
 const MAX_EXACT: u64 = 1 << 53;
 
 /// A 64-bit integer: a number, or a string as in our own output.
@@ -187,16 +187,16 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for OperandsVisitor<T> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut versus = Vec::new();
+        let mut operands = Vec::new();
         // As a string first: serde_path_to_error only records string keys.
         while let Some(name) = map.next_key::<String>()? {
             let name = OperatorName::deserialize(name.into_deserializer())?;
-            versus.push((name.into(), map.next_value()?));
+            operands.push((name.into(), map.next_value()?));
         }
-        if versus.is_empty() {
+        if operands.is_empty() {
             return Err(de::Error::invalid_length(0, &self));
         }
-        Ok(Operands(versus))
+        Ok(Operands(operands))
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Self::Value, E> {

@@ -1,9 +1,13 @@
 //! `raftctl export --exec`: runs a command after a write.
 //!
-//! The next write waits for the command, so that it reads one configuration. A time limit bounds that wait. An
-//! export without a watch has no next write, and by default no limit.
+//! The next write waits for the command, so that the file does not change while the command reads it. A time limit
+//! bounds that wait. An export without a watch has no next write, and by default no limit.
 
-use std::{ffi::OsString, process::Command, time::Duration};
+use std::{
+    ffi::OsString,
+    process::{Command, ExitStatus},
+    time::Duration,
+};
 
 use tokio::time::timeout;
 
@@ -38,7 +42,9 @@ impl ReloadArgs {
         self.exec.is_some()
     }
 
-    /// Runs the command, if there is one. It receives the first signal, too; the second one kills it.
+    /// Runs the command, if there is one.
+    ///
+    /// The first signal that `raftctl` receives is passed on to the command. A second signal kills the command.
     ///
     /// # Errors
     /// If the command fails or exceeds its time. A signal is a [`Failure::Silent`].
@@ -46,37 +52,64 @@ impl ReloadArgs {
         let Some(command) = &self.exec else {
             return Ok(());
         };
+
         let mut shell = Command::new("sh");
         shell.arg("-c").arg(command);
         let mut child = Child::start(shell)
             .map_err(|error| Failure::io("cannot run the command of --exec", &error))?;
+
         let limit = self.exec_timeout.or(is_watch.then_some(WATCH_LIMIT));
-        let longest = limit.unwrap_or(Duration::MAX);
-        let mut status = timeout(SLOW.min(longest), child.finish(signals)).await;
-        if status.is_err() && longest > SLOW {
-            let slow = exact(SLOW);
-            let rule = limit.map_or("--exec-timeout sets a time limit".to_owned(), |it| {
-                format!("its time limit is {}", exact(it))
-            });
-            output::warning(&format!(
-                "the command of --exec still runs after {slow}; {rule}"
-            ));
-            status = timeout(longest - SLOW, child.finish(signals)).await;
-        }
-        if status.is_err() {
-            // Even SIGKILL does not end a process that waits for a broken disk.
+        let status = wait_for_exit(&mut child, limit, signals).await;
+
+        // Stop a command that has exceeded its time. That has a limit, too, because even SIGKILL does not end a process
+        // that waits for a broken disk.
+        if status.is_none() {
             let _ = timeout(2 * GRACE, child.stop(GRACE)).await;
         }
-        let failed = |what| {
-            let message = format!("the command of --exec {what}");
-            Failure::new(Exit::ERROR, "exec_failed", message)
-        };
-        match (child.interruption(), status.map(exit_code)) {
-            (Some(caught), _) => Err(caught.into()),
-            (None, Ok(Exit::OK)) => Ok(()),
-            (None, Ok(Exit(code))) => Err(failed(format!("exited with {code}"))),
-            (None, Err(_)) => Err(failed(format!("was stopped after {}", exact(longest)))
-                .with_hint("if it needs more time, raise --exec-timeout")),
+
+        // Report a signal rather than the exit code, which the signal may have caused.
+        if let Some(signal) = child.interruption() {
+            return Err(signal.into());
+        }
+        match status.map(exit_code) {
+            Some(Exit::OK) => Ok(()),
+            Some(Exit(code)) => Err(failed(&format!("exited with {code}"))),
+            None => {
+                let waited = exact(limit.unwrap_or(Duration::MAX));
+                let failure = failed(&format!("was stopped after {waited}"));
+                Err(failure.with_hint("if it needs more time, raise --exec-timeout"))
+            }
         }
     }
+}
+
+/// Waits for the command, and warns once if it is slow. Returns `None` if it still runs at the time `limit`.
+async fn wait_for_exit(
+    child: &mut Child,
+    limit: Option<Duration>,
+    signals: &mut Signals,
+) -> Option<ExitStatus> {
+    // A timeout only ends the wait. The command runs on, and the next `finish` continues to wait for it.
+    let longest = limit.unwrap_or(Duration::MAX);
+    let status = timeout(SLOW.min(longest), child.finish(signals)).await.ok();
+    if status.is_some() || longest <= SLOW {
+        return status;
+    }
+
+    let slow = exact(SLOW);
+    let about_limit = match limit {
+        Some(limit) => format!("its time limit is {}", exact(limit)),
+        None => "--exec-timeout sets a time limit".to_owned(),
+    };
+    output::warning(&format!(
+        "the command of --exec still runs after {slow}; {about_limit}"
+    ));
+
+    timeout(longest - SLOW, child.finish(signals)).await.ok()
+}
+
+/// Returns a failure of the command. `what` continues the sentence, as in "exited with 1".
+fn failed(what: &str) -> Failure {
+    let message = format!("the command of --exec {what}");
+    Failure::new(Exit::ERROR, "exec_failed", message)
 }

@@ -1,6 +1,10 @@
 //! `raftctl import --replace --unless-changed-since`: refuses to revert what happened after a revision.
 //!
-//! A key that exists has the revision of its last write. Only the history tells a deleted key from a new one.
+//! Suppose that a user exports keys at revision 40, edits the file, and imports it at revision 45. The import must not
+//! touch a key that somebody else has changed in between:
+//!
+//! - A key that the import overwrites or deletes has the revision of its last write, so the plan shows a conflict.
+//! - A key that the import adds may be new in the file, or deleted since 40. Only the history can tell.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +27,13 @@ use crate::{
     waiting::prefix::{Prefix, State},
 };
 
+/// A change of a key that the import would revert.
+struct NewerChange {
+    /// The word for the message: "created", "changed" or "deleted".
+    how: &'static str,
+    revision: Revision,
+}
+
 /// Fails if a plan overwrites, deletes or brings back a key that has changed after `since`. The plan was made at the
 /// revision `now`, which is 0 if the namespace is missing.
 pub(super) async fn check(
@@ -32,69 +43,94 @@ pub(super) async fn check(
     invocation: &Invocation,
 ) -> Result<(), Failure> {
     if since > now && now > 0 {
-        let message = format!("revision {since} is in the future; the cluster is at {now}");
-        let code = ErrorCode::FutureRevision.as_str();
-        return Err(
-            Failure::new(Exit::PRECONDITION, code, message).with_hint(hint![
-                "pass the revision that ",
-                command("export"),
-                " has printed for this cluster"
-            ]),
-        );
+        return Err(future_revision(since, now));
     }
-    let mut newer = BTreeMap::new();
-    for old in plan.changes().filter_map(|it| it.old) {
-        if old.create_revision > since {
-            newer.insert(old.key.clone(), ("created", old.create_revision));
-        } else if old.revision > since {
-            newer.insert(old.key.clone(), ("changed", old.revision));
-        }
-    }
-    let added = Vec::from_iter(plan.changes().filter(|it| it.old.is_none()));
-    if since == now || newer.is_empty() && added.is_empty() {
+
+    let mut newer = written_since(plan, since);
+    let added = Vec::from_iter(plan.changes().filter(|change| change.old.is_none()));
+    if since == now || (newer.is_empty() && added.is_empty()) {
         return Ok(());
     }
+
+    // Ask the history which of the added keys were deleted. Its answer also shows that the hint can offer a diff.
     let scope = word(&prefix.namespace) + &option("prefix", &prefix.prefix);
     let mut hint = "export the keys again, and repeat your edit there".to_owned();
     match (removed(prefix, since, now).await, added.first()) {
         (Ok(removed), _) => {
-            let back = added.iter().flat_map(|it| holders(it.key));
-            let back = back.filter_map(|key| removed.get_key_value(key));
-            newer.extend(back.map(|(key, revision)| (key.clone(), ("deleted", *revision))));
+            for name in added.iter().flat_map(|change| key_and_folders(change.key)) {
+                if let Some((key, &revision)) = removed.get_key_value(name) {
+                    let how = "deleted";
+                    newer.insert(key.clone(), NewerChange { how, revision });
+                }
+            }
+
             let diff = format!("{} diff {scope} --from {since}", invocation.program());
             hint = format!("`{diff}` shows what has changed; {hint}");
         }
-        (Err(error), Some(first)) if newer.is_empty() => {
+        // The result depends on the history alone, so refuse rather than guess.
+        (Err(error), Some(first_added)) if newer.is_empty() => {
             let edit = format!("{} edit {scope}", invocation.program());
-            return Err(unknown(first.key, since, error, &edit));
+            return Err(unknown(first_added.key, since, error, &edit));
         }
+        // A conflict is known already, and is more useful to report than this error.
         (Err(_), _) => {}
     }
-    let Some((key, (how, revision))) = newer.first_key_value() else {
-        return Ok(());
-    };
+
+    match describe(&newer) {
+        Some(message) => Err(conflict(message).with_hint(hint)),
+        None => Ok(()),
+    }
+}
+
+/// Returns the keys that a plan overwrites or deletes, and that were written after `since`.
+fn written_since(plan: &Plan<'_>, since: Revision) -> BTreeMap<Bytes, NewerChange> {
+    let mut newer = BTreeMap::new();
+    for old in plan.changes().filter_map(|change| change.old) {
+        let (how, revision) = if old.create_revision > since {
+            ("created", old.create_revision)
+        } else if old.revision > since {
+            ("changed", old.revision)
+        } else {
+            continue;
+        };
+        newer.insert(old.key.clone(), NewerChange { how, revision });
+    }
+    newer
+}
+
+/// Returns a message that names the first key, and counts the others. Returns `None` if there are no changes.
+fn describe(newer: &BTreeMap<Bytes, NewerChange>) -> Option<String> {
+    let (key, NewerChange { how, revision }) = newer.first_key_value()?;
     let key = excerpt(key);
     let mut message =
         format!("key {key} was {how} in revision {revision}, and the import would revert that");
-    if let others @ 1.. = newer.len() - 1 {
+
+    let others = newer.len() - 1;
+    if others > 0 {
         message += &format!(" and {}", counted(others as u64, "other newer change"));
     }
-    Err(conflict(message).with_hint(hint))
+    Some(message)
 }
 
-/// Lets the keys that exist keep their TTLs. A new TTL changes no revision, so it may be newer than the source.
+/// Lets the keys that exist keep their TTLs, and warns where the source disagrees on whether a key expires.
+///
+/// A change of only the TTL changes no revision, so [`check`] cannot tell whether a TTL is newer than the source.
 pub(super) fn keep_lifetimes(wanted: &mut Wanted, state: &State, output: &Output) {
     let mut warnings = Tally::default();
     for old in &state.entries {
         let Some(new) = wanted.get_mut(&old.key) else {
             continue;
         };
-        let differs = match std::mem::replace(&mut new.lifetime, Lifetime::Default) {
+
+        // Discard the lifetime from the source, as if the source had none for this key.
+        let in_source = std::mem::replace(&mut new.lifetime, Lifetime::Default);
+
+        let source_disagrees = match in_source {
             Lifetime::Ttl(_) => old.ttl.is_none(),
             Lifetime::Forever => old.ttl.is_some(),
             _ => false,
         };
-        if differs {
+        if source_disagrees {
             let key = excerpt(&old.key);
             let text =
                 format!("key {key} keeps its expiry, which may be newer than that of the source");
@@ -102,6 +138,7 @@ pub(super) fn keep_lifetimes(wanted: &mut Wanted, state: &State, output: &Output
             warnings.add("expiry", &text);
         }
     }
+
     warnings.lines().for_each(|line| warning(&line));
 }
 
@@ -110,10 +147,12 @@ pub(super) fn conflict(message: String) -> Failure {
     Failure::new(Exit::PRECONDITION, "changed_since", message)
 }
 
-/// Returns a key and the folders above it. A nested export unfolds an object, so any of them may have held its value.
-fn holders(key: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let ends = (0..key.len()).filter(|end| key[*end] == b'/');
-    ends.map(|end| &key[..end]).chain([key])
+/// Returns the folders above a key, and the key: `a`, `a/b` and `a/b/c` for `a/b/c`.
+///
+/// A nested export unfolds an object into keys. So the deleted key that had the value of `a/b/c` may be any of these.
+fn key_and_folders(key: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let slashes = (0..key.len()).filter(|at| key[*at] == b'/');
+    slashes.map(|slash| &key[..slash]).chain([key])
 }
 
 /// Returns the keys that existed at one revision and are gone at another, with the revisions that removed them.
@@ -123,25 +162,44 @@ async fn removed(
     to: Revision,
 ) -> Result<BTreeMap<Bytes, Revision>, Error> {
     let space = prefix.client.namespace(&prefix.namespace);
-    let (mut removed, mut next) = (BTreeMap::new(), None::<Bytes>);
+    let mut removed = BTreeMap::new();
+    let mut next_page = None::<Bytes>;
+
     loop {
         let target = WatchTarget::Prefix(prefix.prefix.clone());
         let mut request = space.diff_of(target, from).to(to);
-        if let Some(next) = next {
-            request = request.page(next);
+        if let Some(start) = next_page {
+            request = request.page(start);
         }
         let page = request.await?;
-        let gone = page.differences.into_iter().filter(|it| it.after.is_none());
-        removed.extend(gone.map(|it| (it.key, it.revision)));
-        next = page.next;
-        if next.is_none() {
+
+        for difference in page.differences {
+            if difference.after.is_none() {
+                removed.insert(difference.key, difference.revision);
+            }
+        }
+
+        next_page = page.next;
+        if next_page.is_none() {
             return Ok(removed);
         }
     }
 }
 
+/// Returns the failure for a revision `since` that the cluster has not reached.
+fn future_revision(since: Revision, now: Revision) -> Failure {
+    let message = format!("revision {since} is in the future; the cluster is at {now}");
+    let code = ErrorCode::FutureRevision.as_str();
+    Failure::new(Exit::PRECONDITION, code, message).with_hint(hint![
+        "pass the revision that ",
+        command("export"),
+        " has printed for this cluster"
+    ])
+}
+
 /// Returns the failure for a key that may be new or deleted, because the history cannot be read.
 fn unknown(key: &[u8], since: Revision, error: Error, edit: &str) -> Failure {
+    // A retry does not help against these errors, so suggest the command `edit` instead.
     let hint = match error {
         Error::NoHistory { .. }
         | Error::RevisionUnavailable { .. }
@@ -150,6 +208,7 @@ fn unknown(key: &[u8], since: Revision, error: Error, edit: &str) -> Failure {
         }
         _ => None,
     };
+
     let (key, failure) = (excerpt(key), Failure::from(error));
     let message = format!(
         "cannot tell whether key {key} is new, or was deleted after revision {since}: {failure}"

@@ -1,6 +1,10 @@
 //! Names the type of a value, for `get --meta`, diffs, notices and the dashboard.
 //!
-//! Only the start of a value counts, because the list of the dashboard has no more.
+//! The [`Kind`] of a value follows from its bytes and from the type that is stored with it, if there is one. For
+//! example, `8080` is text, unless its stored type is `json`. Then it is a number.
+//!
+//! Only the start of a value counts: its *head*. The list of the dashboard gets no more than that, and all commands
+//! must name the same type. A head *is cut* if the value is longer.
 
 use common::{
     protocol::Browse,
@@ -46,11 +50,12 @@ impl Kind {
             Self::Hash => "hash",
             Self::HyperLogLog => "hll",
             Self::Bloom => "bloom",
-            Self::Collection(it) => it.kind.as_str(),
+            Self::Collection(collection) => collection.kind.as_str(),
         }
     }
 
-    /// Returns the kind of a value with the stored type `json`. It may have the spelling of YAML.
+    /// Returns the kind of a value with the stored type `json`. A scalar may be spelled as in YAML, such as `yes`
+    /// or `~`.
     fn of_json(head: &[u8], is_cut: bool) -> Self {
         if is_json(head, is_cut) {
             return match head.trim_ascii_start().starts_with(b"{") {
@@ -58,17 +63,22 @@ impl Kind {
                 false => Self::Array,
             };
         }
+
+        // The order of the arms matters. After the first one, the text is a literal of YAML, so a glance tells which.
         let text = String::from_utf8_lossy(head.trim_ascii()).to_ascii_lowercase();
         match text.as_str() {
             text if !shape::is_literal(text) => Self::Text,
             "" | "~" | "null" => Self::Null,
             "true" | "false" | "yes" | "no" | "on" | "off" | "y" | "n" => Self::Boolean,
+            // A symbol of Ruby, such as `:name`.
             text if text.starts_with(':') => Self::Symbol,
+            // A date has a dash after its year. So has the number `100e-3`, which the `e` gives away.
             text if text.find('-') == Some(4) && !text.contains('e') => Self::Date,
             _ => Self::Number,
         }
     }
 
+    /// Returns whether programs read this kind as a plain string of bytes.
     fn is_string(self) -> bool {
         matches!(self, Self::Text | Self::Binary | Self::HyperLogLog)
     }
@@ -85,12 +95,16 @@ impl Type {
     /// Returns the type of a value of this size. `head` is its [start](Browse::head).
     pub(crate) fn of_head(head: &[u8], size: u64, stored: Option<ValueType>) -> Self {
         let is_cut = (head.len() as u64) < size;
+        // A HyperLogLog in the format of Redis starts with `HYLL`, and a byte for its encoding.
+        let is_hyperloglog = matches!(head.strip_prefix(b"HYLL"), Some([0 | 1, ..]));
+
         let kind = match stored {
-            _ if matches!(head.strip_prefix(b"HYLL"), Some([0 | 1, ..])) => Kind::HyperLogLog,
+            // These two follow from the bytes, whatever type is stored.
+            _ if is_hyperloglog => Kind::HyperLogLog,
             _ if !is_text(head, is_cut) => Kind::Binary,
             Some(ValueType::Json) => Kind::of_json(head, is_cut),
             Some(ValueType::Hash) => Kind::Hash,
-            // A nested export also takes these for an empty map or list.
+            // A nested export takes `{}` and `[]` for an empty map and list, even without a stored type.
             None if shape::is_empty_container(head) => Kind::of_json(head, is_cut),
             None if is_json(head, is_cut) => Kind::Json,
             _ => Kind::Text,
@@ -103,9 +117,12 @@ impl Type {
         Self::of_head(&Browse::head(value), value.len() as u64, stored)
     }
 
-    /// Returns the type of a value if the stored type cannot change it. That saves a request.
+    /// Returns the type of a value if its bytes alone decide the kind. The caller then need not ask for the
+    /// stored type.
     pub(crate) fn if_evident(value: &[u8]) -> Option<Self> {
         let untyped = Self::of(value, None);
+
+        // `Hash` needs no check: a hash is a JSON object, whose kind differs between the two types below.
         let is_same = |stored| Self::of(value, Some(stored)).kind == untyped.kind;
         (is_same(ValueType::Json) && is_same(ValueType::Text)).then_some(untyped)
     }
@@ -117,17 +134,28 @@ impl Type {
         Some(Self { kind, stored: None })
     }
 
-    /// Returns `from boolean to text`, if programs read another type after a change to `new`.
+    /// Describes the change to `new`, such as `from boolean to text`. Returns `None` if it is not worth a note.
     pub(crate) fn change_to(self, new: Self) -> Option<String> {
-        let is_same = self.kind == new.kind || (self.kind.is_string() && new.kind.is_string());
-        // Without stored types, the writer only deals in bytes.
-        let is_meant = self.stored.or(new.stored).is_some()
-            || (self.kind == Kind::Text && matches!(new.kind, Kind::Object | Kind::Array));
-        let name = |it: Self| match it.kind {
+        let reads_the_same =
+            self.kind == new.kind || (self.kind.is_string() && new.kind.is_string());
+
+        // Without a stored type on either side, the writer only deals in bytes, so a change of the kind means nothing.
+        // The exception is text that becomes `{}` or `[]`, which a nested export no longer shows as text.
+        let has_stored_type = self.stored.is_some() || new.stored.is_some();
+        let becomes_container =
+            self.kind == Kind::Text && matches!(new.kind, Kind::Object | Kind::Array);
+        let types_matter = has_stored_type || becomes_container;
+
+        if reads_the_same || !types_matter {
+            return None;
+        }
+
+        // "json" alone would read like the stored type of that name.
+        let name = |kind: Kind| match kind {
             Kind::Json => "json text",
-            kind => kind.name(),
+            other => other.name(),
         };
-        (is_meant && !is_same).then(|| format!("from {} to {}", name(self), name(new)))
+        Some(format!("from {} to {}", name(self.kind), name(new.kind)))
     }
 }
 
@@ -141,21 +169,27 @@ pub(crate) struct Edited {
 }
 
 impl Edited {
+    /// Decides the type after a user has edited the value `original`, with the type `stored`, into `text`.
     pub(crate) fn new(original: &[u8], stored: Option<ValueType>, text: &[u8]) -> Self {
         let old = Type::of(original, stored);
-        // A value in the spelling of YAML may keep that, as from `yes` to `no`.
-        let is_yaml = stored == Some(ValueType::Json)
+
+        // A scalar that is spelled as in YAML is no valid JSON. It still keeps its type if it keeps its kind, as from
+        // `yes` to `no`.
+        let stays_yaml = stored == Some(ValueType::Json)
             && !ValueType::Json.admits(original)
             && str::from_utf8(text).is_ok_and(shape::is_literal)
             && Type::of(text, stored).kind == old.kind;
-        let value_type = stored.filter(|it| is_yaml || it.admits(text));
+        let value_type = stored.filter(|old_type| stays_yaml || old_type.admits(text));
+
         let warning = match (stored, value_type) {
             (Some(lost), None) => Some(type_lost(lost)),
+            // An empty value without a type has no kind that is worth keeping.
             _ if original.is_empty() && stored.is_none() => None,
             _ => old
                 .change_to(Type::of(text, value_type))
                 .map(|change| format!("the type changes {change}")),
         };
+
         Self {
             value_type,
             warning,
@@ -165,20 +199,32 @@ impl Edited {
 
 /// Returns whether a value is text, or the start of a text if it was cut.
 pub(crate) fn is_text(head: &[u8], is_cut: bool) -> bool {
-    let is_utf8 =
-        str::from_utf8(head).map_or_else(|it| is_cut && it.error_len().is_none(), |_| true);
+    let is_utf8 = match str::from_utf8(head) {
+        Ok(_) => true,
+        // An error without a length means that the head ends within a character.
+        Err(error) => is_cut && error.error_len().is_none(),
+    };
+
+    // Text may have tabs, line breaks, and the escape that starts a colour.
     let is_control = |byte: &u8| byte.is_ascii_control() && !b"\t\n\r\x1b".contains(byte);
     is_utf8 && !head.iter().any(is_control)
 }
 
 /// Returns whether a value is an object or an array, or the start of one if it was cut.
 pub(crate) fn is_json(value: &[u8], is_cut: bool) -> bool {
-    // A cut number is a syntax error, not an early end.
+    // The parser takes a number that is cut after `1.` or `1e-` for a syntax error, not for an early end. So drop such
+    // an ending.
     let is_unfinished = |byte: &&u8| is_cut && b".eE+-".contains(byte);
-    let value = &value[..value.len() - value.iter().rev().take_while(is_unfinished).count()];
-    matches!(value.trim_ascii_start().first(), Some(b'{' | b'['))
-        && serde_json::from_slice::<IgnoredAny>(value)
-            .map_or_else(|it| is_cut && it.is_eof(), |_| true)
+    let unfinished = value.iter().rev().take_while(is_unfinished).count();
+    let value = &value[..value.len() - unfinished];
+
+    if !matches!(value.trim_ascii_start().first(), Some(b'{' | b'[')) {
+        return false;
+    }
+    match serde_json::from_slice::<IgnoredAny>(value) {
+        Ok(_) => true,
+        Err(error) => is_cut && error.is_eof(),
+    }
 }
 
 #[cfg(test)]

@@ -9,16 +9,19 @@ use crate::tui::text::{pad, widest};
 #[derive(Default)]
 pub(crate) struct Confirmation {
     pub(crate) title: String,
+    /// The label of the button that confirms.
     pub(crate) button: &'static str,
+    /// What the request will do.
     pub(crate) effect: String,
+    /// Empty if there is nothing to warn of.
     pub(crate) warning: &'static str,
     /// The name that must be typed, if there is one.
     pub(crate) name: Option<String>,
 }
 
-/// Asks before it sends a request, which returns a text about its result.
+/// Opens a dialog that sends `request` when the user confirms. The request returns the text that reports its success.
 pub(crate) fn confirm<F>(
-    it: &mut Dashboard,
+    dashboard: &mut Dashboard,
     texts: Confirmation,
     request: impl Fn(Client) -> F + 'static,
 ) where
@@ -26,24 +29,39 @@ pub(crate) fn confirm<F>(
 {
     let fields = texts.name.as_deref().map(name_field).into_iter().collect();
     let dialog = Dialog::new(texts.title, texts.button, fields);
+
+    // The two callbacks are plain functions, which cannot capture. So they get what they need as the dialog's subject.
+    let preview = (texts.effect, texts.warning.to_owned());
+    let subject = (preview, request);
     open(
-        it,
+        dashboard,
         dialog,
-        ((texts.effect, texts.warning.to_owned()), request),
+        subject,
+        // Show the same effect and warning, whatever the user types.
         |_, _, (preview, _)| preview.clone(),
-        |it, _, (_, request)| Ok(Some(it.shared.requests.change(request))),
+        // Send the request. Its id lets the reply close the dialog.
+        |dashboard, _, (_, request)| {
+            let request_id = dashboard.shared.requests.change(request);
+            Ok(Some(request_id))
+        },
     );
 }
 
 /// Shows all fields of the selected row, also those that the table cuts or omits.
-pub(crate) fn details(it: &mut Dashboard) {
-    let columns = it.tables.kind.columns;
-    let Some(item) = it.tables.item(&it.shared) else {
-        return it.shared.show_error("nothing is selected");
+pub(crate) fn details(dashboard: &mut Dashboard) {
+    let columns = dashboard.tables.kind.columns;
+    let Some(item) = dashboard.tables.item(&dashboard.shared) else {
+        return dashboard.shared.show_error("nothing is selected");
     };
+
+    // Each field gets a line that starts with the title of its column.
     let width = widest(columns.iter().map(|column| column.title));
     let fields = columns.iter().zip(&item.fields);
-    let lines = fields.map(|(column, it)| format!("{}  {}\n", pad(column.title, width), it.text));
-    let (title, text) = (item.name.clone(), lines.collect());
-    inform(it, &title, (text, String::new()));
+    let lines =
+        fields.map(|(column, field)| format!("{}  {}\n", pad(column.title, width), field.text));
+    let text: String = lines.collect();
+
+    let title = item.name.clone();
+    let no_warning = String::new();
+    inform(dashboard, &title, (text, no_warning));
 }

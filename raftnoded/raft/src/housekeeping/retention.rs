@@ -22,7 +22,7 @@ pub(super) struct Retention {
     replication: Arc<Replication>,
     /// The last index whose purge was requested.
     requested: Option<u64>,
-    /// The bytes that the log has ever had, at recent checks.
+    /// The total of all bytes written to the log, at each recent check. The samples give the rate of writes.
     written: VecDeque<(Instant, u64)>,
 }
 
@@ -66,11 +66,11 @@ impl Retention {
             }
         }
 
-        // Keep what the remaining attempts need.
+        // Lower the index of the purge, so that the log keeps what the remaining attempts need.
         let mut upto = self.consensus.peers().spare_needed(purgeable);
 
-        // openraft postpones a purge until its streams have passed the index. They might never pass one that moves, so
-        // do not raise the index while a purge is pending.
+        // openraft postpones a purge until its streams have passed the index. They might never pass an index that keeps
+        // rising, so do not raise it while a purge is pending.
         let is_purge_pending = self.requested > leader.purged;
         if failed.is_empty() && is_purge_pending {
             upto = upto.min(self.requested);

@@ -1,7 +1,8 @@
 //! Decides how long append requests may stay unanswered before their connection is replaced.
 //!
 //! A partition swallows a connection without an error, so the limit is short. But on a slow link, a large request would
-//! exceed it each time, and never arrive. A timeout cannot tell the two apart. The next attempt to connect can.
+//! exceed it each time, and never arrive. A timeout cannot tell the two apart, but the next attempt to connect
+//! can: it succeeds only on the slow link. Requests then get extra time for their size.
 
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ pub(super) fn on_slow_link(bytes: usize) -> Duration {
     Duration::from_secs_f64(bytes as f64 / MIN_RATE)
 }
 
+/// What is known about a connection, as far as it affects the time limit.
 #[derive(Default)]
 pub(super) struct Patience {
     /// Whether the requests are heartbeats. openraft sends one at a time, so a swallowed connection must be replaced
@@ -27,7 +29,7 @@ pub(super) struct Patience {
 }
 
 impl Patience {
-    /// Returns the time for requests with these sizes.
+    /// Returns how long requests with these sizes, in bytes, may stay unanswered.
     pub(super) fn with(&self, timeouts: Timeouts, sizes: impl Iterator<Item = usize>) -> Duration {
         let usual = if self.is_for_heartbeats || self.was_idle {
             timeouts.reply()

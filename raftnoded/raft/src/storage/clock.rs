@@ -149,6 +149,7 @@ impl Clock {
     /// `overlaps` says that its last commands are neither applied nor rejected yet.
     pub(crate) async fn stamp(&self, raft: &RaftHandle, overlaps: bool) -> Option<u64> {
         let term = tokio::time::timeout(TAKEOVER_TIMEOUT, taken_over(raft)).await;
+        // There is no term if the wait has timed out, or if this member does not lead.
         Some(self.stamp_in(term.ok()??, overlaps))
     }
 
@@ -174,6 +175,7 @@ impl Clock {
         let mut clock = last.at(source);
 
         // Leave out an outage. A short gap cannot be one, so a busy leader saves the search for a deadline.
+        // Unlike `next_deadline`, `next_end` skips the deadlines that the state has passed already.
         if clock - last.clock > MIN_INTERVAL + GRACE
             // If the state cannot be read, the member stops when it applies the next entry.
             && let Ok(Some(deadline)) = state_machine::next_end(&*self.0.engine)

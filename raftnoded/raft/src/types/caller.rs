@@ -1,4 +1,4 @@
-//! The callers of writes. The state machine answers each one directly, so an answer passes only one channel.
+//! The callers of writes. The state machine answers each one directly, so no other task has to relay the answer.
 
 use std::{
     convert::Infallible,
@@ -41,7 +41,9 @@ impl Drop for Room {
     }
 }
 
-/// Waits for the answer to a write. If it is dropped without one, the outcome of the write is unknown.
+/// Stands for the task that waits for the answer to a write.
+///
+/// If it is dropped without an answer, the outcome of the write is unknown.
 pub(crate) struct Caller {
     pub answer: oneshot::Sender<Answer>,
     pub room: Option<Room>,
@@ -49,16 +51,17 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn answer(self, answer: Answer) {
-        // The caller may send its next write at once.
+        // Free the memory first, because the caller may send its next write as soon as it has the answer.
         drop(self.room);
         let _ = self.answer.send(answer);
     }
 }
 
-/// Each write of a batch holds a clone. So the channel closes when the batch has ended.
+/// Signals the end of a batch. Nothing is ever sent: each write of the batch holds a clone, so the channel closes when
+/// the last write has ended.
 pub(crate) type Unfinished = Arc<oneshot::Sender<Infallible>>;
 
-/// A caller whose write openraft has.
+/// The form in which openraft keeps a [`Caller`] until the write has a result.
 pub struct Responder<T> {
     caller: Caller,
     /// openraft wants a responder for every `T`, but uses only one.

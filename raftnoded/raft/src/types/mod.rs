@@ -1,4 +1,8 @@
 //! The types openraft is configured with, and short names for them.
+//!
+//! [`MemberId`], [`MemberInfo`] and [`TargetRole`] are sent between members as postcard, and the last two are also
+//! stored with each membership. Postcard encodes the positions of fields and variants. So adding, removing or moving a
+//! field makes existing logs and the messages of other releases unreadable. [`codec`] has the formats.
 
 pub(crate) mod blocking;
 pub(crate) mod caller;
@@ -64,18 +68,22 @@ pub struct MemberId {
 /// A member, as the membership describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberInfo {
+    /// The name by which users know the member.
     pub name: String,
     /// See [`MemberId::incarnation`].
     pub incarnation: u64,
+    /// Where clients connect.
     pub client_address: String,
+    /// Where other members connect.
     pub peer_address: String,
+    /// The role that the member is to have. It may not have that role yet.
     pub target: TargetRole,
-    /// The key of the member, in a closed cluster. Nobody else can speak for it.
+    /// The hash of the member's key, in a closed cluster. Only a node with that key is accepted as this member.
     pub key: Option<KeyHash>,
 }
 
 impl MemberInfo {
-    /// Describes the member to clients.
+    /// Describes the member to clients. `voter` says whether it votes now.
     pub(super) fn to_member(&self, id: u64, voter: bool) -> Member {
         Member {
             id,
@@ -91,6 +99,7 @@ impl MemberInfo {
         }
     }
 
+    /// Describes the member to clients that look for the leader.
     pub(super) fn to_leader(&self, id: u64) -> Leader {
         Leader {
             id,
@@ -135,8 +144,9 @@ pub(super) type Membership = openraft::Membership<u64, MemberInfo>;
 pub(super) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(super) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 
-/// The committed membership, as of the last applied entry. openraft's metrics do not tell: after a
-/// restart, what they call committed may be older than the state.
+/// The committed membership, as of the last applied entry.
+///
+/// openraft's metrics cannot replace this: after a restart, what they call committed may be older than the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedMembers {
     pub(super) membership: StoredMembership,
@@ -145,7 +155,9 @@ pub struct AppliedMembers {
 }
 
 impl AppliedMembers {
-    /// Returns whether a node was a member and is none any more. Ids are never used again.
+    /// Returns whether an id was given out, and belongs to no member now. That is final, because ids are never reused.
+    ///
+    /// [`NOBODY`] also counts as removed.
     pub(super) fn removed(&self, id: u64) -> bool {
         id <= self.highest_id && self.membership.get_node(&id).is_none()
     }
@@ -159,6 +171,7 @@ pub(super) fn position(id: LogId) -> Position {
     }
 }
 
+/// Returns openraft's id for the entry at `index`, which the leader of `term` has written.
 pub(super) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new_term_index(term, index)
 }

@@ -42,6 +42,7 @@ pub(crate) static VIEW: Kind = Kind {
     load: |source| Box::pin(load(source)),
 };
 
+/// Lists the backups, and the periods that the uploaded log can restore.
 async fn load(source: Source) -> Result<Listing, Failure> {
     let name = &source.argument;
     let files = source.ask_any(|client, route| async move {
@@ -51,6 +52,8 @@ async fn load(source: Source) -> Result<Listing, Failure> {
         Ok((files?, periods))
     });
     let (files, periods) = files.await?;
+
+    // The backups are useful without the periods, so a failure to list those only gets a note.
     let note = periods
         .is_err()
         .then(|| "the log was not listed".to_owned());
@@ -62,7 +65,9 @@ async fn load(source: Source) -> Result<Listing, Failure> {
     })
 }
 
+/// Returns the row of a backup. Its fields are in the order of the columns of [`VIEW`].
 pub(crate) fn item(file: &BackupFile, periods: &[RestorablePeriod], now: u64) -> Item {
+    // The reach is the end of the backup's restorable period. Without one, it is the date of the backup.
     let reach = period_of(periods, file).map_or(file.date, |period| period.to_date);
     let fields = vec![
         Field::text(&file.name),
@@ -75,8 +80,8 @@ pub(crate) fn item(file: &BackupFile, periods: &[RestorablePeriod], now: u64) ->
     Item::new(&file.name, file.clone(), fields)
 }
 
-fn verify(it: &mut Dashboard) {
-    let Some(file) = it.subject::<BackupFile>() else {
+fn verify(dashboard: &mut Dashboard) {
+    let Some(file) = dashboard.subject::<BackupFile>() else {
         return;
     };
     let (name, bytes) = (escape(&file.name), size(file.bytes));
@@ -86,10 +91,14 @@ fn verify(it: &mut Dashboard) {
         effect: format!("{name}\nA member reads {bytes} from the storage and checks them."),
         ..Confirmation::default()
     };
-    let source = Source::new(&it.shared, it.tables.argument.clone());
-    confirm(it, texts, move |_| check(source.clone(), file.name.clone()));
+
+    let source = Source::new(&dashboard.shared, dashboard.tables.argument.clone());
+    confirm(dashboard, texts, move |_| {
+        check(source.clone(), file.name.clone())
+    });
 }
 
+/// Lets a member verify a backup. Returns the text for the user.
 async fn check(source: Source, file: String) -> Result<String, Error> {
     let verified = source.ask_any(|client, route| {
         let request = VerifyBackupRequest {

@@ -1,4 +1,16 @@
 //! The messages by which members [compare](crate::integrity::comparison) themselves.
+//!
+//! | question | answers |
+//! | --- | --- |
+//! | `Entry` | `Holds`, `Lacks`, `Purged` or `Behind` |
+//! | `Digest` | `Digest`, `Passed` or `Behind` |
+//! | `Disputes` | `Disputes` |
+//!
+//! Any question may also end in `Failed` or `Unsupported`.
+//!
+//! Members of different releases exchange these messages as postcard, which encodes the positions of variants and
+//! fields. So add a variant only at the end, and never change the fields of one. An earlier release cannot decode the
+//! new variant.
 
 use std::{io, time::Duration};
 
@@ -7,39 +19,48 @@ use serde::{Deserialize, Serialize};
 
 use crate::storage::log::marks::Mark;
 
+/// What one member asks another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Question {
     /// Asks whether the log has an entry that the sender has applied.
     Entry(Mark),
-    /// Asks for the digest of a part of the state, as it is after the entry `index`.
+    /// Asks for the digest of a part of the state, as it is after the entry `index`. The part begins at the
+    /// record `start`, which is empty for the first part.
     Digest { index: u64, start: Vec<u8> },
-    /// Asks whether the member knows of a dispute.
+    /// Asks whether the member knows of a dispute: members that contradict each other, with no majority to decide.
     Disputes,
 }
 
+/// The reply to a [`Question`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
+    /// The log has the entry.
     Holds,
+    /// The log ends before the entry, or has another one at its index. The fields tell whether the member merely lags.
     Lacks {
         /// Whether a majority has confirmed that the member leads. Then it has all committed entries.
         leads: bool,
-        /// Its last applied entry, or one that the leader contradicts, but no later one than that in question.
+        /// An entry of the member, for the sender to compare with its own log. It is the last applied entry, or the one
+        /// whose content is known to be contradicted. Its index is at most that of the entry in question.
         applied: Option<Mark>,
     },
     /// The log no longer knows anything of the entry.
     Purged,
+    /// The digest of the part.
     Digest {
         digest: Digest,
+        /// How long the member has worked on it. The sender paces its scan by that.
         took: Duration,
     },
     /// The state is already beyond the index.
     Passed,
-    /// The state has not reached the index in time.
+    /// The state has not reached the index in time, or the member cannot tell yet what it has applied.
     Behind,
-    /// Stands for the refusal of a release without comparisons.
+    /// The member has refused the question, as a release without comparisons does. The sender makes this answer itself.
     Unsupported,
-    /// The reason follows the name of the member.
+    /// Why there is no answer. The text continues a sentence that starts with the member's name, as in "is not ready".
     Failed(String),
+    /// Whether the member knows of a dispute.
     Disputes(bool),
 }
 

@@ -1,6 +1,9 @@
 //! The task that turns a queue of submissions into requests.
 //!
-//! Each turn of its loop handles one event:
+//! A *submission* has the steps of one connection. A *request* to the cluster has the steps of many submissions, so
+//! that they share one read or one log entry. [`Waiting`] chooses these submissions, and this file decides when.
+//!
+//! Each turn of the loop handles one event. If several are ready, the first in this table wins:
 //!
 //! | event | what happens |
 //! | --- | --- |
@@ -44,11 +47,14 @@ pub(super) struct Scheduler {
     waiting: Waiting,
     /// No request gets an earlier deadline. So while requests succeed, the commands behind them do not time out.
     earliest_deadline: Instant,
-    /// The size of the results of the last request.
+    /// The size of the results of the request that ended last.
     reply_bytes: u64,
-    /// The number of submissions that were last taken for a request.
+    /// The number of submissions that were last taken for a request. [`gather()`] uses it to tell whether waiting pays.
     last_taken: usize,
     /// Whether no submission could be taken, and no request has ended since.
+    ///
+    /// The first submission may have to wait for a running request of its connection. Without this flag, the loop would
+    /// spin until that request ends.
     is_blocked: bool,
 }
 
@@ -75,6 +81,8 @@ impl Scheduler {
 
         loop {
             let has_room = requests.is_empty() || self.may_overlap(requests.len());
+
+            // Wait for an event. The result is a request that has ended, or `None` if the next request may start.
             let ended = tokio::select! {
                 biased;
                 Some(ended) = requests.next() => Some(ended),
@@ -82,6 +90,7 @@ impl Scheduler {
                     self.waiting.resume(revision);
                     continue;
                 }
+                // This branch is always ready, so submissions that wait already need no new one to wake the loop.
                 () = async {}, if has_room && !self.waiting.is_empty() => None,
                 next = queue.recv(), if has_room => {
                     let Some(first) = next else { return };
@@ -90,31 +99,35 @@ impl Scheduler {
                 }
             };
 
-            if let Some((together, ran, rest)) = ended {
+            // Hand out the results. A request may end early, and then returns the steps that did not run.
+            if let Some((submissions, ran, steps_left)) = ended {
                 self.note_end(&ran);
                 match ran {
-                    Err(Error::Locked { revision }) => self.park(together, rest, revision).await,
-                    ran => self.waiting.settle(together, ran, rest),
+                    Err(Error::Locked { revision }) => {
+                        self.park(submissions, steps_left, revision).await
+                    }
+                    ran => self.waiting.settle(submissions, ran, steps_left),
                 }
                 continue;
             }
 
             // Let other connections submit their steps, so that they share the request.
-            let count = || self.waiting.len() + queue.len();
-            gather(self.last_taken, count, MAX_STEPS).await;
+            let count_waiting = || self.waiting.len() + queue.len();
+            gather(self.last_taken, count_waiting, MAX_STEPS).await;
             while let Ok(more) = queue.try_recv() {
                 self.waiting.push(more);
             }
 
-            let (together, steps) = self.waiting.take();
-            self.last_taken = together.len();
-            self.is_blocked = together.is_empty();
+            // Start a request with as many submissions as fit. Those that do not fit stay for the next turn.
+            let (submissions, steps) = self.waiting.take();
+            self.last_taken = submissions.len();
+            self.is_blocked = submissions.is_empty();
 
-            if let Some((_, first)) = together.first() {
+            if let Some((_, first)) = submissions.first() {
                 let deadline = first.deadline().max(self.earliest_deadline);
                 requests.push(request::send(
                     &client,
-                    together,
+                    submissions,
                     steps,
                     deadline,
                     self.is_atomic,
@@ -130,6 +143,7 @@ impl Scheduler {
             return false;
         }
 
+        // The service knows how many requests should overlap, from the distance between the members.
         let service = self.service.upgrade();
         service.is_some_and(|service| running < service.overlap().min(MAX_ROUNDS))
     }
@@ -139,23 +153,29 @@ impl Scheduler {
         self.is_blocked = false;
         self.reply_bytes = ran.iter().flatten().map(StepResult::size).sum();
 
+        // The cluster makes progress, so the waiting submissions get the full time again.
         if ran.as_ref().is_ok_and(|results| !results.is_empty()) {
             self.earliest_deadline = Instant::now() + TIMEOUT;
         }
     }
 
-    /// Handles a request that has met the keys of the large change at `revision`.
-    async fn park(&mut self, together: Together, steps: Vec<Step>, revision: u64) {
+    /// Handles a request that was refused because the large change at `revision` has locked one of its keys.
+    ///
+    /// The submissions that need such a key wait until the change ends. The others run again without them.
+    async fn park(&mut self, submissions: Together, steps: Vec<Step>, revision: u64) {
+        // Look up the change, to tell which steps it locks. If it is not found, no step is known to be locked, and
+        // `Waiting` finds out by running each submission alone.
         let service = &self.service;
-        let running = async { service.upgrade()?.large_changes()?.find(revision).await }.await;
+        let find_change = async { service.upgrade()?.large_changes()?.find(revision).await };
+        let change = find_change.await;
         let is_locked = |step: &Step| {
-            running
+            change
                 .as_ref()
                 .is_some_and(|change| is_locked_by(change, step))
         };
 
         // One task waits for each large change, however many requests meet it.
-        let is_first = self.waiting.park(together, steps, revision, is_locked);
+        let is_first = self.waiting.park(submissions, steps, revision, is_locked);
         if is_first {
             let client = self.client.clone();
             self.large_changes.spawn(async move {

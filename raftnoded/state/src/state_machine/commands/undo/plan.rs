@@ -1,4 +1,24 @@
 //! Decides what an undo does to each key.
+//!
+//! The [`Planner`] visits the changes in the scope, oldest first. The first change of a key has replaced the entry that
+//! the undo should bring back: the key's [`Before`]. The planner compares that with the current entry:
+//!
+//! | before | now | usual effect |
+//! | --- | --- | --- |
+//! | missing | missing | none |
+//! | missing | an entry | `Delete` |
+//! | an entry | missing | `Recreate` |
+//! | an entry | an entry | `Revert` |
+//!
+//! [`Planner::effect`] has the exceptions, for which a key is skipped. [`Planner::effect_on_newer`] decides instead if
+//! the key is *newer*: it has changed again, and the user wants to keep that. Each effect is counted in the [`Tally`],
+//! and each change to revert is added to the [`Pieces`]. Nothing is written here.
+//!
+//! The *life* of an entry says when it expires. Its *parts* are the contents of a collection or Bloom filter, which are
+//! stored apart from the entry. The history may have [kept](Kept) them, or not.
+//!
+//! Each member plans a small undo when it applies the log entry, and all must get the same result. So a change of any
+//! decision here needs a [`Feature`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +56,9 @@ use crate::state_machine::layout::user::KeyRights;
 use crate::state_machine::range::KeyRange;
 use crate::state_machine::refusal::StoreError;
 
-/// Plans the undo of a user. `state` has the same records as the log, and the time.
+/// Plans an undo with the rights of `user`, in pieces of up to `piece_keys` keys.
+///
+/// `state` gives the time and the feature level. It must have the same records as `log`.
 pub(super) fn plan(
     state: &Context<'_>,
     log: &Log<'_>,
@@ -62,12 +84,14 @@ pub(super) fn plan(
         false => LastStates::default(),
     };
 
-    // Plan again if a moved key would be left under neither name. The second plan holds those keys.
+    // Plan until no moved key is stranded, which means left under neither name. The next plan leaves such keys alone.
     let mut stranded = BTreeSet::new();
     loop {
         let mut tally = Tally::default();
         tally.new_keys = only_adds.then_some(0);
-        let of_moves = MovePlanner {
+
+        // Decide on the moved keys first, because the effects on their names depend on that.
+        let move_planner = MovePlanner {
             state,
             log,
             rights,
@@ -75,8 +99,9 @@ pub(super) fn plan(
             keeps_newer: newer.is_some(),
             is_rollback: matches!(scope, Scope::After(_)),
         };
-        let moves = of_moves.plan(&trails, piece_keys, &mut tally)?;
+        let moves = move_planner.plan(&trails, piece_keys, &mut tally)?;
 
+        // Decide on each other key.
         let mut planner = Planner {
             state,
             log,
@@ -100,6 +125,7 @@ pub(super) fn plan(
             planner.visit(change, role, &mut replaced)
         })?;
 
+        // A moved key is stranded if the plan counts on restoring its old name, but has skipped that name.
         let Planner {
             tally,
             pieces,
@@ -116,18 +142,22 @@ pub(super) fn plan(
             continue;
         }
 
-        // Keys move back first, because other pieces may fill the names that they leave.
         tally.check(state, log, scope)?;
+
+        // Keys move back first, because other pieces may fill the names that they leave.
         return tally.finish(log, scope, [moves.pieces, pieces.finish()].concat());
     }
 }
 
+/// The state of one pass over the changes in the scope.
 struct Planner<'a> {
     state: &'a Context<'a>,
     log: &'a Log<'a>,
     rights: &'a KeyRights<'a>,
     scope: Scope,
+    /// The keys that the user wants to revert.
     range: KeyRange<'a>,
+    /// What to do with keys that have changed again after the scope. Without a rule, such a key is a conflict.
     newer: Option<Newer>,
     /// Whether the undo is for one key, and not for a prefix.
     names_key: bool,
@@ -136,8 +166,11 @@ struct Planner<'a> {
     removers: Removers,
     last_states: LastStates,
     pieces: Pieces,
-    /// The keys whose value is in a later change: the revision that it replaced, and the life to restore. See
-    /// [`values`](crate::state_machine::reads::past::values).
+    /// The keys whose decision waits for a later change, because their first change has only a reference to the value.
+    /// See [`values`](crate::state_machine::reads::past::values).
+    ///
+    /// Each has the revision that wrote the value, and the life to restore. The change that has replaced the entry of
+    /// that revision has the value.
     referred: BTreeMap<KeyHash, (u64, Life)>,
     /// The decisions on moved keys, if there are any.
     moves: Option<&'a Moves>,
@@ -149,25 +182,35 @@ struct Planner<'a> {
 /// The entry that a key had before the changes.
 #[derive(Clone, Copy)]
 enum Before<'a> {
+    /// The change has created the key.
     Missing,
-    /// Its expiry is among the changes.
+    /// The change is the expiry of the entry.
     Expired,
-    /// A short bitmap has no value here, because only the restore puts it together.
+    /// An entry and its stored value. If the head has a `sketch` and there is a value, the entry is a collection or
+    /// Bloom filter whose parts are not kept, so it cannot be restored.
+    ///
+    /// The value is `None` for a short bitmap, which only the restore puts together. It is also `None` if the key is
+    /// newer and the history has only a reference, because such a key is skipped anyway.
     Entry(EntryHead, Option<&'a [u8]>),
     /// A collection or Bloom filter whose contents are kept.
     Parts(EntryHead, &'a Kept),
 }
 
 impl Before<'_> {
-    /// Returns whether an entry has the same value, type and life.
+    /// Returns whether the `current` entry has the same value, type and life. Entries with parts never count as
+    /// the same.
     fn is_same(self, current: &Found) -> bool {
-        matches!(self, Self::Entry(head, value)
-            if head.sketch.or(current.head.sketch).is_none()
-                && current.head.life == head.life
-                && current.head.value_type == head.value_type
-                && Some(current.stored_value()) == value)
+        let Self::Entry(head, value) = self else {
+            return false;
+        };
+        let are_plain_values = head.sketch.is_none() && current.head.sketch.is_none();
+        are_plain_values
+            && current.head.life == head.life
+            && current.head.value_type == head.value_type
+            && Some(current.stored_value()) == value
     }
 
+    /// Returns the life of the entry, or `None` if there is no entry to restore.
     fn life(self) -> Option<Life> {
         match self {
             Self::Entry(head, _) | Self::Parts(head, _) => Some(head.life),
@@ -177,6 +220,7 @@ impl Before<'_> {
 }
 
 impl Planner<'_> {
+    /// Returns whether the undo reverts all changes after a moment, rather than one revision or one change.
     fn is_to_moment(&self) -> bool {
         matches!(self.scope, Scope::After(_))
     }
@@ -186,6 +230,7 @@ impl Planner<'_> {
         self.is_to_moment() && self.newer.is_some()
     }
 
+    /// Counts a change in the scope, and plans to revert it if it has the entry that its key should get back.
     fn visit(
         &mut self,
         change: &Change<'_>,
@@ -193,21 +238,29 @@ impl Planner<'_> {
         replaced: &mut Replaced,
     ) -> Result<(), EngineError> {
         let head = change.head;
+
+        // The undo leaves this change alone, so a later undo may still need the entry that it replaced. For an undo to
+        // a moment, that counts only in a revision that the history spares.
         if role == Role::OtherKey {
             let mut spared = self.log.history.large.spared.iter();
             self.tally.plan.needs.is_partial |= change.old.is_some()
-                && (!self.is_to_moment() || spared.any(|it| it.revision == head.revision));
+                && (!self.is_to_moment() || spared.any(|spared| spared.revision == head.revision));
             return Ok(());
         }
+
         self.tally.first.get_or_insert(head);
         if !head.is_expiry() {
             *self.tally.authors.entry(head.user).or_default() += 1;
         }
 
+        // Usually, the first change of a key is the one to revert. `last_states` may put the delete of a queue in
+        // its place.
         let role = self.last_states.role_of(change, role);
         if role != Role::Later {
             return self.revert(change, role, None, replaced);
         }
+
+        // A later change matters only if it has the value that the first one refers to.
         if !self.referred.is_empty()
             && let hash = scope::hash(change.key)
             && let Some(&(revision, life)) = self.referred.get(&hash)
@@ -219,27 +272,33 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Plans to restore the entry that a change replaced, with another `life` if it only holds the value.
+    /// Plans to restore the entry that a change replaced.
+    ///
+    /// `referred_life` is given if the change only supplies the value for a reference. It is the life of
+    /// that reference.
     fn revert(
         &mut self,
         change: &Change<'_>,
         role: Role,
-        life: Option<Life>,
+        referred_life: Option<Life>,
         replaced: &mut Replaced,
     ) -> Result<(), EngineError> {
         let (reader, key) = (self.log.reader, change.key);
         let place = Key::Entry(self.log.space.id, key);
 
-        // A key that moves back has its plan already, and the name that it leaves is missing by now.
+        // A key that moves back has its plan already. The name that it leaves is vacated, and counts as missing below.
         let moves = self.moves.map(|moves| (moves, scope::hash(key)));
         if moves.is_some_and(|(moves, name)| moves.returned.contains(&name)) {
             return Ok(());
         }
         let is_vacated = moves.is_some_and(|(moves, name)| moves.vacated.contains(&name));
 
+        // Find what the key has now. Unlike `current`, `found` may be an expired entry that is still stored.
         let found = Found::get(reader, place)?.filter(|_| !is_vacated);
-        let current = found.as_ref().filter(|it| it.is_live(self.state.clock));
-        let (mut other_life, kept) = (None, self.kept(change, replaced)?);
+        let current = found
+            .as_ref()
+            .filter(|entry| entry.is_live(self.state.clock));
+        let kept = self.kept(change, replaced)?;
         let was_refilled = kept
             .as_ref()
             .zip(current)
@@ -247,45 +306,28 @@ impl Planner<'_> {
         let is_newer =
             role == Role::Outdated || was_refilled || (self.only_adds() && current.is_some());
 
-        // A key that was renewed since the change would have that expiry without the change, too.
+        // A key that was renewed since the change would have that expiry without the change, too. So it keeps its life.
         let renewed = current.filter(|current| {
             change.head.keeps_expiry
                 && current.head.revision == change.head.revision
                 && current.head.life.lease().is_none()
         });
-        let life = life.or(renewed.map(|current| current.head.life));
+        let wanted_life = referred_life.or(renewed.map(|current| current.head.life));
 
-        let before = match change.old {
-            None => Before::Missing,
-            Some(_) if change.head.is_expiry() && life.is_none() => Before::Expired,
-            Some(old) => {
-                let old = replaced.read(reader, old)?;
-                let (mut head, value) = record::decode_entry(place, old)?;
-                other_life = life.filter(|it| *it != head.life || change.head.is_expiry());
-                head.life = life.unwrap_or(head.life);
-                match (record::referred(place, old)?, &found) {
-                    (None, _) => match &kept {
-                        Some(kept) => {
-                            Before::Parts(record::decode_entry(place, &kept.entry)?.0, kept)
-                        }
-                        None => Before::Entry(
-                            head,
-                            record::as_patch(place, old)?.is_none().then_some(value),
-                        ),
-                    },
-                    (Some(revision), Some(found)) if found.head.revision == revision => {
-                        (head.sketch, head.value_type) = (None, found.head.value_type);
-                        Before::Entry(head, Some(found.stored_value()))
-                    }
-                    (Some(_), _) if is_newer => Before::Entry(head, None),
-                    (Some(revision), _) => {
-                        self.referred
-                            .insert(scope::hash(key), (revision, head.life));
-                        return Ok(());
-                    }
-                }
-            }
+        // Find what the key had before.
+        let read = self.read_before(
+            change,
+            wanted_life,
+            is_newer,
+            found.as_ref(),
+            kept.as_ref(),
+            replaced,
+        )?;
+        let Some((before, new_life)) = read else {
+            return Ok(());
         };
+
+        // Decide on the effect.
         let effect = match is_newer {
             true => self.effect_on_newer(key, before, current)?,
             false => self.effect(key, before, current)?,
@@ -294,14 +336,18 @@ impl Planner<'_> {
             self.with_moves(moves, name, before, effect)
         });
 
+        // Count it. A key that was created after the moment has nothing to restore, so it counts as new.
+        let is_new_key = is_newer && self.is_to_moment() && before.life().is_none();
         if is_vacated {
             self.count_vacated(key, effect);
-        } else if is_newer && self.is_to_moment() && effect.is_some() && before.life().is_none() {
+        } else if is_new_key && effect.is_some() {
             self.tally.count_new(key);
         } else if let Some(effect) = effect {
             self.tally.count(key, effect);
             self.tally.overwrites |= matches!(effect, UndoEffect::Revert | UndoEffect::Delete);
         }
+
+        // Only a key that changes goes into a piece.
         let Some(effect) = effect else {
             return Ok(());
         };
@@ -310,18 +356,10 @@ impl Planner<'_> {
             self.note_fall(key, before, current.filter(|_| is_newer));
             return Ok(());
         }
+        self.note_removal_of_restored(key, before, current, effect);
 
-        // A second undo reverts the first, but one that looks for a delete must pass over it.
-        let was_merged = matches!(before, Before::Parts(_, kept) if kept.is_merged);
-        let is_restored = current.is_some_and(|current| {
-            !current.is_restorable() && (was_merged || parts::was_restored(current))
-        });
-        if is_restored && effect != UndoEffect::Merge {
-            let key = Bytes::copy_from_slice(key);
-            self.tally.note(UndoNote::RemovesRestored { key });
-        }
-
-        // Workers may have taken the newer elements of a merge since it was reverted. Only a list can tell them apart.
+        // The kept parts may be the result of a merge that was reverted. Workers may have taken its newer elements
+        // since then. Only a list can tell those apart, so warn that any other collection repeats them.
         let has_run_on = is_newer || self.only_adds();
         let unmerged = kept.as_ref().filter(|kept| kept.is_unmerged && has_run_on);
         if unmerged.is_some_and(|kept| kept.added.is_none()) {
@@ -329,8 +367,9 @@ impl Planner<'_> {
             self.tally.note(UndoNote::Repeats { key });
         }
 
-        let reversal = match other_life {
-            _ if is_vacated => Reversal::Refill(other_life),
+        // Tell the piece how to revert the change.
+        let reversal = match new_life {
+            _ if is_vacated => Reversal::Refill(new_life),
             _ if was_refilled || unmerged.is_some() => Reversal::Merge,
             Some(life) => Reversal::Revive(life),
             None => Reversal::Restore,
@@ -340,8 +379,88 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns whether a producer has created a queue again in the revision that deleted it. The commands of several
-    /// clients may share a revision, so the undo of that one key takes the new jobs for newer. So does one that only adds.
+    /// Reads the entry that a change replaced, and gives it the `wanted_life`, if there is one. Also returns that life
+    /// if the restore must set it, because the recorded entry has another one or has expired.
+    ///
+    /// Returns `None` if the value is in a later change. The key is then noted in `referred`, and decided at
+    /// that change.
+    fn read_before<'b>(
+        &mut self,
+        change: &Change<'_>,
+        wanted_life: Option<Life>,
+        is_newer: bool,
+        found: Option<&'b Found>,
+        kept: Option<&'b Kept>,
+        replaced: &'b mut Replaced,
+    ) -> Result<Option<(Before<'b>, Option<Life>)>, EngineError> {
+        let Some(old) = change.old else {
+            return Ok(Some((Before::Missing, None)));
+        };
+        if change.head.is_expiry() && wanted_life.is_none() {
+            return Ok(Some((Before::Expired, None)));
+        }
+
+        let place = Key::Entry(self.log.space.id, change.key);
+        let old = replaced.read(self.log.reader, old)?;
+        let (mut head, value) = record::decode_entry(place, old)?;
+        let new_life = wanted_life.filter(|life| *life != head.life || change.head.is_expiry());
+        head.life = wanted_life.unwrap_or(head.life);
+
+        let before = match (record::referred(place, old)?, found) {
+            // The record is no reference, so the history has all that is left of the entry.
+            (None, _) => match kept {
+                Some(kept) => {
+                    let (kept_head, _) = record::decode_entry(place, &kept.entry)?;
+                    Before::Parts(kept_head, kept)
+                }
+                None => {
+                    let has_value = record::as_patch(place, old)?.is_none();
+                    Before::Entry(head, has_value.then_some(value))
+                }
+            },
+            // The reference leads to the entry that the key has now.
+            (Some(revision), Some(found)) if found.head.revision == revision => {
+                head.sketch = None;
+                head.value_type = found.head.value_type;
+                Before::Entry(head, Some(found.stored_value()))
+            }
+            // A newer key is skipped, so its value is not needed.
+            (Some(_), _) if is_newer => Before::Entry(head, None),
+            // The reference leads to a later change.
+            (Some(revision), _) => {
+                let name = scope::hash(change.key);
+                self.referred.insert(name, (revision, head.life));
+                return Ok(None);
+            }
+        };
+        Ok(Some((before, new_life)))
+    }
+
+    /// Notes a key whose collection or Bloom filter an earlier undo has restored, and this one would remove again.
+    ///
+    /// That is right for a user who reverts the earlier undo. But an undo that looks for a delete must pass over it.
+    fn note_removal_of_restored(
+        &mut self,
+        key: &[u8],
+        before: Before<'_>,
+        current: Option<&Found>,
+        effect: UndoEffect,
+    ) {
+        let was_merged = matches!(before, Before::Parts(_, kept) if kept.is_merged);
+        let has_restored_parts = current.is_some_and(|current| {
+            !current.is_restorable() && (was_merged || parts::was_restored(current))
+        });
+        if has_restored_parts && effect != UndoEffect::Merge {
+            let key = Bytes::copy_from_slice(key);
+            self.tally.note(UndoNote::RemovesRestored { key });
+        }
+    }
+
+    /// Returns whether a producer has created a queue again in the revision that deleted it, and the key counts
+    /// as newer.
+    ///
+    /// The commands of several clients may share a revision, so the new jobs may have nothing to do with the delete.
+    /// They count as newer only for an undo that keeps newer keys, and that names this one key or only adds.
     fn was_refilled(&self, kept: &Kept, current: &Found) -> bool {
         let keeps_newer_jobs = (self.names_key || self.only_adds())
             && self.newer.is_some()
@@ -359,6 +478,7 @@ impl Planner<'_> {
         before: Before<'_>,
         effect: Option<UndoEffect>,
     ) -> Option<UndoEffect> {
+        // A held key must stay as it is.
         let is_skipped = effect.is_some_and(UndoEffect::is_skip);
         if effect.is_some() && !is_skipped && moves.held.contains(&name) {
             return Some(UndoEffect::SkipMoved);
@@ -370,11 +490,15 @@ impl Planner<'_> {
         effect
     }
 
-    /// Counts a name that a key leaves. `effect` is the one for a missing key, but the user sees a key that exists.
+    /// Counts a name that a key leaves when it moves back.
+    ///
+    /// `effect` was decided as if the name were missing. But the user sees a key there, so the preview shows
+    /// another one.
     fn count_vacated(&mut self, key: &[u8], effect: Option<UndoEffect>) {
         let shown = match effect {
             None => UndoEffect::Delete,
             Some(UndoEffect::Recreate) => UndoEffect::Revert,
+            // The name loses the moved key, and does not get its former entry back. Both count.
             Some(skip) => {
                 self.tally.count(key, UndoEffect::Delete);
                 skip
@@ -395,7 +519,10 @@ impl Planner<'_> {
         }
     }
 
-    /// Adds the sizes for a key that changes, and has the entry `found`. Returns the bytes that this writes.
+    /// Adds the change of a key to the sizes in the tally, for the checks of quotas and memory. Returns the bytes that
+    /// the change writes.
+    ///
+    /// `found` is the entry that the key has now, even if it has expired.
     fn add_sizes(
         &mut self,
         key: &[u8],
@@ -406,11 +533,15 @@ impl Planner<'_> {
         let current = found.filter(|found| found.is_live(self.state.clock));
         let encoded = Key::Entry(self.log.space.id, key).encode();
 
+        // Count what the key gets back.
         let mut restored = 0;
         match before {
             Before::Entry(head, value) => {
                 restored = head.size(value.unwrap_or_default());
-                self.tally.plan.needs.copied += value.map_or(restored, |_| 0);
+                // A value moves out of the history, but a bitmap is put together in new memory.
+                if value.is_none() {
+                    self.tally.plan.needs.copied += restored;
+                }
                 self.tally.added += key.len() as u64 + restored;
                 self.tally.largest = self.tally.largest.max(restored);
             }
@@ -421,7 +552,10 @@ impl Planner<'_> {
             }
             Before::Missing | Before::Expired => {}
         }
-        self.tally.removed += current.map_or(0, |it| entry::size(key, it));
+
+        // Count what it loses. A merge loses no elements, because it copies the newer ones into the
+        // restored collection.
+        self.tally.removed += current.map_or(0, |current| entry::size(key, current));
         if effect == UndoEffect::Merge
             && let Some(newer) = current.and_then(Found::collection)
         {
@@ -429,11 +563,14 @@ impl Planner<'_> {
             self.tally.plan.needs.copied += restored;
             self.tally.added += newer.bytes;
         }
-        let mut recorded = recorder::memory_of(&encoded, found.map(|it| &it.stored));
+
+        // Count what the history records of the undo itself.
+        let mut recorded = recorder::memory_of(&encoded, found.map(|found| &found.stored));
         // The removal of an expired entry is recorded as a separate change.
         if found.is_some() && current.is_none() {
             recorded += recorder::memory_of(&encoded, None);
         }
+
         let needs = &mut self.tally.plan.needs;
         needs.key_bytes += key.len() as u64;
         needs.value_bytes += restored;
@@ -447,14 +584,15 @@ impl Planner<'_> {
         change: &Change<'_>,
         replaced: &mut Replaced,
     ) -> Result<Option<Kept>, EngineError> {
-        let (reader, all) = (self.log.reader, &self.log.history.kept);
-        let Some(old) = change.old.filter(|_| all.bytes > 0) else {
+        let (reader, all_kept) = (self.log.reader, &self.log.history.kept);
+        let Some(old) = change.old.filter(|_| all_kept.bytes > 0) else {
             return Ok(None);
         };
         let old = replaced.read(reader, old)?;
-        let mut kept = all.find(reader, change.head.revision, old)?;
+        let mut kept = all_kept.find(reader, change.head.revision, old)?;
 
         // The revision may have renamed the collection and added elements, before it deleted it under the other name.
+        // So if the revision has written the collection, the user must be able to read its last name.
         if let Some(found) = &kept
             && (*found.entry != *old || change.head.old_revision == change.head.revision)
             && self.state.has(Feature::TracedParts)
@@ -463,19 +601,25 @@ impl Planner<'_> {
             kept = None;
         }
 
-        if kept.as_ref().is_none_or(|it| *it.entry == *old) {
+        // Usually, the parts belong to exactly the entry that this change replaced.
+        if kept.as_ref().is_none_or(|kept| *kept.entry == *old) {
             return Ok(kept);
         }
-        // The revision changed the elements before it removed them. So they are not those of any moment.
+
+        // The revision changed the elements before it removed them. So they are not those of any moment, and an undo to
+        // a moment must not restore them.
         self.note_lost(change.key, change.head.old_revision);
         Ok(kept.filter(|_| !self.is_to_moment()))
     }
 
+    /// Notes that the contents which `revision` wrote to a key are not kept. Only the first such key is remembered, for
+    /// the error of [`Tally::check`].
     fn note_lost(&mut self, key: &[u8], revision: u64) {
         let lost = &mut self.tally.lost;
         lost.get_or_insert_with(|| (Bytes::copy_from_slice(key), revision));
     }
 
+    /// Returns whether an entry with this life would have expired by now.
     fn has_ended(&self, life: Life) -> Result<bool, EngineError> {
         let end = entry::end_of(self.log.reader, life)?;
         Ok(end.is_some_and(|end| end <= self.state.clock))
@@ -488,6 +632,8 @@ impl Planner<'_> {
         if !is_wanted || self.is_to_moment() || !self.state.has(Feature::KeptParts) {
             return Ok(false);
         }
+
+        // Keep the collection if the revision may have moved elements, because it could have their only copy.
         let may_have_moved = match self.may_have_moved_elements {
             Some(known) => known,
             None => parts::may_have_moved_elements(self.log, self.scope, self.range)?,
@@ -496,7 +642,9 @@ impl Planner<'_> {
         Ok(!may_have_moved)
     }
 
-    /// Returns the effect on a key that has changed again, unless it is as it was. Nothing newer is removed.
+    /// Returns the effect on a newer key, or `None` if it already is as it was.
+    ///
+    /// Nothing newer is removed, so only kept parts can come back. The first arm that matches decides.
     fn effect_on_newer(
         &mut self,
         key: &[u8],
@@ -507,10 +655,12 @@ impl Planner<'_> {
             (Before::Missing | Before::Expired, None) => return Ok(None),
             (_, Some(current)) if before.is_same(current) => return Ok(None),
             (Before::Parts(head, _), _) if self.has_ended(head.life)? => UndoEffect::SkipExpired,
+            // Merged elements are in another collection already, and a key with a lease may be a lock.
             (Before::Parts(head, kept), _) if kept.is_merged || head.life.lease().is_some() => {
                 UndoEffect::SkipNewer
             }
-            // Unlike a value, a queue vanishes without anybody's decision, when its last job is taken.
+            // A missing queue comes back. Unlike a value, it vanishes without anybody's decision, when its last job
+            // is taken.
             (Before::Parts(..), None) => UndoEffect::Recreate,
             (Before::Parts(_, kept), Some(current))
                 if self.newer == Some(Newer::Merge)
@@ -525,6 +675,7 @@ impl Planner<'_> {
             {
                 UndoEffect::Merge
             }
+            // The entry had parts, which are not kept.
             (Before::Entry(head, Some(_)), _) if head.sketch.is_some() => {
                 self.note_lost(key, head.revision);
                 UndoEffect::SkipNewer
@@ -534,7 +685,7 @@ impl Planner<'_> {
         Ok(Some(effect))
     }
 
-    /// Returns the effect on a key, unless it already is as it was.
+    /// Returns the effect on a key that is not newer, or `None` if it already is as it was.
     fn effect(
         &mut self,
         key: &[u8],
@@ -542,11 +693,14 @@ impl Planner<'_> {
         current: Option<&Found>,
     ) -> Result<Option<UndoEffect>, EngineError> {
         let is_to_moment = self.is_to_moment();
+
+        // A lock is skipped, because two clients could hold it if its keys went back. Any key with a lease can be a
+        // lock, as Patroni's is. Before `Feature::Owners`, only an undo to a moment skipped locks, and knew them by
+        // their names. The undo of one key is safe if the key keeps its life, because the holder then stays the same.
         let skips_all_leases = self.state.has(Feature::Owners);
         let keeps_holder = self.names_key
             && self.state.has(Feature::LeasedUndo)
-            && current.is_some_and(|it| before.life() == Some(it.head.life));
-        // Two clients could hold a lock if its keys went back. Any key with a lease can be one, as Patroni's is.
+            && current.is_some_and(|current| before.life() == Some(current.head.life));
         let is_lock = |life| match life {
             _ if keeps_holder => false,
             Life::Lease(_) | Life::EtcdLease { .. } if skips_all_leases => true,
@@ -557,6 +711,9 @@ impl Planner<'_> {
             }
             Life::Forever | Life::Until(_) | Life::Date(_) => false,
         };
+
+        // Decide whether the former state can come back. The first arm that matches decides, so a new reason to skip
+        // belongs before the last two.
         let effect = match (before, current) {
             (Before::Missing, None) => return Ok(None),
             (Before::Expired, _) if is_to_moment || current.is_none() => UndoEffect::SkipExpired,
@@ -567,6 +724,8 @@ impl Planner<'_> {
             {
                 UndoEffect::SkipExpired
             }
+            // The entry had parts, which are not kept. They may have moved to another key if this one is gone, or if
+            // they were the elements of a collection.
             (Before::Entry(head, Some(value)), _) if head.sketch.is_some() => {
                 let place = Key::Entry(self.log.space.id, key);
                 if current.is_none() || Record::decode(place, value)?.is_some() {
@@ -578,7 +737,10 @@ impl Planner<'_> {
             (_, Some(_)) => UndoEffect::Revert,
             (_, None) => UndoEffect::Recreate,
         };
-        Ok(Some(match current.filter(|_| !effect.is_skip()) {
+
+        // If the effect would remove the current entry, decide whether that may go.
+        let to_remove = current.filter(|_| !effect.is_skip());
+        Ok(Some(match to_remove {
             Some(current) if !current.is_restorable() && !self.may_remove(current, effect)? => {
                 self.tally.plan.spares_parts = true;
                 UndoEffect::SkipNotKept
