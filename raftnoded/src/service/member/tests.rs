@@ -9,7 +9,7 @@ use common::{
     types::{Consistency, Cursor, Get, Put, WatchRequest, WatchTarget},
 };
 use raftnoded_base::{
-    engine::{Engine, Memory},
+    engine::{Batch, Engine, Memory},
     limits::Scale,
     process::{disk::Disk, memory},
     tls::{Keys, Origin},
@@ -22,7 +22,7 @@ use raftnoded_raft::{
     machine::Machine,
     types::{MemberId, MemberInfo, TargetRole},
 };
-use raftnoded_state::hub::Hub;
+use raftnoded_state::{hub::Hub, state_machine};
 use tokio::net::TcpListener;
 
 use super::{joined::Joined, local::LocalParts};
@@ -104,6 +104,10 @@ async fn found_cluster(node: &LocalNode, path: &Path) -> (Replica, PeerServer) {
     log.set_owner(member).await.unwrap();
 
     let engine: Arc<dyn Engine> = Arc::new(Memory::new());
+    let mut batch = Batch::new(&*engine);
+    state_machine::initialize(&mut batch).unwrap();
+    engine.write(batch.into_writes()).unwrap();
+
     let files = open::snapshot_files(path).unwrap();
     let hub = Hub::new(MIB as usize, 0);
     let machine = Machine::new(
