@@ -16,7 +16,7 @@ fn open(cluster: &Cluster, arguments: &[&str]) -> Screen {
 /// Returns whether a dialog or the help is open.
 fn is_open(screen: &Screen) -> bool {
     let text = screen.text();
-    text.contains("Esc close") || text.contains("Cancel")
+    text.contains("Esc close") || text.contains("Cancel") || text.contains("working")
 }
 
 /// Presses keys that end a dialog or the help, and waits until it is closed. A dialog takes all keys until

@@ -59,7 +59,7 @@ impl Dashboard {
         let focused = self.view().0.focused_pane().is_some();
         let hints = match &self.overlay {
             Some(Overlay::Help(_)) => vec![("j/k", "scroll"), ("Esc", "close")],
-            Some(Overlay::Question(it)) if it.dialog.only_informs() => vec![("Esc", "close")],
+            Some(Overlay::Question(it)) if it.dialog.can_only_close() => vec![("Esc", "close")],
             Some(Overlay::Question(it)) if it.dialog.takes_letters() => {
                 vec![
                     ("y", "confirm"),

@@ -139,6 +139,7 @@ fn a_change_is_shown_and_undone() {
         }
         it.press("<Tab><Enter>");
         it.shows("working…");
+        assert!(!it.text(SIZES[0]).contains("n cancel"));
         it.reply(|it, id| it.on_changed(id, Ok("undid revision 999".to_owned())));
         // The list is read again at once.
         it.changes(Ok(page(vec![change(1000), change(999)])));

@@ -79,6 +79,11 @@ impl Dialog {
         self.confirm.is_empty()
     }
 
+    /// Returns whether there is nothing to confirm or cancel now. A request that was sent continues without the dialog.
+    pub(crate) fn can_only_close(&self) -> bool {
+        self.working || self.only_informs()
+    }
+
     /// Returns the text of a field.
     pub(crate) fn text(&self, field: usize) -> &str {
         self.fields
@@ -104,7 +109,7 @@ impl Dialog {
             KeyCode::Char('n') if decides => return Some(Decision::Cancel),
             KeyCode::Esc => return Some(Decision::Cancel),
             KeyCode::Enter if self.only_informs() => return Some(Decision::Cancel),
-            _ if self.working || self.only_informs() => {}
+            _ if self.can_only_close() => {}
             KeyCode::Char('y') if decides => return self.confirm(),
             KeyCode::PageDown => self.page += 1,
             KeyCode::PageUp => self.page = self.page.saturating_sub(1),
@@ -276,7 +281,7 @@ impl Dialog {
             put(buffer, row, 0, Span::styled("working…", theme::DIM));
         }
         let mut right = row.right();
-        let cancel = if self.only_informs() {
+        let cancel = if self.can_only_close() {
             "Close"
         } else {
             "Cancel"
