@@ -101,6 +101,8 @@ async fn ask_once(
         let address = route.address().to_owned();
         match &report {
             Ok(report) if report.relayed => far.push(report.status.id),
+            // A node without a cluster knows no member, so it cannot relay.
+            Ok(report) if report.status.members.is_empty() => {}
             Ok(_) => _ = relay.get_or_insert_with(|| address.clone()),
             Err(_) => {}
         }
@@ -187,6 +189,20 @@ fn silent(replies: &[Reply]) -> impl Iterator<Item = &Member> {
 /// # Errors
 /// [`Error::Unreachable`] if no member responded.
 pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Survey, Error> {
+    assemble_after(None, replies, allowance)
+}
+
+/// Combines the replies like [`assemble`], for a caller that surveys repeatedly.
+///
+/// If only nodes without a cluster responded, the survey keeps the cluster and the members of the `previous` one.
+///
+/// # Errors
+/// [`Error::Unreachable`] if no member responded.
+pub(crate) fn assemble_after(
+    previous: Option<&Survey>,
+    replies: Vec<Reply>,
+    allowance: Duration,
+) -> Result<Survey, Error> {
     let mut reports: Vec<(String, MemberStatus)> = Vec::new();
     let mut errors: Vec<(String, Error)> = Vec::new();
     for (address, reply) in replies {
@@ -233,9 +249,20 @@ pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Surve
         .map(|(_, status)| status)
         .filter(|status| !status.members.is_empty())
         .max_by_key(|status| (status.term, status.role == Role::Leader, status.applied));
-    let membership = best.map_or_else(Vec::new, |status| status.members.clone());
+
+    // A node that is empty or still reads its data says nothing about the cluster. If no report names any members, those
+    // of the previous survey remain, unless a report is from another cluster.
+    let kept = previous.filter(|previous| {
+        let was_formed = previous.voters > 0 && !previous.cluster_id.is_empty();
+        let is_replaced = !cluster_id.is_empty() && cluster_id != previous.cluster_id;
+        best.is_none() && was_formed && !is_replaced
+    });
+    let membership: Vec<Member> = match kept {
+        Some(kept) => kept.membership().map(|seen| seen.member.clone()).collect(),
+        None => best.map_or_else(Vec::new, |status| status.members.clone()),
+    };
     let commit = reports.iter().map(|(_, status)| status.commit).max();
-    let commit = commit.unwrap_or(0);
+    let commit = commit.unwrap_or(0).max(kept.map_or(0, |kept| kept.commit));
 
     let members: Vec<(Member, Result<MemberStatus, String>)> = membership
         .into_iter()
@@ -277,8 +304,8 @@ pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Surve
         (a.member.id, &a.member.client_address).cmp(&(b.member.id, &b.member.client_address))
     });
     Ok(Survey {
-        cluster_id,
-        term: leader.term,
+        cluster_id: kept.map_or(cluster_id, |kept| kept.cluster_id.clone()),
+        term: leader.term.max(kept.map_or(0, |kept| kept.term)),
         leader: leader.member,
         commit,
         voters,

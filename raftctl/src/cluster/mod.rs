@@ -38,7 +38,7 @@ use crate::output::{
     text::{counted, counted_as, size},
 };
 pub(crate) use ask::{
-    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, assemble, peer_address,
+    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, assemble_after, peer_address,
 };
 use effect::Counts;
 pub(crate) use findings::Finding;
@@ -524,6 +524,14 @@ impl Survey {
         members
             .map(|seen| seen.member.client_address.clone())
             .collect()
+    }
+
+    /// Sets `known` to the client addresses of all members. A survey without voters changes nothing, because only nodes
+    /// without a cluster have responded to it.
+    pub(crate) fn update_addresses(&self, known: &mut Vec<String>) {
+        if self.voters > 0 {
+            *known = self.addresses();
+        }
     }
 
     /// Returns the severity of the worst finding.

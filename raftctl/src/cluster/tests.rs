@@ -5,7 +5,7 @@ use common::{
 };
 
 use super::{
-    ask::{Reply, assemble, remark_on_relayed},
+    ask::{Reply, assemble, assemble_after, remark_on_relayed},
     *,
 };
 
@@ -422,6 +422,52 @@ fn members_that_wait_for_each_other_are_forming() {
     };
     let reasons = self::survey(vec![loading], &[]).reasons();
     assert_eq!(reasons[0], "no member that responds has finished its start");
+}
+
+/// A node without data at the address of a member. It waits to be added to a cluster.
+pub(crate) fn empty_node(id: u64) -> MemberStatus {
+    MemberStatus {
+        cluster_id: String::new(),
+        id: 0,
+        members: Vec::new(),
+        last_log: 0,
+        commit: 0,
+        applied: 0,
+        term: 0,
+        ..status(id, Role::Joining, None)
+    }
+}
+
+#[test]
+fn a_node_without_a_cluster_does_not_erase_the_previous_survey() {
+    let before = survey(all_well(), &[]);
+    let after = |status: MemberStatus| {
+        let replies = vec![(status.client_address.clone(), Ok(status))];
+        assemble_after(Some(&before), replies, Duration::ZERO).unwrap()
+    };
+
+    let kept = after(empty_node(1));
+    assert_eq!(kept.cluster_id, before.cluster_id);
+    assert_eq!((kept.term, kept.commit), (before.term, before.commit));
+    assert_eq!(kept.addresses(), before.addresses());
+    assert_eq!(kept.reasons()[0], "0 of 3 voters up, 2 needed");
+
+    // A member of another cluster does replace it.
+    let replaced = after(MemberStatus {
+        cluster_id: "decade".to_owned(),
+        members: vec![member(1)],
+        ..status(1, Role::Leader, Some(1))
+    });
+    assert_eq!(replaced.cluster_id, "decade");
+    assert_eq!(replaced.voters, 1);
+}
+
+#[test]
+fn a_node_without_a_cluster_does_not_erase_the_known_addresses() {
+    let mut known = Vec::new();
+    survey(all_well(), &[]).update_addresses(&mut known);
+    survey(vec![empty_node(1)], &[2, 3]).update_addresses(&mut known);
+    assert_eq!(known, [1, 2, 3].map(|id| member(id).client_address));
 }
 
 #[test]

@@ -115,7 +115,7 @@ impl Survey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{assemble, tests::all_well};
+    use crate::cluster::{ask::assemble, tests::all_well};
 
     /// Returns the next step of three members. The first ones respond with these supported levels.
     fn next(level: FeatureLevel, supported: &[FeatureLevel]) -> NextStep {

@@ -391,9 +391,10 @@ impl Changes<'_> {
             return self.report(&action, &seen.member, effect.after);
         }
 
+        // A node without a cluster lists no members at all, so its reply does not confirm the removal.
+        let is_done = |cluster: &Survey| cluster.voters > 0 && cluster.member(id).is_none();
         let wait = Some(self.invocation.timeout);
-        self.finish(&action, id, wait, |cluster| cluster.member(id).is_none())
-            .await
+        self.finish(&action, id, wait, is_done).await
     }
 
     /// Returns whether the command runs with `--local` on this member.

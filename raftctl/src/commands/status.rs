@@ -133,10 +133,8 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let mut outage = Outage::new("the status", output);
     let mut last: Option<(Survey, Instant)> = None;
     let mut leader_change = String::new();
+    let mut known: Vec<String> = Vec::new();
     loop {
-        let known = last
-            .as_ref()
-            .map_or_else(Vec::new, |(cluster, _)| cluster.addresses());
         let asked = tokio::select! {
             asked = async {
                 ticks.tick().await;
@@ -150,6 +148,7 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
         match asked {
             Ok(cluster) => {
                 outage.over();
+                cluster.update_addresses(&mut known);
                 let leader =
                     |cluster: &Survey| cluster.leader.as_ref().map(|it| label(it).to_owned());
                 let before = last.as_ref().and_then(|(cluster, _)| leader(cluster));

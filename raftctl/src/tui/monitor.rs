@@ -2,7 +2,8 @@
 //!
 //! Each member replies independently. After every reply, the last replies of all members are assembled into
 //! one picture. A member that stops replying keeps its last status. A member that replies at two
-//! endpoints counts once.
+//! endpoints counts once. While only nodes without a cluster reply, the known members stay in the picture, and
+//! are still polled.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -191,7 +192,15 @@ impl Monitor {
         let probe = |endpoint: &String| self.probes.get(endpoint);
         let replies =
             |it: &&String| probe(it).is_some_and(|it| it.error.is_none() && it.replied.is_some());
-        let relay = self.endpoints.iter().find(replies);
+
+        // A node without a cluster cannot relay, so any other endpoint that replies comes first.
+        let lacks_cluster = |endpoint: &&String| {
+            let status = probe(endpoint).and_then(|polled| polled.status.as_ref());
+            status.is_none_or(|status| status.members.is_empty())
+        };
+        let replying = self.endpoints.iter().filter(replies);
+        let relay = replying.min_by_key(lacks_cluster);
+
         for seen in self.survey.iter().flat_map(Survey::membership) {
             let (id, address) = (seen.member.id, &seen.member.client_address);
             let is_it = |status: &MemberStatus| status.id == id;
@@ -509,7 +518,7 @@ impl Monitor {
             .probes
             .values()
             .filter_map(|probe| Some((probe.status.as_ref()?, &probe.details)));
-        match cluster::assemble(replies, cluster::allowance(reports)) {
+        match cluster::assemble_after(self.survey.as_ref(), replies, cluster::allowance(reports)) {
             Ok(mut survey) => {
                 survey.is_closed = self.is_closed;
                 for probe in self.probes.values() {

@@ -3,7 +3,7 @@
 use common::types::{Disk, MemberDetails};
 
 use super::*;
-use crate::tui::screens::tables::problems;
+use crate::tui::{monitor::Monitor, screens::tables::problems};
 
 fn open_problems(it: &mut Tester) {
     it.press("!");
@@ -81,6 +81,28 @@ fn only_a_long_election_gets_a_banner() {
         assert!(!has_banner(it));
         open_problems(it);
         it.shows("`raftctl members invite --replace n2`");
+    });
+}
+
+#[test]
+fn an_empty_node_at_the_only_endpoint_does_not_erase_the_cluster() {
+    test(|it| {
+        let address = |id: u64| cluster::tests::member(id).client_address;
+        it.dashboard.shared.monitor = Monitor::new(vec![address(1)], false);
+        it.work();
+
+        // n1 returns without its data, and the others stop. All three are still polled.
+        it.poll(vec![cluster::tests::empty_node(1)], &[2, 3]);
+        it.shows("Writes and consistent reads fail: 0 of 3 voters up, 2 needed");
+        let routes = it.dashboard.shared.monitor.routes();
+        let polled = Vec::from_iter(routes.iter().map(|route| route.address().to_owned()));
+        assert_eq!(polled, [1, 2, 3].map(address));
+
+        // The outage ends when n2 and n3 return, and it does not matter whether n1 runs.
+        it.poll(statuses().split_off(1), &[]);
+        assert!(!has_banner(it));
+        it.poll(Vec::new(), &[1]);
+        assert!(!has_banner(it));
     });
 }
 
