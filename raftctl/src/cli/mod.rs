@@ -273,7 +273,12 @@ impl Cli {
     /// A message from clap, help and version included.
     pub(crate) fn from_arguments(arguments: &[OsString]) -> Result<Self, clap::Error> {
         let error = match Self::as_typed(arguments) {
-            Ok(cli) => return Ok(cli),
+            Ok(mut cli) => {
+                if let Command::Watch(args) = &mut cli.command {
+                    args.look_for_command(arguments);
+                }
+                return Ok(cli);
+            }
             Err(error) => error,
         };
 
@@ -376,7 +381,11 @@ impl Cli {
         invocation.output.verbose(&took);
 
         // The cluster knows nothing of the command line, so add advice to its error.
+        let takes_keys = !matches!(self.command, Command::Ns(_));
         match result {
+            Err(Failure::Api(error)) if takes_keys && advice::is_path_as_namespace(&error) => {
+                Err(Failure::Api(error).with_other_hint(advice::NAMESPACE_FIRST))
+            }
             Err(Failure::Api(error)) => {
                 Err(advice::improve(error, self.command.keys(), invocation).await)
             }

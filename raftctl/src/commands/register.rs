@@ -93,7 +93,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             never = registration.renew() => never,
         }
         match args.command[..] {
-            [] => registration.keep().await,
+            [] => {
+                invocation.output.note(format!(
+                    "keeping key {} until Ctrl-C; to run a command, write it after --",
+                    quote(&args.at.key)
+                ));
+                registration.keep().await
+            }
             _ => Ok(supervisor::command(&args.command)),
         }
     };

@@ -200,6 +200,10 @@ impl Claim<'_> {
             self.output
                 .print(&self.record(Some((contender.token(), contender.key(), value))))?;
             self.output.flush()?;
+            self.output.note(format!(
+                "{} is held until Ctrl-C; to run a command, write it after --",
+                self.title()
+            ));
             contender.lost().await;
             Err(self.lost())
         };

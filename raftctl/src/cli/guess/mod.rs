@@ -13,7 +13,7 @@ use clap::{
 };
 
 use super::{Cli, words::Words};
-use table::{COMMAND_TIPS, COMPARE, OPTION_TIPS, SYNONYMS};
+use table::{COMMAND_TIPS, COMPARE, EXEC, OPTION_TIPS, SYNONYMS};
 
 /// Returns the command line that the user means, if it is safe to run.
 pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
@@ -43,7 +43,19 @@ pub(super) fn with_tip(mut error: clap::Error, words: &Words<'_>) -> clap::Error
 fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let argument = context(ContextKind::InvalidArg);
+    let watch_has_dashes =
+        words.fit("watch ...") && words.arguments.iter().any(|word| word == "--");
+
     match error.kind() {
+        // etcdctl's `watch` takes a command after `--`. Here, those words are further arguments.
+        ErrorKind::UnknownArgument if watch_has_dashes && !argument.starts_with("--") => {
+            Some(EXEC.to_owned())
+        }
+        ErrorKind::ArgumentConflict
+            if watch_has_dashes && context(ContextKind::PriorArg) == "[PREFIX]" =>
+        {
+            Some(EXEC.to_owned())
+        }
         ErrorKind::UnknownArgument if argument.starts_with('-') => option_tip(&argument, words),
         // In etcdctl, this option has no value.
         ErrorKind::InvalidValue if argument.starts_with("--prefix ") => {

@@ -52,6 +52,9 @@ const SWITCH: &str = "`raftctl context use NAME` switches to another cluster; `r
 const NAMESPACE: &str =
     "the namespace is the first argument of a command, as in `raftctl get NS KEY`";
 const WATCH: &str = "`raftctl watch NS PREFIX` prints changes as they happen";
+pub(super) const EXEC: &str = "`raftctl watch NS PREFIX --exec CMD` runs a command for each change";
+const DASHES: &str = "write -- before the command to run";
+const DEREGISTER: &str = "a registered address ends with its `register` command; `raftctl del NS KEY` deletes one that no running command keeps";
 const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
 pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past; to compare two namespaces, use `diff <(raftctl export NS --format yaml) <(raftctl export OTHER_NS --format yaml)`";
 const CREATE: &str = "`raftctl ns create NS` creates a namespace";
@@ -68,6 +71,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("exists ...", "`raftctl get NS KEY` exits with 3 if the key does not exist"),
     ("cat|read|show|hget|hgetall|lrange|smembers|zrange|xrange ...", "`raftctl get NS KEY` prints a value of any type"),
     ("hset|hdel|lpush|rpush|lpop|rpop|sadd|srem|zadd|xadd|publish|eval ...", "send this command with a Redis client, to the same port"),
+    ("queue|queues|enqueue|dequeue|push|pop ...", "a queue is a Redis list: use a Redis client, on the same port; `raftctl get NS KEY` prints a list, and `raftctl groups NS KEY` shows the consumer groups of a stream"),
     ("setex|psetex ...", PUT_TTL),
     ("set|put _ _ ex|px _", PUT_TTL),
     ("set|put _ _ _ ex|px _", PUT_TTL),
@@ -75,7 +79,8 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("set|put _ _ _ nx|xx", PUT_IF),
     ("set|put _ _ _ keepttl", KEEP_TTL),
     ("set|put _ _ _ _ ...", "a value with spaces needs quotes, such as 'two words'"),
-    ("register|elect _ _ _ _ ...", "write -- before the command to run"),
+    ("register|elect _ _ _ _ ...", DASHES),
+    ("lock _ _ _ ...", DASHES),
     ("lock ls|list", "`raftctl tui --screen locks` lists the locks"),
     ("create|add ns|namespace ...", CREATE),
     ("write|add|create|update ...", "`raftctl put NS KEY VALUE` stores a value"),
@@ -108,7 +113,10 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("lease create|new|add ...", "`raftctl lease grant 30s` creates a lease"),
     ("lease keep-alive|renew ...", "`raftctl lease keepalive 1150 --follow` keeps renewing the lease 1150"),
     ("lease rm|del|delete ...", "`raftctl lease revoke 1150` deletes the lease 1150 and its keys"),
+    ("session|sessions ...", "Consul's sessions are leases here: `raftctl lease ls` lists them, and `raftctl lease grant 30s` creates one"),
     ("unlock|locks ...", "a lock ends with the command that holds it; `raftctl lock NS NAME --show` shows the holder"),
+    ("deregister|unregister ...", DEREGISTER),
+    ("services|service|catalog deregister|unregister ...", DEREGISTER),
     ("services|service|catalog ...", "`raftctl register NS KEY VALUE -- CMD` announces a service; `raftctl ls NS` lists them"),
     ("run|env ...", "`raftctl exec NS PREFIX -- CMD` runs a program with keys as environment variables"),
     // The cluster

@@ -50,6 +50,12 @@ fn other_guesses_get_a_tip() {
         ("diff staging prod --prefix app/", "export OTHER_NS"),
         ("edit config", "--prefix"),
         ("leader n2", "leader transfer MEMBER"),
+        ("lock app deploy ./deploy.sh", "write -- before"),
+        ("watch app --prefix prod/ -- ./reload.sh", "--exec CMD"),
+        ("watch app prod/ -- ./reload.sh", "--exec CMD"),
+        ("queue push jobs a", "Redis list"),
+        ("session list", "lease ls"),
+        ("services deregister -id web", "del NS KEY"),
         ("ns creat a", "'create'"),
     ] {
         let hint = usage_failure(&parse(guess).unwrap_err())

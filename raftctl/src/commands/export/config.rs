@@ -17,12 +17,7 @@ use crate::{
     commands::program::StartupArgs,
     formats::write::{Pair, Written, csv, dialect::Dialect, dir, env, json, yaml},
     output::{self, Failure, Output},
-    system::{
-        file::{self, Destination},
-        folder,
-        prompt::Prompt,
-        signals::Signals,
-    },
+    system::{file, folder, prompt::Prompt, signals::Signals},
     waiting::prefix::{Prefix, State},
 };
 
@@ -242,7 +237,7 @@ impl Target<'_> {
         }
         let is_file = match content.clone() {
             Content::Text(text) => {
-                let mut file = Destination::open(self.path)?;
+                let mut file = self.args.open()?;
                 let is_file = file.is_file();
                 if let Some(mode) = config.mode {
                     file.set_mode(mode);

@@ -25,6 +25,7 @@ use crate::{
     operations::{export, transfer::OnConflict},
     output::{
         self, Failure, Output, Record, Value,
+        shell::option,
         text::{counted, quote},
     },
     redis_server::Server,
@@ -110,6 +111,26 @@ impl Args {
         self.file.as_deref().or(self.file_option.as_deref())
     }
 
+    /// Opens the file, or stdout. A folder in the place of the file gets a hint, because it may be meant as a prefix.
+    fn open(&self) -> Result<Destination, Failure> {
+        Destination::open(self.path()).map_err(|failure| {
+            let Some(path) = self.path() else {
+                return failure;
+            };
+            let name = path.as_os_str().as_bytes();
+            if !name.ends_with(b"/") && !path.is_dir() {
+                return failure;
+            }
+
+            let mut hint = "name a file, or write a folder with --format dir".to_owned();
+            if self.prefix.is_none() && path.is_relative() {
+                let prefix = option("prefix", name);
+                hint = format!("for the keys with this prefix, use{prefix}; otherwise {hint}");
+            }
+            failure.with_hint(hint)
+        })
+    }
+
     /// Returns the Redis that the keys go to, unless they go to a file.
     fn redis(&self) -> Result<Option<Server>, Failure> {
         let is_url = |path: &&Path| {
@@ -152,7 +173,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let space = client.describe_settings(&args.namespace, Default::default());
         settings = Some(Settings::from(&space.await?));
     }
-    let mut file = Destination::open(args.path())?;
+    let mut file = args.open()?;
     let is_file = file.is_file();
     let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
     let export = export::Export {

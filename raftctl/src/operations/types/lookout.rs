@@ -1,4 +1,4 @@
-//! Tells the user if a write has changed the type of a value or the shape of settings, or has removed a TTL.
+//! Tells the user if a write has changed the type of a value or the shape of settings, or has removed or shortened a TTL.
 //!
 //! The write stays as it is, and does not wait: the reads run beside it, need no further rights, and fetch no large
 //! values. Only a write that may have changed something is followed by further reads. The write is complete by then, so
@@ -10,7 +10,9 @@ use bytes::Bytes;
 use common::{
     Client,
     protocol::{Browse, BrowseItem, TypedPut, Window},
-    types::{Consistency, Entry, Get, Lifetime, Put, Revision, ValueType},
+    types::{
+        Consistency, DescribeNamespace, Entry, Get, Lifetime, Put, Revision, ValueType, WhoAmI,
+    },
 };
 use futures::future::join_all;
 use tokio::{task::JoinHandle, time::timeout};
@@ -24,7 +26,7 @@ use crate::{
     formats::shape::is_empty_container,
     output::{
         shell::{option, subcommand, word},
-        text::{quote, rounded},
+        text::{exact, quote, rounded},
     },
 };
 
@@ -129,6 +131,7 @@ type Versions = BTreeMap<Bytes, Option<Before>>;
 /// The reads beside a write in one namespace.
 pub(crate) struct Lookout {
     versions: JoinHandle<Versions>,
+    default_ttl: JoinHandle<Option<Duration>>,
     sample: JoinHandle<Sample>,
     target: WriteTarget,
 }
@@ -149,6 +152,7 @@ impl Lookout {
     pub(crate) async fn start(target: WriteTarget, keys: &[Bytes]) -> Self {
         let keys = keys[..keys.len().min(MAX_KEYS)].to_vec();
         let versions = tokio::spawn(target.clone().read_versions(keys.clone()));
+        let default_ttl = tokio::spawn(target.clone().read_default_ttl());
         let own = target.clone();
         let sample = tokio::spawn(async move {
             Sample::read(&own.client, &own.namespace, &keys, own.has_token).await
@@ -159,6 +163,7 @@ impl Lookout {
 
         Self {
             versions,
+            default_ttl,
             sample,
             target,
         }
@@ -173,6 +178,7 @@ impl Lookout {
             // Compare each put that has replaced a value with that value.
             if changes.iter().any(|change| !change.is_structural()) {
                 let versions = self.versions.await.unwrap_or_default();
+                let default_ttl = self.default_ttl.await.unwrap_or_default();
 
                 for change in changes {
                     let Change::Put(typed, version @ 2..) = change else {
@@ -189,7 +195,8 @@ impl Lookout {
                     if let Some(old_type) = old.value_type {
                         notices.extend(target.retyped(old_type, typed, revision).await);
                     }
-                    notices.extend(target.made_lasting(&old.entry, put, revision).await);
+                    let lost = target.lost_lifetime(&old.entry, put, default_ttl, revision);
+                    notices.extend(lost.await);
                 }
             }
 
@@ -233,6 +240,23 @@ impl WriteTarget {
         };
         let found = join_all(keys.into_iter().map(read)).await;
         found.into_iter().flatten().collect()
+    }
+
+    /// Returns the default TTL of the namespace, if it has one and the user may see it.
+    async fn read_default_ttl(self) -> Option<Duration> {
+        // Check the grants first, because a forbidden request would alarm the readers of the audit log.
+        if self.has_token {
+            let sender = self.client.read(WhoAmI, Consistency::STALE).await.ok()?;
+            if !sender.may_describe(&self.namespace) {
+                return None;
+            }
+        }
+
+        let describe = DescribeNamespace {
+            name: self.namespace.clone(),
+        };
+        let info = self.client.read(describe, Consistency::STALE).await.ok()?;
+        info.settings.default_ttl
     }
 
     /// Returns what a put has replaced. `version` and `revision` are those of the put.
@@ -286,35 +310,52 @@ impl WriteTarget {
         })
     }
 
-    /// Returns the notice for a put that has removed the TTL or the lease of `old` without an option that says so.
-    async fn made_lasting(&self, old: &Entry, put: &Put, revision: Revision) -> Option<Notice> {
+    /// Returns the notice for a put that has removed the TTL or the lease of `old`, or makes it expire earlier, without
+    /// an option that says so.
+    async fn lost_lifetime(
+        &self,
+        old: &Entry,
+        put: &Put,
+        default_ttl: Option<Duration>,
+        revision: Revision,
+    ) -> Option<Notice> {
         if put.lifetime != Lifetime::Default {
             return None;
         }
         let (lost, options) = match (old.lease, old.ttl) {
             (Some(lease), _) => (format!("its lease {lease}"), format!("--lease {lease}")),
+            // The default TTL only renews a key that had no more time left.
+            (None, Some(ttl)) if default_ttl.is_some_and(|default| ttl <= default) => return None,
             (None, Some(ttl)) => {
                 // `touch` refuses a TTL of zero.
                 let ttl = rounded(ttl.max(Duration::from_millis(1)));
                 let options = format!("--ttl {}", ttl.replace(' ', ""));
                 (format!("its TTL of {ttl}"), options)
             }
+            (None, None) if default_ttl.is_some() => {
+                ("its unlimited lifetime".to_owned(), "--no-ttl".to_owned())
+            }
             (None, None) => return None,
         };
 
-        // Read the key again, because the default TTL of its namespace may have replaced the old one. That loses
-        // nothing. If the key has changed again, the remedy would be outdated.
+        // Read the key again for its new lifetime. If the key has changed again, the remedy would be outdated.
         let now = (None, Consistency::Linearizable);
         let (new, _) = listed(&self.client, &self.namespace, &put.key, now).await?;
-        let is_renewed = old.lease.is_none() && new.ttl.is_some();
-        if is_renewed || new.revision != revision || new.lease.is_some() {
+        if new.revision != revision || new.lease.is_some() {
             return None;
         }
 
-        let mut text = format!("key {} has lost {lost}", quote(&put.key));
-        if new.ttl.is_none() {
-            text += ", and no longer expires";
-        }
+        let effect = match (new.ttl, default_ttl) {
+            (None, _) if old.lease.is_none() && old.ttl.is_none() => return None,
+            (None, _) => ", and no longer expires".to_owned(),
+            (Some(_), Some(default)) => {
+                format!(", and now has the default TTL of {}", exact(default))
+            }
+            // The default TTL is unknown, so the put may have only renewed the key.
+            (Some(_), None) if old.lease.is_none() => return None,
+            (Some(_), None) => String::new(),
+        };
+        let text = format!("key {} has lost {lost}{effect}", quote(&put.key));
         let touch = self.command("touch", &[&put.key], &options);
         Some(Notice {
             text,
