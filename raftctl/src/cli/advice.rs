@@ -9,19 +9,9 @@ use crate::{
     output::{Failure, shell::word, text::quote},
 };
 
-/// The hint for a namespace argument that [has a slash](is_path_as_namespace).
+/// The hint for a namespace argument with a slash, such as `app/prod/`.
 pub(super) const NAMESPACE_FIRST: &str =
     "the namespace comes first, and a key or prefix is a separate argument";
-
-/// Returns whether the cluster has rejected the name of a namespace that has a slash, such as `app/prod/`.
-pub(super) fn is_path_as_namespace(error: &Error) -> bool {
-    // This error has no code, so only its text identifies it.
-    let Error::Invalid { message } = error else {
-        return false;
-    };
-    let parts = message.split_once(" is not a valid namespace name");
-    parts.is_some_and(|(name, _)| name.contains('/'))
-}
 
 /// Converts the error that ends a command. `keys` is the namespace and the key or prefix of the command.
 pub(super) async fn improve(

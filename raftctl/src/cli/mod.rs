@@ -381,9 +381,10 @@ impl Cli {
         invocation.output.verbose(&took);
 
         // The cluster knows nothing of the command line, so add advice to its error.
-        let takes_keys = !matches!(self.command, Command::Ns(_));
+        let namespace = self.command.namespace();
+        let is_path = namespace.is_some_and(|name| name.contains('/'));
         match result {
-            Err(Failure::Api(error)) if takes_keys && advice::is_path_as_namespace(&error) => {
+            Err(Failure::Api(error @ common::Error::Invalid { .. })) if is_path => {
                 Err(Failure::Api(error).with_other_hint(advice::NAMESPACE_FIRST))
             }
             Err(Failure::Api(error)) => {
@@ -463,6 +464,24 @@ impl Command {
             _ => return None,
         };
         Some((&at.namespace, &at.key))
+    }
+
+    /// Returns the namespace of a command for which other tools take a single path.
+    fn namespace(&self) -> Option<&str> {
+        match self {
+            Self::Del(args) => Some(&args.namespace),
+            Self::Ls(args) => Some(&args.namespace),
+            Self::Count(args) => Some(&args.namespace),
+            Self::Edit(args) => Some(&args.namespace),
+            Self::Diff(args) => Some(&args.namespace),
+            Self::Undo(args) => Some(&args.namespace),
+            Self::Watch(args) => Some(&args.namespace),
+            Self::Export(args) => Some(&args.namespace),
+            Self::Import(args) => Some(&args.namespace),
+            Self::Exec(args) => Some(&args.namespace),
+            Self::Lock(args) => Some(&args.namespace),
+            _ => self.keys().map(|(namespace, _)| namespace),
+        }
     }
 
     /// Returns the value that the command stores, if it is on the command line.

@@ -17,7 +17,7 @@ const DETAILS: &str = "Prints only the number, so a script can capture it.";
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Count only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,

@@ -43,7 +43,7 @@ Plain output: DELETED, REVISION. With --prev, the deleted entries follow as in `
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Keys
     #[arg(value_name = "KEY", required_unless_present = "prefix", value_parser = bytes())]
     keys: Vec<Bytes>,

@@ -43,7 +43,7 @@ Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: 
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Compare only this key
     #[arg(value_parser = bytes())]
     key: Option<Bytes>,

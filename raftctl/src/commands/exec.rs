@@ -57,7 +57,7 @@ orphans, and stops all processes of CMD when CMD restarts or exits. Otherwise, C
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Use only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,

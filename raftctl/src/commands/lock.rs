@@ -37,7 +37,7 @@ if there is none, the exit code is 3. Plain output: TOKEN, KEY, VALUE.";
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Name of the lock
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,

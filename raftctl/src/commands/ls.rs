@@ -37,7 +37,7 @@ Plain output: KEY, VALUE, REVISION, VERSION, CREATE_REVISION, TTL_MS, LEASE. Wit
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// List only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,

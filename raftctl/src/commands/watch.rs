@@ -65,7 +65,7 @@ continues; with --count, it then exits with 1.";
 pub(crate) struct Args {
     /// Namespace; it may be created later
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Watch only keys with this prefix
     #[arg(value_parser = bytes())]
     prefix: Option<Bytes>,

@@ -66,7 +66,7 @@ DELETED.";
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Key
     #[arg(required_unless_present = "prefix", value_parser = bytes())]
     key: Option<Bytes>,

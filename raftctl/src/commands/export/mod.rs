@@ -80,7 +80,7 @@ is written again. SIGHUP writes FILE and runs the command at once.";
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// File to write, folder for --format dir, or redis:// URL; by default, write to stdout
     file: Option<PathBuf>,
     /// The same as FILE

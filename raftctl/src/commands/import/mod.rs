@@ -75,7 +75,7 @@ ACTION, KEY, VALUE, TTL_MS, and with --replace BEFORE.";
 pub(crate) struct Args {
     /// Namespace; created if it does not exist
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// File, folder or redis:// URL; by default, read stdin
     source: Option<PathBuf>,
     /// Format of the source: jsonl, json, env, docker, systemd, properties, ini, ini-python, ini-php, ini-mysql, yaml, toml, csv, tsv, etcd, consul or dir

@@ -79,7 +79,7 @@ skip_expired, skip_not_kept, skip_lock, skip_newer or skip_moved.";
 pub(crate) struct Args {
     /// Namespace
     #[arg(value_name = "NS")]
-    namespace: String,
+    pub(crate) namespace: String,
     /// Revert only this key
     #[arg(value_parser = bytes())]
     key: Option<Bytes>,

@@ -9,7 +9,7 @@ use std::{
 use clap::ColorChoice;
 
 use super::{
-    Preview, Question, Sent, field,
+    Preview, Question, Refusal, Sent, field,
     selection::{Purpose, Selection},
 };
 use crate::{
@@ -76,7 +76,7 @@ fn send(_: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) -
     question.work = Some(Box::pin(async move {
         let result = write(&selection, &path).await;
         selection.done.set(0);
-        Some(result.map_err(|failure| failure.in_full()))
+        Some(result.map_err(|failure| Refusal::Other(failure.in_full())))
     }));
     Ok(None)
 }

@@ -56,8 +56,15 @@ type ShowEffect = Box<dyn Fn(&Dashboard, &Dialog) -> Preview>;
 type SendChange = Rc<dyn Fn(&mut Dashboard, &mut Question) -> Sent>;
 type Compare = fn(&Dashboard, &Dialog) -> Option<Vec<diff::Line>>;
 
+/// Why the work of a dialog has failed.
+enum Refusal {
+    /// It has changed nothing, because a key is newer than the dashboard has shown it.
+    Newer,
+    Other(String),
+}
+
 /// Work that stops when its dialog closes. It returns the result of the dialog, or nothing if it only prepares it.
-type Work = LocalBoxFuture<'static, Option<Result<String, String>>>;
+type Work = LocalBoxFuture<'static, Option<Result<String, Refusal>>>;
 
 /// A dialog and its purpose.
 pub(crate) struct Question {
@@ -202,8 +209,10 @@ impl Dashboard {
         let dialog = &mut question.dialog;
         match result {
             None => {}
-            Some(Err(reason)) if reason == CHANGED => question.report_change(),
-            Some(Err(reason)) => (dialog.working, dialog.error) = (false, Some(reason)),
+            Some(Err(Refusal::Newer)) => question.report_change(),
+            Some(Err(Refusal::Other(reason))) => {
+                (dialog.working, dialog.error) = (false, Some(reason))
+            }
             Some(Ok(text)) => {
                 self.overlay = None;
                 self.browser.unmark();

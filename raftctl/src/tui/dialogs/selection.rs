@@ -47,7 +47,7 @@ pub(super) struct Selection {
     pub(super) targets: Vec<WatchTarget>,
     /// After a search in values, the revision at which each key matched.
     pub(super) matched: BTreeMap<Bytes, Revision>,
-    /// The revision at which the browser showed each key when the dialog opened. It lacks the keys of other pages.
+    /// The revision at which the user knew each key when the dialog opened. It lacks the keys of other pages.
     shown: BTreeMap<Bytes, Revision>,
     purpose: Purpose,
     /// Empty until the cluster has replied.
@@ -90,7 +90,12 @@ impl Selection {
         let keys = targets.iter().filter(|target| !is_folder(target));
         let entries = keys.filter_map(|key| it.browser.find(key.prefix()).0);
         let shown = entries
-            .map(|entry| (entry.key.clone(), entry.revision))
+            .map(|entry| {
+                let known = it
+                    .undoable
+                    .known_revision(&namespace, &entry.key, entry.revision);
+                (entry.key.clone(), known)
+            })
             .collect();
 
         is_allowed.then(|| Self {

@@ -12,7 +12,7 @@ use common::{
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
-    CHANGED, Preview, Question, Sent, field, optional_ttl,
+    Preview, Question, Refusal, Sent, field, optional_ttl,
     selection::{Guards, OUTDATED, Purpose, Selection, per_request},
     undo::Action,
 };
@@ -83,20 +83,20 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
             None => format!("removed the TTL of {keys}"),
         };
         Some(match result {
-            Ok(None) if touched > 0 => Err(format!(
+            Ok(None) if touched > 0 => Err(Refusal::Other(format!(
                 "stopped after {keys}: a key has changed since it was shown"
-            )),
-            Ok(None) if selection.matched.is_empty() => Err(CHANGED.to_owned()),
-            Ok(None) => Err(OUTDATED.to_owned()),
+            ))),
+            Ok(None) if selection.matched.is_empty() => Err(Refusal::Newer),
+            Ok(None) => Err(Refusal::Other(OUTDATED.to_owned())),
             Ok(Some(0)) => Ok(done),
             Ok(Some(leased)) => Ok(format!(
                 "{done}; skipped {} with a lease",
                 counted(leased, "key")
             )),
-            Err(error) => Err(format!(
+            Err(error) => Err(Refusal::Other(format!(
                 "stopped after {keys}: {}",
                 Failure::Api(error).in_full()
-            )),
+            ))),
         })
     }));
     Ok(None)

@@ -50,7 +50,10 @@ pub(crate) fn put(it: &mut Dashboard) {
             // The put only replaces what the dialog has described.
             let condition = match it.browser.find(&key) {
                 _ if question.accepts_newer => None,
-                (Some(shown), _) => Some(Condition::Revision(shown.revision)),
+                (Some(shown), _) => {
+                    let known = it.undoable.known_revision(namespace, &key, shown.revision);
+                    Some(Condition::Revision(known))
+                }
                 (None, true) => Some(Condition::Absent),
                 (None, false) => None,
             };

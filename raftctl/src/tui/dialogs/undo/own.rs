@@ -96,6 +96,17 @@ impl Actions {
         self.0.get(namespace).map(Vec::as_slice)
     }
 
+    /// Returns the revision up to which the user knows a key that the browser shows at the revision `shown`.
+    ///
+    /// The browser gets a change a moment after its reply. Until then, the user's own change must not count as unseen.
+    pub(crate) fn known_revision(&self, namespace: &str, key: &[u8], shown: Revision) -> Revision {
+        let actions = self.of(namespace).unwrap_or_default();
+        let of_key = actions.iter().filter(|action| action.has_changed(key));
+        of_key
+            .filter_map(|action| action.revision)
+            .fold(shown, Revision::max)
+    }
+
     /// Notes that an action was undone.
     pub(super) fn undone(&mut self, action: &Action) {
         self.forget(action);
@@ -115,5 +126,22 @@ impl Actions {
         {
             actions.remove(at);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_user_knows_an_own_change_before_the_browser_shows_it() {
+        let mut actions = Actions::default();
+        let put = Action::new("put".to_owned(), "shop", WatchTarget::Key("a".into()));
+        actions.push(put.at(12));
+
+        assert_eq!(actions.known_revision("shop", b"a", 7), 12);
+        assert_eq!(actions.known_revision("shop", b"a", 13), 13);
+        assert_eq!(actions.known_revision("shop", b"b", 7), 7);
+        assert_eq!(actions.known_revision("other", b"a", 7), 7);
     }
 }
