@@ -104,8 +104,8 @@ skip = $(addprefix --skip ,$(shell sed -n '/^\[$(1)\]/,/^\[/ { /^[a-z:_]/p }' te
 SKIP_SLOW := $(call skip,slow)
 SKIP_ON_REQUEST := $(call skip,on request)
 
-# With the second tier among the goals, both tiers use one build.
-IS_FULL := $(filter test-all second-tier,$(MAKECMDGOALS))
+# With one of these goals, both tiers use one build.
+IS_FULL := $(filter test-all build-tests,$(MAKECMDGOALS))
 
 # The tests of the first tier mostly wait. Those of the second keep a core busy.
 test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first tier of tests (no RocksDB, no root)
