@@ -1,6 +1,9 @@
 //! `raftctl status`.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant, SystemTime},
+};
 
 use common::types::Severity;
 use dialoguer::console::measure_text_width;
@@ -134,6 +137,7 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let mut last: Option<(Survey, Instant)> = None;
     let mut leader_change = String::new();
     let mut known: Vec<String> = Vec::new();
+    let mut ever_known: BTreeSet<String> = BTreeSet::new();
     loop {
         let asked = tokio::select! {
             asked = async {
@@ -149,6 +153,8 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
             Ok(cluster) => {
                 outage.over();
                 cluster.update_addresses(&mut known);
+                ever_known.extend(known.clone());
+
                 let leader =
                     |cluster: &Survey| cluster.leader.as_ref().map(|it| label(it).to_owned());
                 let before = last.as_ref().and_then(|(cluster, _)| leader(cluster));
@@ -157,6 +163,14 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
                 {
                     leader_change = format!("  leader {before} -> {leader} at {now}");
                 }
+                let is_replaced = |(before, _): &(Survey, Instant)| {
+                    let ids = [&before.cluster_id, &cluster.cluster_id];
+                    ids[0] != ids[1] && ids.iter().all(|id| !id.is_empty())
+                };
+                if last.as_ref().is_some_and(is_replaced) {
+                    leader_change = format!("  the cluster was replaced at {now}");
+                }
+
                 if !in_place {
                     if last.is_some() && output.format() == Format::Table {
                         output.raw("\n")?;
@@ -166,6 +180,9 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
                 last = Some((cluster, Instant::now()));
             }
             Err(error) if last.is_some() && error.is_retryable() => {
+                // The last reply may have come from a stray node at a member's address. So also ask the former members.
+                known = ever_known.iter().cloned().collect();
+
                 if in_place {
                     stale = error.to_string();
                 } else {

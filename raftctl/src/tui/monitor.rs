@@ -115,6 +115,8 @@ pub(crate) struct Monitor {
     pub(crate) now: Instant,
     clock: SystemTime,
     pub(crate) endpoints: Vec<String>,
+    /// The addresses of the members of clusters that were replaced while the dashboard ran.
+    former_addresses: BTreeSet<String>,
     is_closed: bool,
     /// By address.
     pub(crate) probes: BTreeMap<String, Probe>,
@@ -149,6 +151,7 @@ impl Monitor {
             clock: SystemTime::now(),
             probes: probes.collect(),
             endpoints,
+            former_addresses: BTreeSet::new(),
             is_closed,
             survey: None,
             heard: None,
@@ -213,6 +216,11 @@ impl Monitor {
                     None => Route::from(address),
                 });
             }
+        }
+
+        // The new cluster may have been a stray node at a member's address. So if it is gone, look for the former one.
+        if self.silent.is_some() {
+            routes.extend(self.former_addresses.iter().map(Route::from));
         }
         routes
     }
@@ -589,7 +597,9 @@ impl Monitor {
             probe.status.take_if(|it| it.cluster_id != cluster_id);
             probe.identified.take_if(|it| it.cluster_id != cluster_id);
         }
-        self.survey = None;
+        if let Some(former) = self.survey.take() {
+            self.former_addresses.extend(former.addresses());
+        }
         self.names.clear();
         self.samples.clear();
         self.elections.clear();

@@ -107,6 +107,31 @@ fn an_empty_node_at_the_only_endpoint_does_not_erase_the_cluster() {
 }
 
 #[test]
+fn the_former_cluster_is_found_again_after_a_stray_one_has_stopped() {
+    test(|it| {
+        let endpoint = cluster::tests::member(1).client_address;
+        it.dashboard.shared.monitor = Monitor::new(vec![endpoint], false);
+        it.work();
+
+        // All members stop, and n1 starts empty as a cluster by itself.
+        let stray = MemberStatus {
+            cluster_id: "decade".to_owned(),
+            members: vec![cluster::tests::member(1)],
+            ..cluster::tests::status(1, common::types::Role::Leader, Some(1))
+        };
+        it.poll(Vec::new(), &[1, 2, 3]);
+        it.poll(vec![stray], &[]);
+        assert_eq!(it.dashboard.shared.monitor.routes().len(), 1);
+
+        // The operator stops n1, and starts the real members.
+        it.poll(Vec::new(), &[1]);
+        assert_eq!(it.dashboard.shared.monitor.routes().len(), 3);
+        it.poll(statuses().split_off(1), &[]);
+        assert!(!has_banner(it));
+    });
+}
+
+#[test]
 fn the_first_screen_says_how_to_start_a_member() {
     test(|it| {
         it.poll(Vec::new(), &[1, 2, 3]);
