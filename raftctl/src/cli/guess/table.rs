@@ -174,7 +174,7 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("get ...", "--print-value-only --raw", "`raftctl get NS KEY` prints only the value"),
     ("watch ...", "--rev --revision", "`raftctl watch NS --from-rev 1207` starts at a revision"),
     ("put|set ...", "--ex --expire --expires", PUT_TTL),
-    ("put|set ...", "--nx --xx --cas --modify-index --if-not-exists", PUT_IF),
+    ("put|set ...", "--nx --xx --cas --prev-value --prev-index --modify-index --if-not-exists", PUT_IF),
     ("put|set ...", "--keepttl --ignore-lease", KEEP_TTL),
     ("put|set ...", "--from-file", "`raftctl put NS KEY --file FILE` stores the contents of a file"),
     ("...", "--scan", LIST),

@@ -123,7 +123,7 @@ impl Args {
             }
 
             let mut hint = "name a file, or write a folder with --format dir".to_owned();
-            if self.prefix.is_none() && path.is_relative() {
+            if self.prefix.is_none() && (path.is_relative() || !path.exists()) {
                 let prefix = option("prefix", name);
                 hint = format!("for the keys with this prefix, use{prefix}; otherwise {hint}");
             }

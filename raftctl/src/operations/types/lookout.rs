@@ -327,10 +327,10 @@ impl WriteTarget {
             // The default TTL only renews a key that had no more time left.
             (None, Some(ttl)) if default_ttl.is_some_and(|default| ttl <= default) => return None,
             (None, Some(ttl)) => {
-                // `touch` refuses a TTL of zero.
-                let ttl = rounded(ttl.max(Duration::from_millis(1)));
-                let options = format!("--ttl {}", ttl.replace(' ', ""));
-                (format!("its TTL of {ttl}"), options)
+                // Round up to whole seconds, so that the key expires no earlier. `touch` also refuses a TTL of zero.
+                let restored = exact(Duration::from_secs(ttl.as_secs() + 1));
+                let options = format!("--ttl {}", restored.replace(' ', ""));
+                (format!("its TTL of {}", rounded(ttl)), options)
             }
             (None, None) if default_ttl.is_some() => {
                 ("its unlimited lifetime".to_owned(), "--no-ttl".to_owned())
