@@ -104,8 +104,8 @@ skip = $(addprefix --skip ,$(shell sed -n '/^\[$(1)\]/,/^\[/ { /^[a-z:_]/p }' te
 SKIP_SLOW := $(call skip,slow)
 SKIP_ON_REQUEST := $(call skip,on request)
 
-# With one of these goals, both tiers use one build.
-IS_FULL := $(filter test-all build-tests,$(MAKECMDGOALS))
+# With test-all among the goals, both tiers use one build.
+IS_FULL := $(filter test-all,$(MAKECMDGOALS))
 
 # The tests of the first tier mostly wait. Those of the second keep a core busy.
 test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first tier of tests (no RocksDB, no root)
@@ -114,22 +114,11 @@ test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first ti
 	export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) : 16))}
 	$(if $(IS_FULL),$(TEST_FULL),$(TEST_QUICK) -- $(SKIP_SLOW))
 
-test-all: test lint test-checks second-tier test-releases ## Run make test and make lint, and add slow tests, RocksDB, fault scenarios and real client libraries
-
-# The steps of test-all. .ci/run overlaps them.
-
-build-tests: setup-all
-	@$(TEST_FULL) --no-run
-
-second-tier: setup-all
+test-all: test lint setup-all previous-release ## Run make test and make lint, and add slow tests, RocksDB, fault scenarios and real client libraries
 	@export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
+	cargo test --locked -p checks --features program
 	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST)
-
-test-checks: setup
-	@cargo test --locked -p checks --features program
-
-test-releases: setup-all previous-release
-	@$(UPGRADE) compatibility::rolling::short
+	$(UPGRADE) compatibility::rolling::short
 	$(RELEASED_SCRIPTS)
 
 # The second clippy sees the code without RocksDB and the simulation, as the benchmarks build it.
