@@ -182,6 +182,6 @@ fn each_area_and_excuse_fits_the_code() {
     let files = files.unwrap_or_else(|error| panic!("{error}"));
 
     let reads = str::from_utf8(&files["raftnoded/raft/src/core/term_proof/mod.rs"]).unwrap();
-    assert!(reads.contains(", own <= term))"), "{reads}");
+    assert!(reads.contains(", voter_term <= term))"), "{reads}");
     syn::parse_file(reads).unwrap();
 }
