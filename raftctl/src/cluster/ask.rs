@@ -36,6 +36,9 @@ const ENTRIES_FAR_BEHIND: u64 = 200_000;
 /// intervals.
 const QUORUM_LOST: Duration = Duration::from_secs(3);
 
+/// Why a member has no report, if no error tells more.
+const NO_RESPONSE: &str = "did not respond";
+
 /// An address and its reply.
 pub(crate) type Reply = (String, Result<MemberStatus, Error>);
 
@@ -321,6 +324,29 @@ pub(crate) fn assemble_after(
     })
 }
 
+impl Survey {
+    /// Marks all members as unreachable, after none has responded. The cluster id, the term and the commit index stay.
+    ///
+    /// `reason_at` returns why an address did not respond, if that is known.
+    pub(crate) fn mark_unreachable(&mut self, reason_at: impl Fn(&str) -> Option<String>) {
+        // Drop a removed node. Only its health tells it from a member, and that is overwritten below.
+        self.members
+            .retain(|report| report.health != Health::Removed);
+
+        for report in &mut self.members {
+            let member = report.member.clone();
+            let reason =
+                reason_at(&member.client_address).unwrap_or_else(|| NO_RESPONSE.to_owned());
+            *report = seen(member, Err(reason), self.commit, None, self.allowance);
+        }
+
+        self.voters_up = 0;
+        self.leader = None;
+        self.in_contact = None;
+        self.quorum_lost = None;
+    }
+}
+
 /// The leader, as the members report it.
 struct Leader {
     member: Option<Member>,
@@ -397,7 +423,7 @@ fn unreachable_reason(
     let mut empty = reports.iter().filter(|(_, status)| status.id == 0);
     match empty.any(|(_, status)| status.client_address == *address) {
         true => "an empty node responds there".to_owned(),
-        false => "did not respond".to_owned(),
+        false => NO_RESPONSE.to_owned(),
     }
 }
 

@@ -13,10 +13,7 @@ pub(super) fn draw(buffer: &mut Buffer, area: Rect, monitor: &Monitor) -> Rect {
     let alarms = monitor.survey.as_ref().map_or_else(Vec::new, alarms);
     let inner = inset(area, 1);
     let lines = fit(alarms, inner.width.into(), usize::from(area.height / 3));
-    let style = match monitor.silent {
-        Some(_) => theme::DIM,
-        None => theme::WARNING.patch(theme::BOLD),
-    };
+    let style = theme::WARNING.patch(theme::BOLD);
     let mut rest = area;
     for (row, line) in lines.into_iter().enumerate() {
         put(buffer, inner, row, Span::styled(line, style));

@@ -111,9 +111,7 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
         facts.push(fact(8, theme::warn_if(up < members), text, ""));
     }
     let old = |style| if silent { theme::DIM } else { style };
-    let mut leader = leader(shared, survey);
-    leader.style = old(leader.style);
-    facts.push(leader);
+    facts.push(leader(shared, survey));
     let mut index = |name: &str, index: u64| {
         let text = format!("{name} {index}");
         facts.push(fact(0, old(theme::PLAIN), &*text, &*text));
@@ -158,6 +156,12 @@ fn restriction(shared: &Shared) -> Option<Vec<HeaderPart>> {
 /// Returns the leader, or how long there has been none.
 fn leader(shared: &Shared, survey: &Survey) -> HeaderPart {
     let monitor = &shared.monitor;
+
+    // The members may still have a leader, if only this machine is cut off.
+    if monitor.silent.is_some() {
+        return fact(0, theme::DIM, "leader — unknown", "leader ?");
+    }
+
     if let Some(since) = monitor.electing {
         let statuses = survey.members.iter().filter_map(|seen| seen.status());
         let term = statuses

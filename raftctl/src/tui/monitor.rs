@@ -537,22 +537,30 @@ impl Monitor {
                 self.silent = None;
                 self.update(survey);
             }
-            // The last picture stays.
-            Err(error) if self.probes.values().all(|probe| probe.error.is_some()) => {
-                self.electing = None;
-                self.failing.get_or_insert(self.now);
-                self.silent = Some(match error {
-                    Error::Unreachable { reason } => reason,
-                    error => error.to_string(),
-                });
-            }
-            Err(_) => {}
+            Err(error) => self.on_silence(error),
         }
         let routes = self.routes();
         let wanted: BTreeSet<&str> = routes.iter().map(Route::address).collect();
         self.probes.retain(|address, _| wanted.contains(&**address));
         for address in wanted {
             self.probes.entry(address.to_owned()).or_default();
+        }
+    }
+
+    /// Records that no member replies. The known members stay in the picture, and are shown as down.
+    fn on_silence(&mut self, error: Error) {
+        if let Some(survey) = &mut self.survey {
+            survey.mark_unreachable(|address| self.probes.get(address)?.error.clone());
+        }
+        self.electing = None;
+
+        // A member whose first poll is still under way may yet reply, so the outage begins only when all have failed.
+        if self.probes.values().all(|probe| probe.error.is_some()) {
+            self.failing.get_or_insert(self.now);
+            self.silent = Some(match error {
+                Error::Unreachable { reason } => reason,
+                error => error.to_string(),
+            });
         }
     }
 

@@ -208,10 +208,8 @@ pub(super) fn draw_absence(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
 
 fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport, name: &str) -> Vec<Cell> {
     let down = seen.health == Health::Unreachable;
-    let silent = monitor.silent.is_some();
     // The last values of a member that is down stay, dimmed.
-    let plain = theme::dim_if(down || silent);
-    let strong = |style: Style| if silent { theme::DIM } else { style };
+    let plain = theme::dim_if(down);
     let status = monitor.status(seen);
     let cell = |text: &dyn Fn(&MemberStatus) -> String| match status {
         Some(status) => (text(status), plain),
@@ -227,8 +225,8 @@ fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport, name: &str) ->
         .probe(seen.member.id)
         .and_then(|probe| probe.round_trip);
     vec![
-        (format!("{mark} {name}"), strong(style)),
-        (word, strong(word_style)),
+        (format!("{mark} {name}"), style),
+        (word, word_style),
         cell(&|status| status.term.to_string()),
         cell(&|status| status.last_log.to_string()),
         cell(&|status| status.applied.to_string()),
@@ -236,8 +234,8 @@ fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport, name: &str) ->
         live(&|_| latency(trip)),
         cell(&|status| latency(Some(status.fsync_p99).filter(|time| !time.is_zero()))),
         cell(&|status| status.store.clone()),
-        usage::cell(Share::memory(seen).filter(|_| !silent)),
-        usage::cell(Share::disk(seen).filter(|_| !silent)),
+        usage::cell(Share::memory(seen)),
+        usage::cell(Share::disk(seen)),
         live(&|status| rounded(status.uptime)),
     ]
 }

@@ -96,7 +96,7 @@ pub(super) fn draw_capacity(buffer: &mut Buffer, area: Rect, monitor: &Monitor) 
         let name = monitor.shorten(label(&seen.member), name.into());
         put(buffer, names, row, name);
         for (area, share) in [(memory, Share::memory(seen)), (disk, Share::disk(seen))] {
-            match share.filter(|_| monitor.silent.is_none()) {
+            match share {
                 Some(share) => put(buffer, area, row, share.line(area.width.into())),
                 None => put(buffer, area, row, Span::styled("-", theme::DIM)),
             }

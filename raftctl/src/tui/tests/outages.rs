@@ -85,6 +85,22 @@ fn only_a_long_election_gets_a_banner() {
 }
 
 #[test]
+fn the_last_member_to_stop_is_shown_as_down() {
+    test(|it| {
+        it.work();
+        it.poll(Vec::new(), &[1, 3]);
+        it.poll(Vec::new(), &[2]);
+        for row in ["✗ n1", "✗ n2", "✗ n3"] {
+            it.shows(row);
+        }
+        it.shows("leader — unknown");
+
+        it.poll(statuses(), &[]);
+        assert!(!it.text(SIZES[0]).contains('✗'));
+    });
+}
+
+#[test]
 fn an_empty_node_at_the_only_endpoint_does_not_erase_the_cluster() {
     test(|it| {
         let address = |id: u64| cluster::tests::member(id).client_address;
