@@ -224,10 +224,19 @@ impl Invocation {
     /// Asks the endpoints, the addresses in `also`, and all members for their status. Unlike [`Invocation::survey`], it
     /// prints no remarks, so a command can repeat it while it waits.
     pub(crate) async fn look(&self, also: &[String]) -> Result<Survey, Error> {
+        self.look_after(None, also).await
+    }
+
+    /// Asks like [`Invocation::look`]. If only nodes without a cluster respond, the members of `previous` remain.
+    pub(crate) async fn look_after(
+        &self,
+        previous: Option<&Survey>,
+        also: &[String],
+    ) -> Result<Survey, Error> {
         let mut addresses = self.endpoints.clone();
         addresses.extend_from_slice(also);
 
-        let survey = cluster::ask(&self.client(), &addresses, self.timeout).await?;
+        let survey = cluster::ask_after(previous, &self.client(), &addresses, self.timeout).await?;
         self.remember(survey.addresses());
         Ok(survey)
     }

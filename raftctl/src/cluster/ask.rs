@@ -51,14 +51,27 @@ pub(crate) async fn ask(
     endpoints: &[String],
     limit: Duration,
 ) -> Result<Survey, Error> {
+    ask_after(None, client, endpoints, limit).await
+}
+
+/// Asks like [`ask()`], for a caller that surveys repeatedly. [`assemble_after`] says what remains of `previous`.
+///
+/// # Errors
+/// Those of [`ask()`].
+pub(crate) async fn ask_after(
+    previous: Option<&Survey>,
+    client: &Client,
+    endpoints: &[String],
+    limit: Duration,
+) -> Result<Survey, Error> {
     let began = Instant::now();
-    let survey = ask_once(client, endpoints, limit.min(MEMBER_TIMEOUT)).await;
+    let survey = ask_once(previous, client, endpoints, limit.min(MEMBER_TIMEOUT)).await;
     let has_timed_out = began.elapsed() >= MEMBER_TIMEOUT;
     let left = limit.saturating_sub(began.elapsed());
     match survey {
         // The whole cluster may be far away.
         Err(Error::Unreachable { .. }) if has_timed_out && left > MEMBER_TIMEOUT => {
-            ask_once(client, endpoints, left.min(DISTANT_TIMEOUT)).await
+            ask_once(previous, client, endpoints, left.min(DISTANT_TIMEOUT)).await
         }
         survey => survey,
     }
@@ -66,6 +79,7 @@ pub(crate) async fn ask(
 
 /// Each member has `timeout` to respond, and more if the others say that the cluster is slow.
 async fn ask_once(
+    previous: Option<&Survey>,
     client: &Client,
     endpoints: &[String],
     timeout: Duration,
@@ -127,7 +141,7 @@ async fn ask_once(
             .iter()
             .map(|report| (&report.status, &report.details)),
     );
-    let mut survey = assemble(replies, allowance)?;
+    let mut survey = assemble_after(previous, replies, allowance)?;
     for report in &reports {
         survey.add_details(&report.status, &report.details);
     }
@@ -188,14 +202,6 @@ fn silent(replies: &[Reply]) -> impl Iterator<Item = &Member> {
 }
 
 /// Combines the replies of all members. A lag counts only beyond the [`allowance`].
-///
-/// # Errors
-/// [`Error::Unreachable`] if no member responded.
-pub(crate) fn assemble(replies: Vec<Reply>, allowance: Duration) -> Result<Survey, Error> {
-    assemble_after(None, replies, allowance)
-}
-
-/// Combines the replies like [`assemble`], for a caller that surveys repeatedly.
 ///
 /// If only nodes without a cluster responded, the survey keeps the cluster and the members of the `previous` one.
 ///

@@ -38,7 +38,7 @@ use crate::output::{
     text::{counted, counted_as, size},
 };
 pub(crate) use ask::{
-    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, assemble_after, peer_address,
+    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, ask_after, assemble_after, peer_address,
 };
 use effect::Counts;
 pub(crate) use findings::Finding;
@@ -526,12 +526,12 @@ impl Survey {
             .collect()
     }
 
-    /// Sets `known` to the client addresses of all members. A survey without voters changes nothing, because only nodes
-    /// without a cluster have responded to it.
-    pub(crate) fn update_addresses(&self, known: &mut Vec<String>) {
-        if self.voters > 0 {
-            *known = self.addresses();
-        }
+    /// Returns whether a member that knows the cluster has responded.
+    ///
+    /// A node that is empty or still reads its data does not count, even at the address of a member. It has no id yet.
+    pub(crate) fn has_informed_member(&self) -> bool {
+        let mut statuses = self.membership().filter_map(MemberReport::status);
+        statuses.any(|status| status.id != 0)
     }
 
     /// Returns the severity of the worst finding.

@@ -5,7 +5,7 @@ use common::{
 };
 
 use super::{
-    ask::{Reply, assemble, assemble_after, remark_on_relayed},
+    ask::{Reply, assemble_after, remark_on_relayed},
     *,
 };
 
@@ -82,7 +82,7 @@ pub(crate) fn survey(statuses: Vec<MemberStatus>, down: &[u64]) -> Survey {
             Err(Error::Unreachable { reason }),
         )
     }));
-    assemble(replies, Duration::ZERO).unwrap()
+    assemble_after(None, replies, Duration::ZERO).unwrap()
 }
 
 pub(super) fn all_well() -> Vec<MemberStatus> {
@@ -345,7 +345,7 @@ fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
     let mut foreign = status(1, Role::Leader, Some(1));
     foreign.cluster_id = "beef".to_owned();
     replies.push(("other:7420".to_owned(), Ok(foreign)));
-    let survey = assemble(replies, Duration::ZERO).unwrap();
+    let survey = assemble_after(None, replies, Duration::ZERO).unwrap();
     assert_eq!(survey.members.len(), 3);
     assert_eq!(survey.worst(), Severity::Notice);
     assert_eq!(
@@ -388,7 +388,7 @@ fn a_restored_member_replaces_a_cluster_without_a_majority() {
         let replies = old.chain([restored.clone()]).enumerate();
         let replies = replies.map(|(at, status)| (format!("host{at}:7420"), Ok(status)));
         assert_eq!(
-            assemble(replies.collect(), Duration::ZERO)
+            assemble_after(None, replies.collect(), Duration::ZERO)
                 .unwrap()
                 .cluster_id,
             expected
@@ -438,13 +438,16 @@ pub(crate) fn empty_node(id: u64) -> MemberStatus {
     }
 }
 
+/// The survey that follows `previous` if only one node responds.
+pub(crate) fn survey_after(previous: &Survey, status: MemberStatus) -> Survey {
+    let replies = vec![(status.client_address.clone(), Ok(status))];
+    assemble_after(Some(previous), replies, Duration::ZERO).unwrap()
+}
+
 #[test]
 fn a_node_without_a_cluster_does_not_erase_the_previous_survey() {
     let before = survey(all_well(), &[]);
-    let after = |status: MemberStatus| {
-        let replies = vec![(status.client_address.clone(), Ok(status))];
-        assemble_after(Some(&before), replies, Duration::ZERO).unwrap()
-    };
+    let after = |status| survey_after(&before, status);
 
     let kept = after(empty_node(1));
     assert_eq!(kept.cluster_id, before.cluster_id);
@@ -463,11 +466,19 @@ fn a_node_without_a_cluster_does_not_erase_the_previous_survey() {
 }
 
 #[test]
-fn a_node_without_a_cluster_does_not_erase_the_known_addresses() {
-    let mut known = Vec::new();
-    survey(all_well(), &[]).update_addresses(&mut known);
-    survey(vec![empty_node(1)], &[2, 3]).update_addresses(&mut known);
-    assert_eq!(known, [1, 2, 3].map(|id| member(id).client_address));
+fn a_forming_node_alone_shows_an_outage_and_no_upgrade() {
+    let forming = MemberStatus {
+        role: Role::Forming,
+        ..empty_node(1)
+    };
+    let mut details = MemberDetails::default();
+    details.supported_level = 5;
+
+    let mut after = survey_after(&survey(all_well(), &[]), forming.clone());
+    after.add_details(&forming, &details);
+    assert!(after.member(1).unwrap().details.is_some());
+    assert!(!after.upgrade().is_in_progress());
+    assert_eq!(after.reasons()[0], "0 of 3 voters up, 2 needed");
 }
 
 #[test]
@@ -493,7 +504,8 @@ fn a_member_that_waits_for_disk_space_is_starting() {
 #[test]
 fn if_no_member_responds_every_attempt_is_named() {
     let reason = || "Connection refused".to_owned();
-    let error = assemble(
+    let error = assemble_after(
+        None,
         vec![
             (
                 "a:1".to_owned(),

@@ -85,7 +85,13 @@ impl Survey {
     }
 
     pub(crate) fn upgrade(&self) -> Upgrade {
-        let details = || self.membership().filter_map(|seen| seen.details.as_ref());
+        // A node that has not joined reports the level 0. If only such nodes responded, that would look like an upgrade, so
+        // ignore their levels.
+        let is_level_known = self.has_informed_member();
+        let details = || {
+            let members = self.membership().filter(move |_| is_level_known);
+            members.filter_map(|seen| seen.details.as_ref())
+        };
         let level = details().map(|it| it.level).max().unwrap_or(0);
         let target = details().map(|it| it.supported_level).max().unwrap_or(0);
         let names = |is_wanted: &dyn Fn(&MemberReport) -> bool| {
@@ -115,7 +121,7 @@ impl Survey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{ask::assemble, tests::all_well};
+    use crate::cluster::{assemble_after, tests::all_well};
 
     /// Returns the next step of three members. The first ones respond with these supported levels.
     fn next(level: FeatureLevel, supported: &[FeatureLevel]) -> NextStep {
@@ -123,7 +129,8 @@ mod tests {
         statuses.sort_by_key(|status| status.id);
         statuses.truncate(supported.len());
         let reply = |it: &MemberStatus| (it.client_address.clone(), Ok(it.clone()));
-        let mut survey = assemble(
+        let mut survey = assemble_after(
+            None,
             statuses.iter().map(reply).collect(),
             std::time::Duration::ZERO,
         )

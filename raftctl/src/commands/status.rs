@@ -123,6 +123,32 @@ fn heading(cluster: &Survey, style: Style) -> String {
     )
 }
 
+/// The client addresses of the members that a watch has seen.
+#[derive(Default)]
+struct Addresses {
+    /// Those that the next survey asks, besides the endpoints.
+    to_ask: Vec<String>,
+    /// Those of all surveys so far, also of other clusters.
+    ever_seen: BTreeSet<String>,
+}
+
+impl Addresses {
+    /// Follows the members of a survey. One that only empty nodes have responded to counts as silence.
+    fn on_survey(&mut self, cluster: &Survey) {
+        if cluster.has_informed_member() {
+            self.to_ask = cluster.addresses();
+            self.ever_seen.extend(cluster.addresses());
+        } else {
+            self.on_silence();
+        }
+    }
+
+    /// Adds the former members, because the last cluster may have been a stray node at a member's address.
+    fn on_silence(&mut self) {
+        self.to_ask = self.ever_seen.iter().cloned().collect();
+    }
+}
+
 /// Prints the status again and again. On a terminal, it stays in place. If the cluster stops
 /// responding, the last status stays, with its age.
 async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
@@ -136,13 +162,13 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let mut outage = Outage::new("the status", output);
     let mut last: Option<(Survey, Instant)> = None;
     let mut leader_change = String::new();
-    let mut known: Vec<String> = Vec::new();
-    let mut ever_known: BTreeSet<String> = BTreeSet::new();
+    let mut addresses = Addresses::default();
     loop {
+        let previous = last.as_ref().map(|(cluster, _)| cluster);
         let asked = tokio::select! {
             asked = async {
                 ticks.tick().await;
-                invocation.look(&known).await
+                invocation.look_after(previous, &addresses.to_ask).await
             } => asked,
             caught = signals.next() => return Err(caught.into()),
             () = &mut gone => return Ok(()),
@@ -152,8 +178,7 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
         match asked {
             Ok(cluster) => {
                 outage.over();
-                cluster.update_addresses(&mut known);
-                ever_known.extend(known.clone());
+                addresses.on_survey(&cluster);
 
                 let leader =
                     |cluster: &Survey| cluster.leader.as_ref().map(|it| label(it).to_owned());
@@ -180,8 +205,7 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
                 last = Some((cluster, Instant::now()));
             }
             Err(error) if last.is_some() && error.is_retryable() => {
-                // The last reply may have come from a stray node at a member's address. So also ask the former members.
-                known = ever_known.iter().cloned().collect();
+                addresses.on_silence();
 
                 if in_place {
                     stale = error.to_string();
@@ -234,7 +258,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::cluster::tests::{member, status, survey};
+    use crate::cluster::tests::{empty_node, member, status, survey, survey_after};
 
     /// n2 leads; n1 is behind and its disk fills up, n3 is down, n4 joins by snapshot.
     fn in_trouble() -> Survey {
@@ -296,6 +320,32 @@ problem: n3 unreachable (Connection refused, 5 102 entries and 3m 2s behind); st
 note: n4 receives a snapshot, 12 MiB of 29 MiB (41 %); it becomes a voter once it has caught up
 ";
         assert_eq!(text(&in_trouble(), false, Style::PLAIN), expected);
+    }
+
+    #[test]
+    fn a_watch_asks_the_former_members_after_a_stray_cluster_has_stopped() {
+        let all = [1, 2, 3].map(|id| member(id).client_address);
+        let mut addresses = Addresses::default();
+        let real = survey(vec![status(1, Role::Leader, Some(1))], &[2, 3]);
+        addresses.on_survey(&real);
+
+        // n1 starts empty as a cluster by itself.
+        let alone = MemberStatus {
+            cluster_id: "decade".to_owned(),
+            members: vec![member(1)],
+            ..status(1, Role::Leader, Some(1))
+        };
+        let stray = survey_after(&real, alone);
+        addresses.on_survey(&stray);
+        assert_eq!(addresses.to_ask, [member(1).client_address]);
+
+        addresses.on_silence();
+        assert_eq!(addresses.to_ask, all);
+
+        // An empty node in the place of the stray cluster has the same effect as silence.
+        addresses.on_survey(&stray);
+        addresses.on_survey(&survey_after(&stray, empty_node(1)));
+        assert_eq!(addresses.to_ask, all);
     }
 
     #[test]

@@ -219,7 +219,11 @@ impl Monitor {
         }
 
         // The new cluster may have been a stray node at a member's address. So if it is gone, look for the former one.
-        if self.silent.is_some() {
+        if !self
+            .survey
+            .as_ref()
+            .is_some_and(Survey::has_informed_member)
+        {
             routes.extend(self.former_addresses.iter().map(Route::from));
         }
         routes

@@ -139,8 +139,10 @@ fn the_former_cluster_is_found_again_after_a_stray_one_has_stopped() {
         it.poll(vec![stray], &[]);
         assert_eq!(it.dashboard.shared.monitor.routes().len(), 1);
 
-        // The operator stops n1, and starts the real members.
+        // The operator stops n1, starts it again to wait for a cluster, and starts the real members.
         it.poll(Vec::new(), &[1]);
+        assert_eq!(it.dashboard.shared.monitor.routes().len(), 3);
+        it.poll(vec![cluster::tests::empty_node(1)], &[]);
         assert_eq!(it.dashboard.shared.monitor.routes().len(), 3);
         it.poll(statuses().split_off(1), &[]);
         assert!(!has_banner(it));
