@@ -33,7 +33,8 @@ WHEN is a duration before now, a date in UTC, or a revision. The history must re
 duration reaches back further than the namespace, the namespace counts as empty then.
 
 To compare two namespaces, compare their exports:
-  diff <(raftctl export dev --format yaml) <(raftctl export prod --format yaml)
+  left=$(raftctl export dev --format yaml) && right=$(raftctl export prod --format yaml) &&
+    diff <(echo \"$left\") <(echo \"$right\")
 
 Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";
 
@@ -139,14 +140,17 @@ async fn note_second_namespace(args: &Args, client: &Client, output: &Output) {
         return;
     }
 
-    // The two commands are parts of one line for a shell, so they cannot be commands of a hint.
+    // The two commands are parts of one line for a shell, so they cannot be commands of a hint. The line stops if an
+    // export fails, because `diff` would call two failed exports equal. It uses variables, so it overwrites no file.
     let export = |namespace: &[u8]| {
         let export = subcommand("export", &[namespace], "--format yaml");
-        format!("<({} {export})", output.program())
+        format!("$({} {export})", output.program())
     };
-    let (first, second) = (export(args.namespace.as_bytes()), export(key));
+    let (left, right) = (export(args.namespace.as_bytes()), export(key));
+    let compare =
+        format!(r#"left={left} && right={right} && diff <(echo "$left") <(echo "$right")"#);
     output.remark(format!(
-        "{} is taken as a key; to compare the two namespaces: diff {first} {second}",
+        "{} is taken as a key; to compare the two namespaces: {compare}",
         quote(key)
     ));
 }

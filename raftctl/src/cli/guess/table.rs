@@ -56,7 +56,7 @@ pub(super) const EXEC: &str = "`raftctl watch NS PREFIX --exec CMD` runs a comma
 const DASHES: &str = "write -- before the command to run";
 const DEREGISTER: &str = "a registered address ends with its `register` command; `raftctl del NS KEY` deletes one that no running command keeps";
 const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
-pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past; to compare two namespaces, use `diff <(raftctl export NS --format yaml) <(raftctl export OTHER_NS --format yaml)`";
+pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past; to compare two namespaces, use `left=$(raftctl export NS --format yaml) && right=$(raftctl export OTHER_NS --format yaml) && diff <(echo \"$left\") <(echo \"$right\")`";
 const CREATE: &str = "`raftctl ns create NS` creates a namespace";
 
 /// A pattern, and its tip.
