@@ -4,8 +4,10 @@
 //! wait in memory.
 
 use std::{
+    ffi::OsStr,
     fs::File,
     io::{self, Cursor, IsTerminal, Seek, SeekFrom},
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -25,7 +27,7 @@ use crate::{
         read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis},
     },
     operations::transfer::{OnConflict, place::Unit},
-    output::{Exit, Failure, Output, warning},
+    output::{Exit, Failure, Output, shell::word, warning},
     redis_server::Server,
     system::input,
 };
@@ -92,6 +94,17 @@ fn version(file: &File) -> io::Result<(u64, SystemTime)> {
     Ok((metadata.len(), metadata.modified()?))
 }
 
+/// Opens a file, or stdin. The failure for `@FILE`, which curl and Consul would read, has a hint if that file exists.
+fn open_file(path: &Path) -> Result<input::Source, Failure> {
+    input::open(Some(path)).map_err(|failure| {
+        let name = path.as_os_str().as_bytes().strip_prefix(b"@");
+        match name.filter(|name| Path::new(OsStr::from_bytes(name)).exists()) {
+            Some(name) => failure.with_hint(format!("to import {}, omit the @", word(name))),
+            None => failure,
+        }
+    })
+}
+
 impl Source {
     pub(super) fn open(args: &Args) -> Result<Self, Failure> {
         if !args.document.is_sorted() {
@@ -112,7 +125,7 @@ impl Source {
         } else if text != "-" && path.is_dir() {
             Self::Folder(path.to_owned())
         } else {
-            Self::Stream(input::open(Some(path))?)
+            Self::Stream(open_file(path)?)
         };
         let option = match (&source, args.format) {
             (Self::Stream(_), _) => return Ok(source),
@@ -280,5 +293,21 @@ impl Reader {
                 .read(args, self.target.clone(), false, output);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_at_sign_gets_a_hint_only_before_a_file_that_exists() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let name = file.path().display();
+        let hint = |argument: String| open_file(Path::new(&argument)).err().unwrap().hint();
+
+        let found = hint(format!("@{name}")).unwrap().to_string();
+        assert!(found.ends_with("omit the @"), "{found}");
+        assert_eq!(hint(format!("@{name}.missing")), None);
     }
 }
