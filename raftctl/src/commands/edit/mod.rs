@@ -14,7 +14,7 @@ use common::{
     Client, Error, Rejection,
     json::Current,
     protocol::TypedPut,
-    types::{Condition, Entry, Get, Lifetime, Put},
+    types::{Condition, Consistency, Entry, Get, Lifetime, Put, Sender, WhoAmI},
 };
 use serde_json::json;
 use similar::TextDiff;
@@ -28,7 +28,7 @@ use crate::{
     mistakes::folder,
     operations::types::{kind::Edited, lookout::Change},
     output::{
-        self, Exit, Failure, Record, Value, command,
+        self, Exit, Failure, Hint, Record, Value, command,
         error::arguments,
         hint,
         shell::{option, subcommand},
@@ -121,7 +121,10 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
             .field("version", version)
     };
     loop {
-        let (base, old_type) = read().await?;
+        let (base, old_type) = match read().await {
+            Err(error @ Error::Forbidden { .. }) => return Err(forbidden(error, at, &client).await),
+            found => found?,
+        };
         let original = text(namespace, key, base.as_ref())?;
         let Some(draft) = Draft::edit(key, &original).await? else {
             let written = base.map(|base| (base.revision, base.version));
@@ -210,14 +213,9 @@ async fn chosen_folder(
     };
 
     let (key, shown) = (quote(&at.key), quote(&folder));
-    let edit = subcommand(
-        "edit",
-        &[at.namespace.as_bytes()],
-        &option("prefix", &folder),
-    );
     output.remark(hint![
         format!("key {key} does not exist, but the folder {shown} has keys; "),
-        command(edit),
+        edit_command(&at.namespace, &folder),
         " opens them as one document"
     ]);
 
@@ -226,6 +224,39 @@ async fn chosen_folder(
     let question = format!("Edit the keys in {shown} instead of a new key?");
     let is_chosen = can_ask && prompt.agrees(question).await?;
     Ok(is_chosen.then_some(folder))
+}
+
+/// Returns the failure for a key that the user may not read.
+///
+/// A grant on `app/` does not cover the key `app`. Its user most likely means the folder, and needs no wider grant.
+async fn forbidden(error: Error, at: &KeyArgs, client: &Client) -> Failure {
+    let failure = Failure::Api(error);
+    let sender = client.read(WhoAmI, Consistency::STALE).await.ok();
+    let Some(folder) = sender.and_then(|sender| granted_folder(at, &sender)) else {
+        return failure;
+    };
+
+    let (key, shown) = (quote(&at.key), quote(&folder));
+    let message = format!("your grants cover the folder {shown}, but not the key {key}");
+    let hint = hint![
+        edit_command(&at.namespace, &folder),
+        " opens the keys of the folder as one document"
+    ];
+    failure.with_message(message).with_hint(hint)
+}
+
+/// Returns the key with a separator, if the sender may read that folder.
+fn granted_folder(at: &KeyArgs, sender: &Sender) -> Option<Vec<u8>> {
+    let folders = [b"/", b":"].map(|separator| [&at.key[..], separator].concat());
+    folders
+        .into_iter()
+        .find(|folder| sender.may_read(&at.namespace, folder))
+}
+
+/// Returns the command that edits the keys of a folder.
+fn edit_command(namespace: &str, folder: &[u8]) -> Hint {
+    let options = option("prefix", folder);
+    command(subcommand("edit", &[namespace.as_bytes()], &options))
 }
 
 /// Returns the value as text. That of a missing key is empty.

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::types::{Entry, Lifetime, ValueType};
+use common::types::{Entry, Lifetime, Sender, ValueType};
 
 use super::{
     document::{Changes, Document, Settings, is_blank},
+    granted_folder,
     lifetimes::follow_elements,
     merge::merge,
 };
-use crate::waiting::prefix::State;
+use crate::{args::KeyArgs, waiting::prefix::State};
 
 /// Returns the settings for words of `key=text` and `key:=json`.
 fn settings(keys: &str) -> Settings {
@@ -181,4 +182,23 @@ fn a_ttl_moves_with_its_element() {
         });
         assert_eq!(Vec::from_iter(lifetimes).join(" "), expected, "{text}");
     }
+}
+
+#[test]
+fn a_forbidden_key_leads_to_the_granted_folder_of_that_name() {
+    let sender = Sender {
+        user: None,
+        grants: vec!["write:shop/prod/db/".parse().unwrap()],
+    };
+    let folder = |key: &'static str| {
+        let at = KeyArgs {
+            namespace: "shop".to_owned(),
+            key: Bytes::from(key),
+        };
+        granted_folder(&at, &sender)
+    };
+
+    assert_eq!(folder("prod/db"), Some(b"prod/db/".to_vec()));
+    assert_eq!(folder("prod"), None);
+    assert_eq!(folder("prod/dbx"), None);
 }
