@@ -44,8 +44,7 @@ impl Proposals {
 
     /// Like [`propose`](Self::propose), with an `interpreter` if the command has scripts.
     ///
-    /// If the wait ends while the command is on its way to the log, `late` gets the receiver of its answer. It is not
-    /// called for a command that the [`Upgrade`] handles.
+    /// If the wait ends while the command is on its way to the log, `late` gets the receiver of its answer.
     pub async fn propose_with(
         &self,
         command: Vec<u8>,
@@ -56,10 +55,12 @@ impl Proposals {
         let required_level = state_machine::level_of(&command);
         if !self.upgrade.is_at_level(required_level) {
             // This case is rare. Its future is boxed to keep the future of every request small.
-            return Box::pin(
-                self.upgrade
-                    .propose_during_upgrade(command, interpreter, until),
-            )
+            return Box::pin(self.upgrade.propose_during_upgrade(
+                command,
+                interpreter,
+                until,
+                late,
+            ))
             .await;
         }
 

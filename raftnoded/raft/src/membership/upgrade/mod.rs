@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::changes::Changes;
 use crate::{
-    core::consensus::Consensus,
+    core::{batching::LateAnswer, consensus::Consensus},
     types::{MemberInfo, caller::Answer, errors::ProposeError},
 };
 use nodes::{Obstacle, RequiredLevel};
@@ -109,6 +109,7 @@ impl Upgrade {
         entry: Vec<u8>,
         interpreter: Option<Box<dyn state_machine::Interpreter>>,
         until: Instant,
+        late: impl FnOnce(LateAnswer),
     ) -> Answer {
         if !self.is_at_level(0) {
             // The first write to a new cluster must be applied at the latest level, too.
@@ -134,7 +135,7 @@ impl Upgrade {
             };
         self.consensus
             .batcher()
-            .propose(entry, interpreter, until)
+            .propose_with(entry, interpreter, until, late)
             .await
     }
 
