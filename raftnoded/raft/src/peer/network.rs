@@ -277,10 +277,9 @@ impl Link {
                 let vote = deposing(vote.into(), term, self.context.id.node);
                 Ok(Err(AppendError::HigherVote(vote)))
             }
-            // Report the follower as unreachable, so that openraft pauses. The reply has no cause, so name the usual one.
-            AppendResult::RetryLater => Err(unreachable(&io::Error::new(
-                io::ErrorKind::StorageFull,
-                "its disk or memory is full",
+            // Report the follower as unreachable, so that openraft pauses. The reply does not say why.
+            AppendResult::RetryLater => Err(unreachable(&io::Error::other(
+                "it has refused the request: its disk or memory is full, or the request does not fit its log",
             ))),
         }
     }
