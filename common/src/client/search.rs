@@ -58,6 +58,8 @@ struct Search {
     follower: Option<(String, Leader)>,
     /// A member that knows of no leader.
     leaderless: Option<String>,
+    /// A node that is still starting, or has no cluster yet. It knows nothing about a leader.
+    unjoined: Option<String>,
 }
 
 impl Search {
@@ -127,6 +129,7 @@ impl Search {
                 }
                 self.follower = Some((address, leader));
             }
+            None if welcome.cluster_id.is_empty() => self.unjoined = Some(address),
             None => self.leaderless = Some(address),
         }
     }
@@ -183,6 +186,12 @@ impl Search {
         if let Some(address) = self.leaderless {
             return Error::NoLeader {
                 reason: format!("{address} knows no leader"),
+            };
+        }
+
+        if let Some(address) = self.unjoined {
+            return Error::NoLeader {
+                reason: format!("{address} is starting, or has not joined a cluster yet"),
             };
         }
 
@@ -447,5 +456,38 @@ impl Router {
             }
         }
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the error of a search in which no node names a leader. Each node has an address and a cluster id.
+    fn failure_with(nodes: &[(&str, &str)]) -> String {
+        let mut search = Search::default();
+        for &(address, cluster_id) in nodes {
+            let welcome = Welcome {
+                protocol: 1,
+                cluster_id: cluster_id.to_owned(),
+                node_id: 0,
+                leader: None,
+                members: Vec::new(),
+                max_request_bytes: 0,
+            };
+            search.note(address.to_owned(), welcome);
+        }
+
+        let reached = true;
+        search.failure(reached).to_string()
+    }
+
+    #[test]
+    fn a_node_without_a_cluster_is_no_sign_of_an_outage() {
+        let error = failure_with(&[("new:1", "")]);
+        assert!(error.contains("has not joined a cluster"), "{error}");
+
+        let error = failure_with(&[("member:1", "c1"), ("new:1", "")]);
+        assert!(error.contains("member:1 knows no leader"), "{error}");
     }
 }
