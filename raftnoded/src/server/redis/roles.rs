@@ -14,6 +14,9 @@
 //!
 //! A program that connects without a Sentinel may expect a master at any member. So the replica is a master, too, until
 //! some Sentinel has been asked for a replica.
+//!
+//! An unfit member, such as one that has not joined yet, also reports the role of a master: its Sentinel does not name
+//! it, and it has no master to report as a replica.
 
 use common::{protocol::Feature, types::NodeId};
 

@@ -208,6 +208,8 @@ impl Router {
     }
 
     /// Waits a moment for another leader than `known_id`. Fails if the call has no time left.
+    ///
+    /// The wait may end without a change of the leader, which is harmless: only the deadline limits the attempts.
     async fn await_leader(&self, call: &Call, known_id: Option<u64>) -> Result<(), Error> {
         let time_left = call
             .reply_deadline()

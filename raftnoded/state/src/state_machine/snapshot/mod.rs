@@ -189,6 +189,9 @@ pub fn namespaces_of_snapshot(
 /// Replaces the content of `engine` with a snapshot, durably. If `expected_cluster` is given, the
 /// snapshot must belong to that cluster.
 ///
+/// This does not reject a later feature level: a caller checks the level of a snapshot from outside, usually with
+/// [`verify`], and a data directory with a later level does not open.
+///
 /// # Errors
 /// The engine keeps its old content on all errors.
 pub fn restore(
