@@ -1,10 +1,14 @@
 //! What this member has been doing: statistics, slow requests, and the last entries of the log.
+//!
+//! A report always has the counts of operations and the elections. The request chooses the other parts. A member that
+//! has not joined leaves out the elections, the namespaces and the log.
 
 use std::sync::Arc;
 
 use common::{
     Error,
-    types::{Activity, ActivityRequest, Diagnostics, LogLine, MAX_LOG_TAIL},
+    protocol::Command,
+    types::{Activity, ActivityRequest, Diagnostics, LogLine, MAX_LOG_TAIL, NamespaceActivity},
 };
 use raftnoded_base::process::logging;
 use raftnoded_raft::{Content, EntryInfo};
@@ -14,8 +18,10 @@ use super::metrics::MetricsReport;
 use crate::service::{
     access::{accounts::Accounts, need::Need},
     budget::Budget,
-    context::{internal, lifecycle::Lifecycle, node::LocalNode, sender::Identity},
-    rules::{self, Footprint},
+    context::{
+        internal, lifecycle::Lifecycle, node::LocalNode, replica::Replica, sender::Identity,
+    },
+    rules::{self, Footprint, Label},
     statistics::{Statistics, is_write},
 };
 
@@ -54,6 +60,7 @@ impl ActivityReport {
         sender: Identity,
         request: &ActivityRequest,
     ) -> Result<Activity, Error> {
+        // Start with what a member knows even before it has joined.
         let mut activity = Activity {
             operations: self.statistics.counts().operations(),
             ..Activity::default()
@@ -65,44 +72,71 @@ impl ActivityReport {
             activity.diagnostics = Some(self.diagnostics());
         }
 
+        // The rest needs a cluster.
         let Some(replica) = self.lifecycle.joined() else {
             return Ok(activity);
         };
         activity.elections = replica.consensus.elections();
-
-        // Deleted namespaces are forgotten here, so that a request need not check for them.
         if request.namespaces {
-            let all = self.statistics.counts().namespaces().into_iter();
-            let engine = replica.engine.clone();
-            let sorted = self.budget.lookups.run(|| {
-                move || {
-                    all.partition(|counted| {
-                        state_machine::exists(&*engine, &counted.name).unwrap_or(true)
-                    })
-                }
-            });
-            let (existing, deleted): (_, Vec<_>) = sorted.await?;
-            self.statistics.counts().forget(&deleted);
-            activity.namespaces = existing;
+            activity.namespaces = self.existing_namespaces(replica).await?;
+        }
+        if request.log_tail > 0 {
+            let count = request.log_tail.min(MAX_LOG_TAIL) as usize;
+            activity.log = self.log_tail(replica, sender, count).await?;
         }
 
-        if request.log_tail > 0 {
-            let log = replica.consensus.log().clone();
-            let count = request.log_tail.min(MAX_LOG_TAIL) as usize;
-            let lines = self.budget.lookups.run(|| {
-                move || {
-                    let lines = log.tail(count)?.into_iter();
-                    Ok::<_, std::io::Error>(lines.map(line).collect())
-                }
-            });
-            activity.log = lines.await?.map_err(internal)?;
-            if !self.accounts.may(sender, &Need::Keys("", &KeyRange::ALL)) {
-                activity.log.iter_mut().for_each(|line| line.key = None);
-            }
-        }
         Ok(activity)
     }
 
+    /// Returns the counts of the namespaces that still exist.
+    ///
+    /// It also drops the counts of deleted namespaces, so that reads and writes need not check for those.
+    async fn existing_namespaces(
+        &self,
+        replica: &Replica,
+    ) -> Result<Vec<NamespaceActivity>, Error> {
+        let counted = self.statistics.counts().namespaces();
+        let engine = replica.engine.clone();
+
+        // A lookup may wait for the disk, so it runs on another thread. If it fails, the namespace keeps its counts.
+        let partition = move || -> (Vec<NamespaceActivity>, Vec<NamespaceActivity>) {
+            counted.into_iter().partition(|namespace| {
+                state_machine::exists(&*engine, &namespace.name).unwrap_or(true)
+            })
+        };
+        let (existing, deleted) = self.budget.lookups.run(|| partition).await?;
+
+        self.statistics.counts().forget(&deleted);
+        Ok(existing)
+    }
+
+    /// Describes the last `count` entries of the log.
+    async fn log_tail(
+        &self,
+        replica: &Replica,
+        sender: Identity,
+        count: usize,
+    ) -> Result<Vec<LogLine>, Error> {
+        let log = replica.consensus.log().clone();
+        let read_lines = move || -> std::io::Result<Vec<LogLine>> {
+            let entries = log.tail(count)?;
+            Ok(entries.into_iter().map(log_line).collect())
+        };
+        let read = self.budget.lookups.run(|| read_lines).await?;
+        let mut lines = read.map_err(internal)?;
+
+        // The right to monitor does not include the names of keys. Show them only to a sender that may read all keys.
+        let may_read_all_keys = self.accounts.may(sender, &Need::Keys("", &KeyRange::ALL));
+        if !may_read_all_keys {
+            for line in &mut lines {
+                line.key = None;
+            }
+        }
+
+        Ok(lines)
+    }
+
+    /// Returns what a debug bundle needs from this member.
     fn diagnostics(&self) -> Diagnostics {
         let settings = self.node.config.to_toml();
         Diagnostics {
@@ -114,53 +148,70 @@ impl ActivityReport {
 }
 
 /// Describes a log entry, without values.
-fn line(entry: EntryInfo) -> LogLine {
-    let decoded = match entry.content {
-        Content::Blank => Err("blank"),
-        Content::Membership => Err("membership"),
-        Content::Command(bytes) => match Proposal::decode(&bytes).map(|found| found.action) {
-            Ok(Action::Write { command, .. }) => Ok(command),
-            Ok(Action::Upkeep(Upkeep::Reclaim { .. })) => Err("reclaim"),
-            Ok(Action::Upkeep(Upkeep::Expire { .. })) => Err("expire"),
-            Ok(Action::Upkeep(
-                Upkeep::Trim { .. } | Upkeep::Release { .. } | Upkeep::Unspare { .. },
-            )) => Err("trim history"),
-            Ok(Action::Upkeep(Upkeep::Advance { .. } | Upkeep::Decide { .. })) => {
-                Err("large change")
+fn log_line(entry: EntryInfo) -> LogLine {
+    // Only the command of a client has a namespace and a key.
+    let mut namespace = None;
+    let mut key = None;
+
+    let operation = match entry.content {
+        Content::Blank => "blank",
+        Content::Membership => "membership",
+        Content::Command(bytes) => match Proposal::decode(&bytes).map(|proposal| proposal.action) {
+            Ok(Action::Write { command, .. }) => {
+                let label = label_of(&command);
+                let (first_namespace, first_key) = label.footprint.first();
+                namespace = first_namespace.map(str::to_owned);
+                key = first_key.cloned();
+                label.name
             }
-            Ok(Action::Upkeep(Upkeep::Sweep { .. })) => Err("sweep replies"),
-            Ok(Action::Upkeep(Upkeep::Jump { .. })) => Err("jump of the date"),
-            Ok(Action::Upkeep(Upkeep::Evict { .. })) => Err("evict"),
-            Err(_) => Err("unknown"),
+            Ok(Action::Upkeep(upkeep)) => name_of(&upkeep),
+            Err(_) => "unknown",
         },
     };
-    let (operation, (namespace, key)) = match &decoded {
-        Ok(command) => {
-            let mut label = rules::of_command(command).activity();
-            // Every write of a Redis client is a run, so a step says more: the first that writes.
-            if let Footprint::Steps(steps) = label.footprint {
-                let labels = || steps.iter().map(|step| rules::of_step(step).activity());
-                let written = labels().find(|label| is_write(label.kind));
-                label = written.or_else(|| labels().next()).unwrap_or(label);
-            }
-            (label.name, label.footprint.first())
-        }
-        Err(name) => (*name, (None, None)),
-    };
+
     LogLine {
         index: entry.index,
         term: entry.term,
         operation: operation.to_owned(),
-        namespace: namespace.map(str::to_owned),
-        key: key.cloned(),
+        namespace,
+        key,
         size: entry.size,
+    }
+}
+
+/// Returns the label that describes a command best.
+fn label_of(command: &Command) -> Label<'_> {
+    let label = rules::of_command(command).activity();
+    let Footprint::Steps(steps) = label.footprint else {
+        return label;
+    };
+
+    // The writes of Redis clients are runs, so that name says little. Use the first step that writes, or else the first
+    // step.
+    let step_labels = || steps.iter().map(|step| rules::of_step(step).activity());
+    let first_write = step_labels().find(|step_label| is_write(step_label.kind));
+    first_write
+        .or_else(|| step_labels().next())
+        .unwrap_or(label)
+}
+
+/// Returns the operation that a step of the leader's upkeep shows as.
+fn name_of(upkeep: &Upkeep) -> &'static str {
+    match upkeep {
+        Upkeep::Reclaim { .. } => "reclaim",
+        Upkeep::Expire { .. } => "expire",
+        Upkeep::Trim { .. } | Upkeep::Release { .. } | Upkeep::Unspare { .. } => "trim history",
+        Upkeep::Advance { .. } | Upkeep::Decide { .. } => "large change",
+        Upkeep::Sweep { .. } => "sweep replies",
+        Upkeep::Jump { .. } => "jump of the date",
+        Upkeep::Evict { .. } => "evict",
     }
 }
 
 #[cfg(test)]
 mod tests {
     use common::{
-        protocol::Step,
+        protocol::{Run, Step},
         types::{Get, Operation, Put, Txn},
     };
     use raftnoded_state::state_machine::{Author, Policy};
@@ -174,7 +225,7 @@ mod tests {
             then: vec![Operation::Put(Put::new("n", "k", secret))],
             ..Txn::default()
         };
-        let run = common::protocol::Command::Run(common::protocol::Run {
+        let run = Command::Run(Run {
             steps: vec![
                 Step::Get(Get::new("n", "read")),
                 Step::Put(Put::new("n", "k", secret)),
@@ -183,7 +234,7 @@ mod tests {
         });
         let commands = [Put::new("n", "k", secret).into(), txn.into(), run];
         for (command, operation) in commands.iter().zip(["put", "txn", "put"]) {
-            let line = line(EntryInfo {
+            let line = log_line(EntryInfo {
                 index: 7,
                 term: 2,
                 size: 99,
