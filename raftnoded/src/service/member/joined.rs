@@ -1,4 +1,13 @@
 //! The parts that need a cluster. They are created at the join, so none of them asks whether the member has joined.
+//!
+//! A part gets the parts that it uses as arguments, so [`Joined::assemble`] creates them from the lowest layer up:
+//!
+//! ```text
+//! routing -> rights -> writes, reads and watches -> etcd, backups and the other jobs
+//! ```
+//!
+//! To add a part, create it after those that it uses. It needs a field only if other code calls it, or if it has a
+//! background job for [`Joined::spawn_tasks`].
 
 use std::sync::Arc;
 
@@ -55,6 +64,8 @@ pub(crate) struct Joined {
     pub(crate) watcher: Arc<Watcher>,
     pub(crate) etcd: EtcdParts,
     pub(crate) backups: BackupParts,
+
+    // These are kept only for their background jobs.
     fitness: Arc<Fitness>,
     pool_resizer: Arc<PoolResizer>,
     large_change_runner: Arc<LargeChangeRunner>,
@@ -69,6 +80,8 @@ pub(crate) struct EtcdParts {
     pub(crate) ranges: Arc<Ranges>,
     pub(crate) leases: Arc<Leases>,
     pub(crate) streams: Arc<Streams>,
+
+    // This is kept only for its background job.
     sifting: Arc<Sifting>,
 }
 
@@ -80,12 +93,15 @@ pub(crate) struct BackupParts {
     pub(crate) loss_check: Arc<LossCheck>,
     pub(crate) verifier: Arc<Verifier>,
     pub(crate) uploader: Arc<Uploader>,
+
+    // These are kept only for their background jobs.
     monitor: Arc<Monitor>,
     scheduler: Arc<Scheduler>,
     shipping: Arc<Shipping>,
 }
 
 impl Joined {
+    /// Creates and connects all parts. The caller then spawns their background jobs.
     pub(super) fn assemble(local: &LocalParts, replica: Arc<Replica>) -> Self {
         let LocalParts {
             node,
@@ -95,19 +111,17 @@ impl Joined {
             census,
             fitness,
             audit,
-            unreachable,
-            losses,
             uploads,
             ..
         } = local;
 
-        // The ways to the leader, and the rights.
+        // Requests need a way to the leader, and a check of their rights. That check may have to catch up first.
         let router = Router::new(node, &replica, statistics);
         let follower_reads = FollowerReads::start(Arc::clone(&replica.raft), node.keys.as_deref());
         let catch_up = CatchUp::new(lifecycle, &replica, &router);
         let permits = Permits::new(&replica, &local.accounts, audit, &catch_up);
 
-        // Requests.
+        // Create the path of a write. Reads share two of its parts: the use of caches, and the large changes.
         let cache_reads = CacheReads::new(&replica);
         let large_changes = LargeChanges::new(lifecycle, &replica);
         let rehearsals = Rehearsals::new(node, &replica, &local.scripts, &permits, &cache_reads);
@@ -123,6 +137,8 @@ impl Joined {
             &cache_reads,
             &large_changes,
         );
+
+        // Create the paths of a read and of a watch.
         let resources = ReadResources {
             budget: Arc::clone(budget),
             views: views(),
@@ -150,59 +166,11 @@ impl Joined {
             &local.watches,
         );
 
-        // The requests of etcd clients.
-        let revisions = Revisions::new(&replica);
-        let sifting = Sifting::new(&replica, budget);
-        let cluster = EtcdCluster::new(&replica, census);
-        let ranges = Ranges::new(&replica, &reads, &revisions);
-        let leases = Leases::new(&permits, &reads);
-        let streams = Streams::new(
-            lifecycle, &replica, &catch_up, &permits, &watcher, &revisions, &sifting,
-        );
-        let etcd = EtcdParts {
-            revisions,
-            cluster,
-            ranges,
-            leases,
-            streams,
-            sifting,
-        };
+        // The parts for etcd clients and for backups build on those paths.
+        let etcd = EtcdParts::assemble(local, &replica, &catch_up, &permits, &reads, &watcher);
+        let backups = BackupParts::assemble(local, &replica, &writes, &reads);
 
-        // Backups.
-        let storages = Storages::new(node, &replica);
-        let stocktaker = Stocktaker::new(&replica, &writes, &storages, unreachable);
-        let sharing = Sharing::new(node, &replica, census);
-        let reach_check = ReachCheck::new(&replica, &storages, unreachable);
-        let loss_check = LossCheck::new(&replica, census, losses, &stocktaker, &sharing);
-        let monitor = Monitor::new(&replica, unreachable, &loss_check, &reach_check);
-        let uploader = Uploader::new(&replica, &storages);
-        let shipping = Shipping::new(&replica, census, &writes, losses, uploads, &uploader);
-        let verifier = Verifier::new(&replica, &writes, &stocktaker);
-        let cleanup = Cleanup::new(&replica, &stocktaker);
-        let scheduler = Scheduler::new(
-            node,
-            lifecycle,
-            &replica,
-            &writes,
-            &storages,
-            unreachable,
-            &sharing,
-            &cleanup,
-        );
-        let downloads = Downloads::new(node, &replica, budget, audit, &reads);
-        let backups = BackupParts {
-            downloads,
-            storages,
-            stocktaker,
-            loss_check,
-            verifier,
-            uploader,
-            monitor,
-            scheduler,
-            shipping,
-        };
-
-        // The other background jobs.
+        // Create the other background jobs. `fitness` is a local part, but its job starts with these.
         let fitness = Arc::clone(fitness);
         let pool_resizer = PoolResizer::new(node, &replica, budget);
         let large_change_runner = LargeChangeRunner::new(&replica, &large_changes);
@@ -246,6 +214,8 @@ impl Joined {
     }
 
     /// Spawns the job that makes the scheduled backups.
+    ///
+    /// It is separate because it must live through the stop, so that an interrupted backup can remove its upload.
     pub(crate) fn spawn_backups(&self) -> AbortOnDropHandle<()> {
         restarting("backups", &self.backups.scheduler, Scheduler::run)
     }
@@ -253,5 +223,108 @@ impl Joined {
     /// Uploads the rest of each kept log, before a leader stops.
     pub(crate) async fn finish_shipping(&self) {
         self.backups.shipping.finish().await;
+    }
+}
+
+impl EtcdParts {
+    fn assemble(
+        local: &LocalParts,
+        replica: &Arc<Replica>,
+        catch_up: &Arc<CatchUp>,
+        permits: &Arc<Permits>,
+        reads: &Arc<Reads>,
+        watcher: &Arc<Watcher>,
+    ) -> Self {
+        let LocalParts {
+            lifecycle,
+            budget,
+            census,
+            ..
+        } = local;
+
+        // These two serve the other parts.
+        let revisions = Revisions::new(replica);
+        let sifting = Sifting::new(replica, budget);
+
+        // Each of these answers one kind of request.
+        let cluster = EtcdCluster::new(replica, census);
+        let ranges = Ranges::new(replica, reads, &revisions);
+        let leases = Leases::new(permits, reads);
+        let streams = Streams::new(
+            lifecycle, replica, catch_up, permits, watcher, &revisions, &sifting,
+        );
+
+        Self {
+            revisions,
+            cluster,
+            ranges,
+            leases,
+            streams,
+            sifting,
+        }
+    }
+}
+
+impl BackupParts {
+    fn assemble(
+        local: &LocalParts,
+        replica: &Arc<Replica>,
+        writes: &Arc<Writes>,
+        reads: &Arc<Reads>,
+    ) -> Self {
+        let LocalParts {
+            node,
+            lifecycle,
+            budget,
+            census,
+            audit,
+            unreachable,
+            losses,
+            uploads,
+            ..
+        } = local;
+
+        // These three serve the other parts.
+        let storages = Storages::new(node, replica);
+        let stocktaker = Stocktaker::new(replica, writes, &storages, unreachable);
+        let sharing = Sharing::new(node, replica, census);
+
+        // The monitor checks that the storages can be reached, and that no backup has vanished from them.
+        let reach_check = ReachCheck::new(replica, &storages, unreachable);
+        let loss_check = LossCheck::new(replica, census, losses, &stocktaker, &sharing);
+        let monitor = Monitor::new(replica, unreachable, &loss_check, &reach_check);
+
+        // Shipping decides when the log is uploaded, and the uploader does it.
+        let uploader = Uploader::new(replica, &storages);
+        let shipping = Shipping::new(replica, census, writes, losses, uploads, &uploader);
+
+        // These verify stored backups, remove old ones, and make new ones on schedule.
+        let verifier = Verifier::new(replica, writes, &stocktaker);
+        let cleanup = Cleanup::new(replica, &stocktaker);
+        let scheduler = Scheduler::new(
+            node,
+            lifecycle,
+            replica,
+            writes,
+            &storages,
+            unreachable,
+            &sharing,
+            &cleanup,
+        );
+
+        // A download goes to a client, so it needs no storage.
+        let downloads = Downloads::new(node, replica, budget, audit, reads);
+
+        Self {
+            downloads,
+            storages,
+            stocktaker,
+            loss_check,
+            verifier,
+            uploader,
+            monitor,
+            scheduler,
+            shipping,
+        }
     }
 }
