@@ -1,10 +1,22 @@
 //! The members as Redis Sentinels.
 //!
-//! The [`roles`](super::roles) say which members are masters. Some clients listen only to the Sentinel that has named
-//! their master. So a Sentinel must outlive that master, and names another member if it can. It keeps that answer while
-//! the member is a master, because a client reconnects after each change. It announces a member that is no longer fit.
+//! A Redis client asks a Sentinel for the address of its master. It then subscribes there, to learn of a failover:
 //!
-//! The name of the master does not matter.
+//! ```text
+//! > SENTINEL get-master-addr-by-name shop
+//! 10.0.0.2 7420
+//! > SUBSCRIBE +switch-master
+//! shop 10.0.0.2 7420 10.0.0.3 7420        (when 10.0.0.2 has failed)
+//! ```
+//!
+//! Each member is such a Sentinel, and the [`roles`](super::roles) say which members it may name. It follows three rules:
+//!
+//! - It names another member if it can. Some clients listen only to the Sentinel that has named their master, so that
+//!   Sentinel must outlive the master.
+//! - It keeps its answer while that member is a master, because a client reconnects after each change.
+//! - It announces a member that is no longer fit.
+//!
+//! The name of the master, here `shop`, does not change the answer.
 
 use std::{
     collections::BTreeMap,
@@ -47,8 +59,11 @@ pub(super) const SPACE: &str = "/sentinel";
 /// The names in the list of masters. Other commands accept any name, but redis-py searches the list.
 pub(super) const MASTER_NAMES: [&str; 2] = ["raftnode", "mymaster"];
 
-/// The number of other names that a member remembers, and their maximum size.
+/// The number of other names that a member remembers.
 const MAX_NAMES: usize = 256;
+
+/// The maximum size of such a name.
+const MAX_NAME_BYTES: usize = 256;
 
 /// The number of groups into which the addresses of clients fall. Each group has one master.
 const GROUPS: usize = 64;
@@ -56,12 +71,16 @@ const GROUPS: usize = 64;
 /// How often a Sentinel that is in use asks the other members.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
+/// The host and the port of a member, as a client gets them.
+type HostAndPort = [String; 2];
+
 /// The state of the Sentinel in this member.
 pub(super) struct Sentinel {
     /// The names of masters that users have asked for. A client ignores announcements with other names.
     names: Mutex<LruCache<(Option<String>, Bytes), ()>>,
     /// The master of each group of clients.
     masters: Mutex<[Option<NodeId>; GROUPS]>,
+    /// Whether any client has sent SENTINEL. Without that or a subscriber, the Sentinel does not ask the other members.
     was_asked: AtomicBool,
     /// Whether clients may use this member, because it had no other one to name.
     has_named_itself: AtomicBool,
@@ -80,83 +99,102 @@ impl Default for Sentinel {
     }
 }
 
-/// The addresses of a member: that of its client port, and that for a client of `--redis-listen`.
+/// The addresses at which a member serves Redis clients.
 #[derive(Clone)]
-struct Addresses([String; 2]);
+struct Addresses {
+    /// The address of its client port.
+    client: String,
+    /// The address of `--redis-listen`, or else that of the client port again.
+    redis: String,
+}
 
 impl Addresses {
-    fn new(client: &str, redis: Option<&String>) -> Self {
-        Self([client, redis.map_or(client, |address| address)].map(str::to_owned))
+    fn new(client: &str, redis: Option<&str>) -> Self {
+        Self {
+            client: client.to_owned(),
+            redis: redis.unwrap_or(client).to_owned(),
+        }
     }
 
     fn own(service: &Service) -> Self {
-        Self::new(
-            service.client_address(),
-            service.node().redis_address.as_ref(),
-        )
+        let redis = service.node().redis_address.as_deref();
+        Self::new(service.client_address(), redis)
     }
 
     fn of(other: &Other) -> Self {
-        let redis = other
-            .report
-            .as_ref()
-            .and_then(|report| report.details.redis_address.as_ref());
+        let report = other.report.as_ref();
+        let redis = report.and_then(|report| report.details.redis_address.as_deref());
         Self::new(&other.member.client_address, redis)
     }
 
-    /// Returns the host and the port for a client. It stays with the kind of port that it uses.
-    fn for_client(&self, asker: &Asker<'_>) -> Option<[String; 2]> {
-        let own = asker.service.node().redis_address.as_ref();
-        let own_port = own.and_then(|address| address.rsplit_once(':')?.1.parse().ok());
-        let is_on_redis_port = asker
-            .origin
-            .member
-            .is_some_and(|member| Some(member.port()) == own_port);
-        let (host, port) = self.0[usize::from(is_on_redis_port)].rsplit_once(':')?;
-        Some([host.trim_matches(['[', ']']), port].map(str::to_owned))
+    /// Returns the content of an announcement about this member. It has both addresses, because each subscriber needs
+    /// the one for its kind of port.
+    fn encode(&self) -> Bytes {
+        format!("{} {}", self.client, self.redis).into()
+    }
+
+    fn decode(content: &[u8]) -> Option<Self> {
+        let content = String::from_utf8_lossy(content);
+        let (client, redis) = content.split_once(' ')?;
+        Some(Self::new(client, Some(redis)))
+    }
+
+    /// Returns the host and the port for a client. The client stays with the kind of port that it uses.
+    fn for_client(&self, asker: &Asker<'_>) -> Option<HostAndPort> {
+        let address = if asker.is_on_redis_port() {
+            &self.redis
+        } else {
+            &self.client
+        };
+
+        // Redis clients expect an IPv6 host without its brackets.
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.trim_matches(['[', ']']);
+        Some([host.to_owned(), port.to_owned()])
     }
 }
 
 /// The roles of the members, with their addresses.
 struct Layout<'a> {
     service: &'a Service,
-    own: NodeId,
+    own_id: NodeId,
     others: Vec<Other>,
     roles: Roles,
 }
 
 impl<'a> Layout<'a> {
+    /// Returns the layout as of the last survey of the other members.
     fn of(service: &'a Service) -> Self {
         let others = service.census().others();
         Self {
             service,
-            own: service.welcome().node_id,
+            own_id: service.welcome().node_id,
             roles: Roles::of(service, &others),
             others,
         }
     }
 
     /// Returns the host and the port of a member for a client.
-    fn address(&self, id: NodeId, asker: &Asker<'_>) -> Option<[String; 2]> {
-        let other = self.others.iter().find(|other| other.member.id == id);
-        let addresses = other.map_or_else(|| Addresses::own(self.service), Addresses::of);
+    fn address(&self, id: NodeId, asker: &Asker<'_>) -> Option<HostAndPort> {
+        let addresses = match self.others.iter().find(|other| other.member.id == id) {
+            Some(other) => Addresses::of(other),
+            None => Addresses::own(self.service),
+        };
         addresses.for_client(asker)
     }
 
-    fn is_degraded(&self) -> bool {
-        let mut others = self.others.iter();
-        others.any(|other| other.is_fit() == Some(false))
+    /// Returns the host and the port of the master with the lowest id.
+    fn first_master(&self, asker: &Asker<'_>) -> Option<HostAndPort> {
+        let id = *self.roles.masters.first()?;
+        self.address(id, asker)
     }
-}
 
-/// Returns the group of a client, by its address.
-fn group_of(asker: &Asker<'_>) -> usize {
-    let octets = match asker.origin.client.map(|client| client.ip().to_canonical()) {
-        Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
-        Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
-        None => Vec::new(),
-    };
-    octets.into_iter().map(usize::from).sum::<usize>() % GROUPS
+    /// Returns whether another member is known to be unfit.
+    fn is_degraded(&self) -> bool {
+        self.others
+            .iter()
+            .any(|other| other.is_fit() == Some(false))
+    }
 }
 
 /// What the Sentinel needs to know about a client.
@@ -169,20 +207,23 @@ pub(super) struct Asker<'a> {
 
 impl Asker<'_> {
     /// Returns the host and the port of the master, if this member is a replica for the client.
-    pub(super) fn replica_of(&self) -> Option<[String; 2]> {
+    pub(super) fn replica_of(&self) -> Option<HostAndPort> {
         if !self.role.may_expect_replica() {
             return None;
         }
+
         let layout = Layout::of(self.service);
-        layout.address(layout.roles.master_of(layout.own)?, self)
+        let master = layout.roles.master_of(layout.own_id)?;
+        layout.address(master, self)
     }
 
-    /// Takes a look at the other members, if they decide the role of this one. A client may have been sent here just now.
+    /// Asks the other members for their status, if that decides the role of this one. Another Sentinel may just have sent
+    /// the client here, and the last survey may be older than that.
     pub(super) async fn update_role(&self) {
         let service = self.service;
         let welcome = service.welcome();
 
-        // The voter with the lowest id is never the replica.
+        // The voter with the lowest id is never the replica, so it need not ask.
         let mut voters = welcome.members.iter().filter(|member| member.voter);
         let may_be_replica = voters.any(|voter| voter.id < welcome.node_id);
 
@@ -190,38 +231,73 @@ impl Asker<'_> {
             let _ = service.census().survey(|_| true).await;
         }
     }
+
+    /// Returns whether the client has connected to the port of `--redis-listen`.
+    fn is_on_redis_port(&self) -> bool {
+        let redis_address = self.service.node().redis_address.as_deref();
+        let redis_port = redis_address.and_then(|address| {
+            let (_, port) = address.rsplit_once(':')?;
+            port.parse::<u16>().ok()
+        });
+
+        let connected_to = self.origin.member;
+        connected_to.is_some_and(|address| Some(address.port()) == redis_port)
+    }
+
+    /// Returns the group of the client. All connections from one IP address are in the same group.
+    fn group(&self) -> usize {
+        let ip = self.origin.client.map(|client| client.ip().to_canonical());
+        let octets = match ip {
+            Some(IpAddr::V4(ip)) => ip.octets().to_vec(),
+            Some(IpAddr::V6(ip)) => ip.octets().to_vec(),
+            None => Vec::new(),
+        };
+
+        let sum: usize = octets.into_iter().map(usize::from).sum();
+        sum % GROUPS
+    }
 }
 
 impl Sentinel {
-    /// Returns the host and the port of the master for a client, unless no member is fit.
-    fn master(&self, asker: &Asker<'_>) -> Option<[String; 2]> {
+    /// Chooses the master for a client, and returns its host and its port. Returns `None` if no member is fit.
+    fn master(&self, asker: &Asker<'_>) -> Option<HostAndPort> {
         let layout = Layout::of(asker.service);
-        let (own, candidates) = (layout.own, &layout.roles.masters);
+        let own_id = layout.own_id;
 
         // StackExchange.Redis asks all Sentinels each second while its former master is down. It opens two more
         // connections whenever the answer differs, and never closes them. So all Sentinels give it the same one.
         if asker.role == Role::CheckedSentinel && layout.is_degraded() {
-            return layout.address(*candidates.first()?, asker);
+            return layout.first_master(asker);
         }
 
-        // Prefer another member, and then the last answer. A first reader would take the replica away, so avoid that one.
-        // Among the rest, take the member with the fewest groups, and then the next id.
-        let (group, mut masters) = (group_of(asker), self.masters.lock());
-        let best = candidates.iter().copied().min_by_key(|&id| {
-            let groups = masters.iter().filter(|named| **named == Some(id)).count();
+        // Choose the candidate with the lowest rank. An earlier field of the rank outweighs all later ones.
+        let group = asker.group();
+        let mut masters = self.masters.lock();
+        let candidates = layout.roles.masters.iter().copied();
+        let chosen = candidates.min_by_key(|&id| {
+            // Prefer another member, and then the last answer.
+            let is_own = id == own_id;
             let is_new = masters[group] != Some(id);
+
+            // Avoid the replica, because it stops being a master as soon as it has a reader.
             let is_replica = layout.roles.replica == Some(id);
-            (id == own, is_new, is_replica, groups, id.wrapping_sub(own))
+
+            // Spread the clients: take the member with the fewest groups, and then the next id after this member's.
+            let groups = masters.iter().filter(|named| **named == Some(id)).count();
+            let distance = id.wrapping_sub(own_id);
+
+            (is_own, is_new, is_replica, groups, distance)
         })?;
 
-        masters[group] = Some(best);
-        self.has_named_itself.fetch_or(best == own, Relaxed);
-        layout.address(best, asker)
+        masters[group] = Some(chosen);
+        self.has_named_itself.fetch_or(chosen == own_id, Relaxed);
+        layout.address(chosen, asker)
     }
 
     /// Returns the host and the port of the replica for a client, and those of its master.
-    fn replica(&self, asker: &Asker<'_>) -> Option<([String; 2], [String; 2])> {
-        // StackExchange.Redis would find two masters when it reconnects, and spread its commands over both.
+    fn replica(&self, asker: &Asker<'_>) -> Option<(HostAndPort, HostAndPort)> {
+        // StackExchange.Redis gets no replica. It would find two masters when it reconnects, and spread its commands over
+        // both.
         if asker.role == Role::CheckedSentinel {
             return None;
         }
@@ -229,36 +305,25 @@ impl Sentinel {
         let layout = Layout::of(asker.service);
         let replica = layout.address(layout.roles.replica?, asker)?;
 
-        // The client's master may be the replica itself, until this first reader is noted.
-        let first = || layout.address(*layout.roles.masters.first()?, asker);
-        let master = self.master(asker).filter(|master| *master != replica);
-        Some((replica, master.or_else(first)?))
+        // Until the first reader is noted, the client's master may be the replica itself. Name the first master then.
+        let master = match self.master(asker) {
+            Some(master) if master != replica => master,
+            _ => layout.first_master(asker)?,
+        };
+        Some((replica, master))
     }
 
     /// Runs SENTINEL with what this member knows.
     pub(super) fn answer(&self, asker: &Asker<'_>, request: Request) -> Plan<Reply> {
         let others = asker.service.census().others();
+
+        // Prepare for announcements. They must have the name of the master that the client uses.
         self.was_asked.store(true, Relaxed);
         if let [_, _, name] = &request[..] {
             self.add_name(asker.user, name);
         }
 
-        let entry = |name: &'static str, value: &str| (Reply::text(name), Reply::text(value));
-        let describe = |name: Bytes| {
-            let [host, port] = self.master(asker)?;
-            Some(Reply::Map(vec![
-                (Reply::text("name"), Reply::Bytes(name)),
-                entry("ip", &host),
-                entry("port", &port),
-                entry("flags", "master"),
-                entry(
-                    "num-slaves",
-                    &self.replica(asker).iter().count().to_string(),
-                ),
-                entry("num-other-sentinels", &others.len().to_string()),
-                entry("quorum", "1"),
-            ]))
-        };
+        let describe_master = |name: Bytes| self.describe_master(asker, name, others.len());
 
         Ok(match (&*option(&request[1]), &request[2..]) {
             ("get-master-addr-by-name", [_]) => match self.master(asker) {
@@ -268,131 +333,222 @@ impl Sentinel {
             ("masters", []) => {
                 let masters = MASTER_NAMES
                     .into_iter()
-                    .filter_map(|name| describe(name.into()));
+                    .filter_map(|name| describe_master(name.into()));
                 Reply::Array(masters.collect())
             }
-            ("master", [name]) => describe(name.clone())
+            ("master", [name]) => describe_master(name.clone())
                 .ok_or_else(|| Reply::error("No such master with that name"))?,
             ("sentinels", [_]) => {
-                let sentinels = others.iter().filter_map(|other| {
-                    let [host, port] = Addresses::of(other).for_client(asker)?;
-                    Some(Reply::Map(vec![
-                        entry("name", &other.member.name),
-                        entry("ip", &host),
-                        entry("port", &port),
-                        entry("flags", "sentinel"),
-                    ]))
-                });
+                let sentinels = others
+                    .iter()
+                    .filter_map(|other| describe_sentinel(other, asker));
                 Reply::Array(sentinels.collect())
             }
             ("replicas" | "slaves", [_]) => {
-                let replica = self.replica(asker);
-                if replica.is_some() {
+                let mut replicas = Vec::new();
+                if let Some((replica, master)) = self.replica(asker) {
+                    // The client may check the role of that member, which must therefore stop reporting a master.
                     asker.service.census().note_redis_reader();
+                    replicas.push(describe_replica(&replica, &master));
                 }
-                let described =
-                    replica.map(|(replica, master)| describe_replica(&replica, &master));
-                Reply::Array(described.into_iter().collect())
+                Reply::Array(replicas)
             }
-            (other, _) => return Err(unsupported("SENTINEL", other)),
+            (subcommand, _) => return Err(unsupported("SENTINEL", subcommand)),
         })
     }
 
+    /// Describes the master of a client under a `name`. Returns `None` if no member is fit.
+    fn describe_master(
+        &self,
+        asker: &Asker<'_>,
+        name: Bytes,
+        other_sentinels: usize,
+    ) -> Option<Reply> {
+        let [host, port] = self.master(asker)?;
+        let replicas = usize::from(self.replica(asker).is_some());
+
+        Some(Reply::Map(vec![
+            (Reply::text("name"), Reply::Bytes(name)),
+            field("ip", &host),
+            field("port", &port),
+            field("flags", "master"),
+            field("num-slaves", &replicas.to_string()),
+            field("num-other-sentinels", &other_sentinels.to_string()),
+            field("quorum", "1"),
+        ]))
+    }
+
+    /// Remembers the name of a master for the announcements to a user.
     fn add_name(&self, user: &Option<String>, name: &[u8]) {
-        if name.len() <= MAX_NAMES && MASTER_NAMES.iter().all(|known| known.as_bytes() != name) {
+        let is_always_announced = MASTER_NAMES.iter().any(|known| known.as_bytes() == name);
+        if name.len() <= MAX_NAME_BYTES && !is_always_announced {
             let name = Bytes::copy_from_slice(name);
             self.names.lock().put((user.clone(), name), ());
         }
     }
 
-    /// Returns the messages that an announcement becomes for a client.
+    /// Returns the messages that an announcement becomes for a client: one for each name that it may use for its master.
     pub(super) fn messages(&self, asker: &Asker<'_>, announcement: &Message) -> Vec<Bytes> {
-        let content = String::from_utf8_lossy(&announcement.content);
-        let old = content.split_once(' ').and_then(|(client, redis)| {
-            Addresses([client, redis].map(str::to_owned)).for_client(asker)
-        });
-        let (Some(old), Some(new)) = (old, self.master(asker)) else {
+        // The announcement names only the old master, because the new one differs between clients.
+        let announced = Addresses::decode(&announcement.content);
+        let old_master = announced.and_then(|addresses| addresses.for_client(asker));
+        let new_master = self.master(asker);
+        let (Some(old_master), Some(new_master)) = (old_master, new_master) else {
             return Vec::new();
         };
-        let (start, end) = match announcement.channel == DOWN {
-            true => ("master ", old.join(" ")),
-            false => ("", [old, new].concat().join(" ")),
+
+        // A message is "master NAME HOST PORT" on `DOWN`, and "NAME HOST PORT NEW_HOST NEW_PORT" on `SWITCH`.
+        let (prefix, addresses) = if announcement.channel == DOWN {
+            ("master ", old_master.join(" "))
+        } else {
+            ("", [old_master, new_master].concat().join(" "))
         };
-        let names = self.names.lock();
-        let own = names.iter().filter(|((user, _), ())| user == asker.user);
-        let all = MASTER_NAMES.into_iter().map(str::as_bytes);
-        all.chain(own.map(|((_, name), ())| &name[..]))
-            .map(|name| {
-                [start.as_bytes(), name, b" ", end.as_bytes()]
-                    .concat()
-                    .into()
-            })
-            .collect()
+
+        // Use the fixed names, and those that this user has asked for. The names of other users stay private.
+        let remembered = self.names.lock();
+        let mut names: Vec<&[u8]> = MASTER_NAMES.into_iter().map(str::as_bytes).collect();
+        for ((user, name), ()) in remembered.iter() {
+            if user == asker.user {
+                names.push(&name[..]);
+            }
+        }
+
+        let mut messages = Vec::new();
+        for name in names {
+            let message = [prefix.as_bytes(), name, b" ", addresses.as_bytes()].concat();
+            messages.push(Bytes::from(message));
+        }
+        messages
     }
 
     /// Tells the subscribers of this member when a master is unfit, is gone or hangs.
     pub(super) async fn announce_failovers(self: Arc<Self>, service: Weak<Service>) {
-        // The members that clients may use, and whether each is announced.
-        let mut masters: BTreeMap<NodeId, (Addresses, bool)> = BTreeMap::new();
+        let mut voters = WatchedVoters::default();
+
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let Some(service) = service.upgrade() else {
                 return;
             };
+
+            // Do nothing until some client uses this Sentinel.
             let channels = service.hub().map(|hub| hub.channels()).ok();
-            let channels = channels.filter(|channels| channels.has_subscribers(SPACE));
-            if channels.is_none() && !self.was_asked.load(Relaxed) {
+            let subscribed = channels.filter(|channels| channels.has_subscribers(SPACE));
+            if subscribed.is_none() && !self.was_asked.load(Relaxed) {
                 continue;
             }
-            let others = service.census().survey(|_| true).await.unwrap_or_default();
-            for other in others.iter().filter(|other| other.member.voter) {
-                let (addresses, is_announced) = masters
-                    .entry(other.member.id)
-                    .or_insert_with(|| (Addresses::of(other), false));
-                *addresses = Addresses::of(other);
-                *is_announced &= other.is_fit() != Some(true);
-            }
 
-            let Layout { own, roles, .. } = Layout::of(&service);
-            let Some(channels) = channels.filter(|_| !roles.masters.is_empty()) else {
+            // Ask the other members even without a subscriber, because the answers to SENTINEL use the last survey.
+            let others = service.census().survey(|_| true).await.unwrap_or_default();
+            voters.update(&others);
+
+            // Postpone the announcements until there is a subscriber, and a master to which it can move.
+            let Layout { own_id, roles, .. } = Layout::of(&service);
+            let Some(channels) = subscribed.filter(|_| !roles.masters.is_empty()) else {
                 continue;
             };
 
-            let mut left = Vec::new();
-            masters.retain(|id, (addresses, is_announced)| {
-                let other = others.iter().find(|other| other.member.id == *id);
-                let is_unfit = other.is_none_or(|other| other.is_fit() == Some(false));
-                if is_unfit && !std::mem::replace(is_announced, true) {
-                    left.push(addresses.clone());
-                }
-                other.is_some()
-            });
-
-            let has_other_master = roles.masters.iter().any(|id| *id != own);
+            // Clients must leave the failed voters. They must also leave this member once there is another master,
+            // because their Sentinel would otherwise fail together with their master.
+            let mut former_masters = voters.take_failed(&others);
+            let has_other_master = roles.masters.iter().any(|id| *id != own_id);
             if has_other_master && self.has_named_itself.swap(false, Relaxed) {
-                left.push(Addresses::own(&service));
+                former_masters.push(Addresses::own(&service));
             }
-            for Addresses(addresses) in left {
-                channels.deliver(Vec::from([DOWN, SWITCH].map(|channel| Message {
+
+            for addresses in former_masters {
+                let announcements = [DOWN, SWITCH].map(|channel| Message {
                     namespace: SPACE.to_owned(),
                     channel: Bytes::from_static(channel),
                     is_sharded: false,
-                    content: addresses.join(" ").into(),
-                })));
+                    content: addresses.encode(),
+                });
+                channels.deliver(Vec::from(announcements));
             }
         }
     }
 }
 
+/// The other voters, which clients may use as masters. Each failure of one is announced once.
+#[derive(Default)]
+struct WatchedVoters {
+    by_id: BTreeMap<NodeId, WatchedVoter>,
+}
+
+struct WatchedVoter {
+    /// Its last known addresses. They are still needed after it has left the cluster.
+    addresses: Addresses,
+    /// Whether it was announced, and has not been fit since.
+    is_announced: bool,
+}
+
+impl WatchedVoters {
+    /// Notes the voters of a survey. One that is fit again will be announced at its next failure.
+    fn update(&mut self, others: &[Other]) {
+        for other in others.iter().filter(|other| other.member.voter) {
+            let id = other.member.id;
+            let was_announced = self.by_id.get(&id).is_some_and(|voter| voter.is_announced);
+            let is_fit = other.is_fit() == Some(true);
+
+            let voter = WatchedVoter {
+                addresses: Addresses::of(other),
+                is_announced: was_announced && !is_fit,
+            };
+            self.by_id.insert(id, voter);
+        }
+    }
+
+    /// Returns the voters that are unfit or gone, and were not announced yet. They count as announced from now on.
+    fn take_failed(&mut self, others: &[Other]) -> Vec<Addresses> {
+        let mut failed = Vec::new();
+
+        self.by_id.retain(|id, voter| {
+            let surveyed = others.iter().find(|other| other.member.id == *id);
+            let has_failed = surveyed.is_none_or(|other| other.is_fit() == Some(false));
+            if has_failed && !voter.is_announced {
+                voter.is_announced = true;
+                failed.push(voter.addresses.clone());
+            }
+
+            // Forget a voter that has left the cluster.
+            surveyed.is_some()
+        });
+
+        failed
+    }
+}
+
 /// Returns whether channels are those of a client that listens to a Sentinel, and to nothing else.
 pub(super) fn are_events<'a>(mut channels: impl Iterator<Item = &'a Bytes> + Clone) -> bool {
-    let mut all = channels.clone();
-    all.all(|channel| channel.starts_with(b"+") || channel.starts_with(b"-"))
-        && channels.any(|channel| channel == SWITCH)
+    // The name of each event of a Sentinel starts with a sign.
+    let is_event = |channel: &Bytes| channel.starts_with(b"+") || channel.starts_with(b"-");
+    let has_only_events = channels.clone().all(is_event);
+
+    has_only_events && channels.any(|channel| channel == SWITCH)
+}
+
+/// Returns a field of a description.
+fn field(name: &'static str, value: &str) -> (Reply, Reply) {
+    (Reply::text(name), Reply::text(value))
+}
+
+/// Describes the Sentinel in another member.
+fn describe_sentinel(other: &Other, asker: &Asker<'_>) -> Option<Reply> {
+    let [host, port] = Addresses::of(other).for_client(asker)?;
+
+    Some(Reply::Map(vec![
+        field("name", &other.member.name),
+        field("ip", &host),
+        field("port", &port),
+        field("flags", "sentinel"),
+    ]))
 }
 
 /// Describes a replica. Some clients find a field by its position, so these are in the order of Redis.
-fn describe_replica([host, port]: &[String; 2], [master_host, master_port]: &[String; 2]) -> Reply {
+fn describe_replica(replica: &HostAndPort, master: &HostAndPort) -> Reply {
+    let [host, port] = replica;
+    let [master_host, master_port] = master;
+
     let fields = [
         ("name", &*format!("{host}:{port}")),
         ("ip", host),
@@ -415,6 +571,6 @@ fn describe_replica([host, port]: &[String; 2], [master_host, master_port]: &[St
         ("slave-priority", "100"),
         ("slave-repl-offset", "0"),
     ]
-    .map(|(name, value)| (Reply::text(name), Reply::text(value)));
+    .map(|(name, value)| field(name, value));
     Reply::Map(fields.into())
 }
