@@ -15,8 +15,8 @@
 //! A program that connects without a Sentinel may expect a master at any member. So the replica is a master, too, until
 //! some Sentinel has been asked for a replica.
 //!
-//! An unfit member, such as one that has not joined yet, also reports the role of a master: its Sentinel does not name
-//! it, and it has no master to report as a replica.
+//! Every member but the replica reports the role of a master, even one that is unfit or has not joined yet. A client
+//! without a Sentinel may reject any other role, and a Sentinel names only members that it has found fit.
 
 use common::{protocol::Feature, types::NodeId};
 
