@@ -165,6 +165,11 @@ pub(crate) async fn leave_behind(run: &mut Run, index: usize) {
 /// Scenario 14: kills members at every failpoint.
 async fn s14_killed_at_failpoints(store: &'static str) {
     let mut run = start(store).await;
+
+    // Keep the state small. A history would keep all ballast, and the memory store takes its next snapshot only after
+    // as much log as its last one had bytes. The namespaces of the workloads keep their histories.
+    run.cluster.turn_off_history("default").await;
+
     for (point, trigger) in POINTS {
         let victim = run.rng.random_range(0..3);
         // The load reaches some points all the time, so choose a random occurrence.
