@@ -20,7 +20,7 @@ async fn members_killed_during_compaction_lose_nothing(store: &str) {
     let mut cluster = Cluster::start(&[&settings[..], &small, &FAST_ELECTIONS].concat()).await;
     let mut journal = Journal::default();
     for round in 0..4 {
-        let load = Load::start(&cluster, &format!("round {round}")).await;
+        let load = Load::start_before_outage(&cluster, &format!("round {round}")).await;
         load.more(6_000).await;
         cluster.kill_all();
         journal.absorb(load.stop().await);
@@ -43,7 +43,7 @@ async fn a_single_member_keeps_acknowledged_writes(store: &str) {
     let mut cluster = Cluster::single(&["--store", store]).await;
     let mut journal = Journal::default();
     for round in 0..3 {
-        let load = Load::start(&cluster, &format!("round {round}")).await;
+        let load = Load::start_before_outage(&cluster, &format!("round {round}")).await;
         load.more(200).await;
         cluster.kill_all();
         journal.absorb(load.stop().await);

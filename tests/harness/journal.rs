@@ -35,6 +35,9 @@ pub(crate) const NAMESPACE: &str = "journal";
 /// Timeout of a write.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Timeout of the client library if the test kills all members. [`Load::stop`] waits until its retries end.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Pause of a writer after an error.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -170,16 +173,27 @@ impl Load {
     /// Starts eight writers: four use the client library, two use one member that forwards their
     /// writes, and two follow the leader. `name` is a unique prefix for their keys.
     pub(crate) async fn start(cluster: &Cluster, name: &str) -> Self {
-        Self::spawn(cluster, name, 8, 4)
+        Self::spawn(cluster, name, 8, 4, TIMEOUT)
+    }
+
+    /// The same for a test that stops the load while all members are down.
+    pub(crate) async fn start_before_outage(cluster: &Cluster, name: &str) -> Self {
+        Self::spawn(cluster, name, 8, 4, OUTAGE_TIMEOUT)
     }
 
     /// Starts writers that all use the client library. None of their writes may fail while a majority
     /// is running.
     pub(crate) async fn start_clients(cluster: &Cluster, name: &str, writers: usize) -> Self {
-        Self::spawn(cluster, name, writers, writers)
+        Self::spawn(cluster, name, writers, writers, TIMEOUT)
     }
 
-    fn spawn(cluster: &Cluster, name: &str, writers: usize, clients: usize) -> Self {
+    fn spawn(
+        cluster: &Cluster,
+        name: &str,
+        writers: usize,
+        clients: usize,
+        client_timeout: Duration,
+    ) -> Self {
         let mut load = Self {
             journal: Arc::default(),
             goal: Arc::default(),
@@ -200,7 +214,7 @@ impl Load {
                 stop: Arc::clone(&load.stop),
             };
             load.writers.push(if number < clients {
-                tokio::spawn(writer.use_client())
+                tokio::spawn(writer.use_client(client_timeout))
             } else {
                 tokio::spawn(writer.use_connection(number, number % 2 == 0))
             });
@@ -256,9 +270,9 @@ impl Writer {
     }
 
     /// Writes with the client library.
-    async fn use_client(self) {
+    async fn use_client(self, timeout: Duration) {
         let mut config = ClientConfig::new(self.addresses.clone());
-        config.timeout = TIMEOUT;
+        config.timeout = timeout;
         let client = loop {
             match Client::connect(config.clone()).await {
                 Ok(client) => break client,
