@@ -1,17 +1,19 @@
 //! Installs packages from PyPI, npm, Debian and conda-forge next to the test programs, for this and later runs.
 
 use std::{
+    collections::BTreeMap,
     fs,
     path::{Path, PathBuf},
     process::Command,
+    sync::Arc,
 };
 
 use parking_lot::Mutex;
 
 use crate::harness::cluster::program;
 
-/// Held during an installation, because several tests may need the same packages.
-static INSTALLING: Mutex<()> = Mutex::new(());
+/// A lock for each directory, held during its installation. So a test waits only for the packages that it needs.
+static INSTALLING: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
 
 /// Runs a command and returns its output. Panics if it fails.
 pub(crate) fn run(command: &mut Command) -> String {
@@ -29,7 +31,9 @@ pub(crate) fn run(command: &mut Command) -> String {
 /// Runs `install` in an empty directory with this name, unless an earlier run did so with the same list of
 /// packages, `wanted`. Returns the directory.
 fn install(name: &str, wanted: &[u8], install: impl FnOnce(&Path)) -> PathBuf {
-    let _installing = INSTALLING.lock();
+    let directory_lock = Arc::clone(INSTALLING.lock().entry(name.to_owned()).or_default());
+    let _installing = directory_lock.lock();
+
     let target = program("raftnoded").with_file_name(name);
     let installed = target.join("installed");
     if !fs::read(&installed).is_ok_and(|found| found == wanted) {
