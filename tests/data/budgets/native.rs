@@ -629,14 +629,15 @@ impl Limited {
         };
         let document = send("get", "/v1/openapi.json", String::new()).await;
         let document: Value = serde_json::from_slice(document.body()).expect("JSON");
+        let routes = routes();
         for (path, methods) in document["paths"].as_object().expect("paths") {
             for method in methods.as_object().expect("methods").keys() {
                 let route = format!("{method} {path}");
-                let has_row = routes().iter().any(|row| row.0 == route);
+                let has_row = routes.iter().any(|row| row.0 == route);
                 assert!(has_row, "{route} is missing from the table");
             }
         }
-        for (route, query, body, status) in routes() {
+        for (route, query, body, status) in routes {
             let (method, path) = route.split_once(' ').expect("method and path");
             let path = format!("{path}?{query}")
                 .replace("{namespace}", DATA)
