@@ -7,7 +7,7 @@ use rand::{RngExt, seq::IteratorRandom};
 use simulator::Crash;
 use tokio::time::{Instant, sleep};
 
-use super::{Promise, Storm, decay::Damage};
+use super::{Promise, Storm, TICK, decay::Damage};
 use crate::{
     harness::{
         cluster::copy_directory,
@@ -20,6 +20,9 @@ use crate::{
 
 /// A difference must be found within this time after a start.
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
+
+/// The members restart within this time, and the probes meet the writes that they have lost.
+const LOSS_NOTICED_WITHIN: Duration = Duration::from_secs(10);
 
 impl Storm {
     /// Restores a backup in place, while the clients stay connected.
@@ -112,7 +115,7 @@ impl Storm {
         self.violated(Promise::SameData, None, what);
     }
 
-    /// Cuts the power of all members.
+    /// Cuts the power of all members, and gives the probes time to notice the loss.
     pub(super) async fn lose_unsynced_writes(&mut self) {
         // The first cut loses nothing. A member without any log would refuse to start.
         for survival in [1.0, 0.0] {
@@ -126,6 +129,12 @@ impl Storm {
                 });
             }
             self.cluster.kill_all();
+        }
+
+        // The first report of the loss ends the storm. Without one, the checks of the histories get their turn.
+        let began = Instant::now();
+        while !self.is_over && began.elapsed() < LOSS_NOTICED_WITHIN {
+            self.pass(TICK).await;
         }
     }
 

@@ -578,7 +578,10 @@ impl Storm {
             "{BROKEN}{words}: {what}; the faults: {faults:?}"
         ));
         self.has_failed = true;
-        self.is_over |= promise == Promise::SameData;
+
+        // A storm without syncs has reached its goal once a check reports the loss.
+        let is_expected_loss = self.plan.skips_syncs && promise == Promise::Safety;
+        self.is_over |= promise == Promise::SameData || is_expected_loss;
     }
 
     /// Returns a client that knows the founders.
