@@ -8,6 +8,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, ErrorKind, Read},
+    mem,
     net::{Ipv4Addr, Shutdown, SocketAddr},
     process,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -22,8 +23,8 @@ use crate::{Fingerprint, system::real::Epoll};
 const PREFIX: &str = "raftnode-simulation/";
 
 /// The most bytes of a packet, on a fast link and on a slow one.
-const FAST_PACKET: u64 = 256 << 10;
-const SLOW_PACKET: u64 = 32 << 10;
+const FAST_PACKET: usize = 256 << 10;
+const SLOW_PACKET: usize = 32 << 10;
 
 /// A slow link counts whole units of this size. So the random length of a TLS signature delays nothing.
 const UNIT: u64 = 8 << 10;
@@ -71,6 +72,8 @@ pub(crate) struct Network {
     events: Epoll,
     /// The number of ports that the network has chosen.
     ports: usize,
+    /// Room for the largest packet, so that one read takes all that a program has sent.
+    buffer: Vec<u8>,
 }
 
 struct Connection {
@@ -156,6 +159,7 @@ impl Network {
             blocked: BTreeSet::new(),
             events: Epoll::new(),
             ports: 0,
+            buffer: vec![0; FAST_PACKET],
         }
     }
 
@@ -262,11 +266,13 @@ impl Network {
                 self.active.insert(key / 2);
             }
         }
+
+        let mut buffer = mem::take(&mut self.buffer);
         while let Some(number) = self.active.pop_first() {
             let Some((connection, ways)) = self.connection(number) else {
                 continue;
             };
-            match connection.send(now, ways) {
+            match connection.send(now, ways, &mut buffer) {
                 Ok(next) => self.due.extend(next.map(|at| (at, number))),
                 Err(_) => {
                     self.connections.remove(&number);
@@ -278,6 +284,8 @@ impl Network {
                 self.blocked.insert(number);
             }
         }
+        self.buffer = buffer;
+
         self.due.first().map(|it| it.0)
     }
 
@@ -304,7 +312,12 @@ impl Network {
 
 impl Connection {
     /// Takes what both ends have sent. Returns when there is something to do next, or that the server refuses.
-    fn send(&mut self, now: u64, ways: [Option<Link>; 2]) -> io::Result<Option<u64>> {
+    fn send(
+        &mut self,
+        now: u64,
+        ways: [Option<Link>; 2],
+        buffer: &mut [u8],
+    ) -> io::Result<Option<u64>> {
         let mut next = None;
         if let Some(handshake) = &mut self.pending {
             let Some(trip) = round_trip(ways) else {
@@ -321,7 +334,7 @@ impl Connection {
             let Some(link) = link else { continue };
             let can_receive = self.ends[1 - from].is_writable;
             let end = &mut self.ends[from];
-            end.send(now, link);
+            end.send(now, link, buffer);
             let arrival = end.sent.front().filter(|_| can_receive).map(|it| it.0);
             let departure = end.can_send().then_some(end.busy_until);
             next = [next, arrival, departure].into_iter().flatten().min();
@@ -353,16 +366,22 @@ impl End {
     }
 
     /// Takes the next packet from the program.
-    fn send(&mut self, now: u64, link: Link) {
+    fn send(&mut self, now: u64, link: Link, buffer: &mut [u8]) {
         if self.busy_until > now || !self.can_send() {
             return;
         }
-        let (limit, mut packet) = (link.rate.map_or(FAST_PACKET, |_| SLOW_PACKET), Vec::new());
-        match (&self.socket).take(limit).read_to_end(&mut packet) {
-            Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
-            Ok(bytes) if bytes as u64 == limit => {}
-            _ => self.is_closed = true,
+
+        let limit = link.rate.map_or(FAST_PACKET, |_| SLOW_PACKET);
+        let mut length = 0;
+        while length < limit && self.is_readable && !self.is_closed {
+            match (&self.socket).read(&mut buffer[length..limit]) {
+                Ok(bytes @ 1..) => length += bytes,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_readable = false,
+                _ => self.is_closed = true,
+            }
         }
+        let packet = buffer[..length].to_vec();
+
         let counted = packet.len() as u64 / UNIT * UNIT;
         self.busy_until = now + link.rate.map_or(0, |rate| counted * 1000 / rate);
         let arrival = self.busy_until + 1 + link.delay.as_millis() as u64;
