@@ -113,7 +113,9 @@ impl Disks {
             None => file.stream_position()?,
         };
         let growth = (start + bytes).saturating_sub(length);
-        if growth > machine.free_space() && !(opened.is_reserved && length > 0) {
+        // The free space comes last, because a disk with a capacity must list all its files for it.
+        let needs_space = growth > 0 && !(opened.is_reserved && length > 0);
+        if needs_space && growth > machine.free_space() {
             return Err(io::Error::from_raw_os_error(libc::ENOSPC));
         }
         self.broken.retain(|it| !it.is_in(inode, start, bytes));
