@@ -14,6 +14,7 @@ pub(crate) mod redis_server;
 pub(crate) mod resp;
 pub(crate) mod run;
 mod runner;
+mod search;
 mod seed;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation;
@@ -23,6 +24,7 @@ mod variable;
 pub(crate) mod wire;
 pub(crate) mod workload;
 
+pub(crate) use search::has_text;
 pub(crate) use seed::{SEED, seed};
 pub(crate) use skip::skip;
 pub(crate) use variable::variable;

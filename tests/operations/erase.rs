@@ -13,7 +13,10 @@ use common::{
 use hyper::Method;
 
 use crate::{
-    harness::cluster::{Cluster, Http, Raftctl, Run, wait_for, within},
+    harness::{
+        cluster::{Cluster, Http, Raftctl, Run, wait_for, within},
+        has_text,
+    },
     security::closed::wait_for_level,
 };
 
@@ -30,11 +33,7 @@ fn files_with(path: &Path, marker: &str) -> Vec<PathBuf> {
             .collect();
     }
     let bytes = fs::read(path).unwrap_or_default();
-    Vec::from_iter(
-        String::from_utf8_lossy(&bytes)
-            .contains(marker)
-            .then(|| path.to_owned()),
-    )
+    Vec::from_iter(has_text(&bytes, marker).then(|| path.to_owned()))
 }
 
 #[track_caller]

@@ -15,6 +15,7 @@ use crate::harness::{
         wait_for,
     },
     faults::disks::{log::damage_entry, state::damage_state},
+    has_text,
     simulation::machine,
 };
 
@@ -137,10 +138,9 @@ async fn a_member_that_missed_a_rollback_stops_and_keeps_its_files() {
         cluster.member(2).start();
         await_verdict(&mut cluster, 2).await;
         let log = fs::read_dir(cluster.member(2).data().join("wal")).expect("log");
-        let log = log.flat_map(|it| fs::read(it.expect("file").path()).expect("file"));
-        let log = Vec::from_iter(log);
-        let log = String::from_utf8_lossy(&log);
-        assert!(log.contains(WRONG) && !log.contains(RIGHT));
+        let log = log.map(|file| fs::read(file.expect("file").path()).expect("file"));
+        let log = Vec::from_iter(log).concat();
+        assert!(has_text(&log, WRONG) && !has_text(&log, RIGHT));
 
         // All directories remember the verdict.
         wait_for("the others store it", async || {

@@ -45,7 +45,7 @@ impl Redis {
     }
 
     pub(super) async fn send_all(&mut self, commands: &[Cmd]) {
-        let bytes: Vec<u8> = commands.iter().flat_map(Cmd::get_packed_command).collect();
+        let bytes = Vec::from_iter(commands.iter().map(Cmd::get_packed_command)).concat();
         let sent = self.0.write_all(&bytes).await;
         sent.and(self.0.flush().await).expect("command");
     }
