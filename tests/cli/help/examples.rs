@@ -89,11 +89,11 @@ impl Reader {
     async fn run(&mut self, commands: &str, sign: Option<&str>) -> Result<(), String> {
         let file = self.cluster.directory().join("example");
         fs::write(file, commands).expect("file is written");
-        let start = self.bash.text().len();
+        self.bash.clear();
         self.bash.press(". ./example\r");
         let mut is_interrupted = false;
         wait_for(commands, async || {
-            let output = self.bash.text().split_off(start);
+            let output = self.bash.text();
             if let Some((_, prompt)) = output.split_once("[exit ") {
                 let (code, _) = prompt.split_once(']')?;
                 let works = code == "0" || (code == "130" && is_interrupted);

@@ -168,6 +168,11 @@ impl Terminal {
         text_of(&self.shown)
     }
 
+    /// Forgets the output so far.
+    pub(crate) fn clear(&self) {
+        self.shown.lock().clear();
+    }
+
     /// Waits for a text.
     pub(crate) fn expect(&self, text: &str) {
         let deadline = Instant::now() + DEFAULT_TIMEOUT;
