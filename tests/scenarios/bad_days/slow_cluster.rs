@@ -41,6 +41,8 @@ async fn problems(cluster: &Cluster) -> Vec<String> {
 async fn await_voters(cluster: &Cluster, count: usize) {
     for index in 0..count {
         wait_at_most(STARTS_WITHIN, "all members vote", async || {
+            // This wait is long, and each look costs a new connection. So look rarely.
+            sleep(Duration::from_millis(250)).await;
             let status = cluster.status(index).await?;
             let voters = status.members.iter().filter(|member| member.voter);
             status.leader.filter(|_| voters.count() == count)
