@@ -32,7 +32,11 @@ use super::closed::wait_for_level;
 use crate::harness::cluster::{Cluster, Direct, Raftctl, Run, finish, wait_for};
 
 async fn start() -> Cluster {
-    let mut cluster = Cluster::prepare(3, &[]);
+    start_with(&[]).await
+}
+
+async fn start_with(settings: &[&str]) -> Cluster {
+    let mut cluster = Cluster::prepare(3, settings);
     cluster.close();
     cluster.start_all();
     cluster.leader().await;
@@ -68,7 +72,8 @@ fn client(cluster: &Cluster, token: &Token) -> Client {
 
 #[tokio::test]
 async fn each_protocol_allows_exactly_what_the_grants_say() {
-    let cluster = start().await;
+    // Thousands of writes follow each other, and no right depends on their syncs.
+    let cluster = start_with(&["--fsync", "never"]).await;
     done(admin(&cluster, &["role", "set", "reader", "read:own"]));
     for namespace in ["own", "other"] {
         done(admin(&cluster, &["put", namespace, "k-1", "1"]));
