@@ -8,7 +8,7 @@
 //! | membership | is the last one that | see |
 //! | --- | --- | --- |
 //! | latest, or *effective* | the log has; another leader may still replace it | [`Consensus::effective_members`] |
-//! | committed | a majority has | [`Consensus::members`] |
+//! | committed | a majority has | the voters in [`Consensus::members`], which also lists the latest members |
 //! | applied | the state has | [`Consensus::applied_members`] |
 //!
 //! # Two times
@@ -386,8 +386,8 @@ impl Consensus {
             return Some(Duration::ZERO);
         }
 
-        // Otherwise only a deadline needs ticks. An error gives `None`, too: if the state cannot be read, the member stops
-        // when it applies the next entry.
+        // Otherwise ticks are needed only while something can expire, such as a key with a TTL. An error gives `None`,
+        // too: if the state cannot be read, the member stops when it applies the next entry.
         let next_tick: Option<Duration> = self.clock.until_tick().ok()?;
         let left = next_tick?;
 
@@ -481,14 +481,18 @@ impl Consensus {
         })
     }
 
-    /// Returns an index that includes everything that was acknowledged or read before the `follower` looked up its term.
+    /// Returns the read index for a follower: the index that it must apply before it answers a linearizable read.
+    ///
+    /// The follower has looked up its [term](Self::own_term) after that read began. The index includes everything that
+    /// was acknowledged or read before that lookup.
     pub async fn read_index(&self, follower: Witness) -> Result<u64, ReadError> {
         if follower.cluster != self.id().cluster {
             return Err(ReadError::NotLeader);
         }
 
-        // No round is needed if the follower is in this leader's term, and the two are a majority: they are a term proof.
-        // The lease proves nothing here. It is only the way to get the commit index from openraft without a round.
+        // No round of confirmation is needed if the follower is in this leader's term, and the two are a majority. A later
+        // leader would have needed the vote of one of them. `LeaseRead` is only the way to get the commit index from
+        // openraft without a round. This proof does not rely on openraft's leader lease.
         let witnesses = [self.node_id(), follower.id];
         if let Ok(committed) = self.raft.ensure_linearizable(ReadPolicy::LeaseRead).await
             && committed.committed_leader_id().term == follower.term

@@ -252,6 +252,7 @@ impl Link {
         peers.replied(self.id, reply.disk);
 
         match reply.result {
+            // `Awaited` is the same success as `Matching`. It only adds that clients of the follower wait for changes.
             AppendResult::Matching(matching) | AppendResult::Awaited(matching) => {
                 let matching: Option<LogId> = matching.map(Into::into);
 
@@ -437,12 +438,14 @@ pub(crate) struct Network {
     link: Arc<Link>,
     /// The append connection between two streams. During a stream, the [`Pipeline`] has it.
     connection: Option<AppendConnection>,
+    /// Decides how long a request may stay unanswered before the connection is replaced.
     patience: Patience,
 }
 
 impl Network {
     /// Returns an append connection for the next stream: the standby one, or else a new one.
     async fn reconnect(&mut self) -> io::Result<AppendConnection> {
+        // A firewall may have dropped a standby connection while it was idle, so its first reply gets a short time limit.
         let standby = self.link.take_standby(Channel::Append);
         self.patience.was_idle = standby.is_some();
         if let Some(connection) = standby {
@@ -454,7 +457,8 @@ impl Network {
         let deadline = Instant::now() + self.patience.with(self.link.timeouts(), no_requests);
         let connection = self.link.open(Channel::Append).await;
 
-        // If the member cannot be reached at all, earlier timeouts were not caused by a slow link.
+        // After a timeout, requests get extra time in case the link is slow. If the member cannot be reached at all,
+        // the link was not the cause, so take that time back.
         self.patience.is_link_slow &= connection.is_ok();
 
         // A leader without a majority pauses its heartbeats, so that the others can elect a new one. A heartbeat that has

@@ -7,6 +7,8 @@
 //! 4. It runs the query on a [`ReadView`].
 //! 5. It checks that the permit is still current. If not, it discards the result, even an error, and tries again.
 //!
+//! A follower takes step 3 before step 2, because it may not know the latest rights until it has caught up.
+//!
 //! A long scan could meet a change of rights in each attempt, and never end. So its result also stands if the sender
 //! had the right in the view, and gets a new permit after the scan.
 //!

@@ -194,7 +194,8 @@ impl Handle {
 
     /// Stores all writes or none. The buffer gets them if they fit in `limit` bytes. Calls must not overlap.
     pub fn store(&self, writes: &Writes, limit: usize) -> Result<(), EngineError> {
-        // Refuse the writes if RocksDB has stopped. That check would wait for a drain, so run it only after new errors.
+        // Refuse the writes if RocksDB has stopped. The check is an empty write to RocksDB, which would queue behind a
+        // running drain. So make it only if RocksDB has counted new errors.
         let errors = self.background_errors();
         if errors > self.overcome_errors.load(Ordering::Relaxed) {
             self.check_background()?;
@@ -268,7 +269,10 @@ impl Handle {
         self.is_closing.load(Ordering::Relaxed)
     }
 
-    /// Writes a batch directly into RocksDB, past the buffer and the cache.
+    /// Writes a batch directly into RocksDB. It updates neither the buffer, nor the cache, nor the filter of all keys.
+    ///
+    /// So readers could miss a record that only this function has written. Use [`store`](Self::store) for the records
+    /// of the engine's callers.
     pub fn write(&self, batch: rdb::WriteBatch) -> Result<(), EngineError> {
         self.await_room()
             .and_then(|()| self.db.write_without_wal(batch))

@@ -471,8 +471,9 @@ fn options(cache: &rdb::Cache, sizes: Sizes) -> Result<rdb::Options, EngineError
 }
 
 fn configure_memtables(options: &mut rdb::Options, sizes: Sizes) {
-    // A memtable is full only after two drains of the buffer. So the flush that the Raft log asks for usually comes first,
-    // and all tables have about the size of that flush.
+    // A memtable is as large as the buffer, but a drain starts when the buffer is three quarters full. So it takes two
+    // drains to fill a memtable. The flush that the Raft log asks for usually comes first, and all tables have about the
+    // size of that flush.
     options.set_write_buffer_size(sizes.memtable);
     options.set_max_write_buffer_number(MEMTABLES);
     options.set_allow_concurrent_memtable_write(false);
@@ -497,9 +498,11 @@ fn configure_compactions(options: &mut rdb::Options, sizes: Sizes) {
     // Use LZ4 for all levels. Zstandard for the last one would take a quarter of the CPU time of a busy member.
     options.set_compression_type(rdb::DBCompressionType::Lz4);
 
-    // A queue deletes at one end. Scans from that end would read all tombstones, so tables with many of them are
-    // compacted at once: those with a long, dense run, and those that are half tombstones. A full history deletes its
-    // oldest chunks all the time, and with a shorter or wider run, each flush would start a compaction.
+    // A queue deletes at one end, and scans from that end would read all its tombstones. So a table is compacted at
+    // once if it has a long run of records that are nearly all tombstones, or if half of all its records are.
+    //
+    // Keep that run long and dense. A full history deletes its oldest chunks all the time, so with lower thresholds,
+    // each flush would start a compaction.
     let (run_length, tombstones_in_run, share_of_table) = (4608, 4096, 0.5);
     options.add_compact_on_deletion_collector_factory(
         run_length,

@@ -40,8 +40,11 @@ pub enum Answer {
     Lacks {
         /// Whether a majority has confirmed that the member leads. Then it has all committed entries.
         leads: bool,
-        /// An entry of the member, for the sender to compare with its own log. It is the last applied entry, or the one
-        /// whose content is known to be contradicted. Its index is at most that of the entry in question.
+        /// An entry of the member, for the sender to compare with its own log. If the sender has another entry there,
+        /// the two logs contradict each other, so the member does not merely lag.
+        ///
+        /// It is usually the last applied entry. If the member already knows an entry for which another member has the
+        /// same term but other content, it sends that one. It never goes beyond the index in the question.
         applied: Option<Mark>,
     },
     /// The log no longer knows anything of the entry.

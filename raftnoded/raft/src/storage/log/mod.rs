@@ -1,8 +1,8 @@
 //! The Raft log: votes, entries and the commit index as records of one ordered write-ahead log.
 //!
 //! Everything that openraft stores goes into the same [`Wal`], so the order on disk is the order of the calls. A vote is
-//! durable after the entries before it, and the commit index is never ahead of the entries. For example, a follower
-//! that has voted in term 3 and then received two entries has written these records:
+//! durable after the entries before it. The commit index is never ahead of the entries, unless syncs are turned off. For
+//! example, a follower that has voted in term 3 and then received two entries has written these records:
 //!
 //! ```text
 //! vote 3   (sync)   seal   entry 8   entry 9   (sync)   seal   committed 9
@@ -13,6 +13,7 @@
 //! - `save_committed` does not sync. A restarted member may start with an older commit index.
 //! - `purge` releases old segments, which may hold the only copies of the vote, the commit index and the *owner*: the
 //!   member that the log belongs to. So it first writes those again. A new kind of lasting record needs the same.
+//!   The record of the purge itself has the [`lineage`]: a summary of the latest terms, which outlives their entries.
 //! - A *seal* follows each sync. It proves that sync, and repeats the vote and the id of the last entry. So a
 //!   [`damaged`] log still tells what its member has promised. A [copy](seal) outside the log does that if its last block
 //!   is lost.
@@ -572,13 +573,17 @@ impl LogStore {
         self.shared.journal.wal().map_or(Ok(0), Wal::retire_files)
     }
 
-    /// Releases the segments before `segment`, if `last`, their last entry, is purged. Returns whether it is.
+    /// Releases the segments before `segment`, the number that [`retire_files`](Self::retire_files) has returned.
+    ///
+    /// `last` is the index of their last entry. If that is not purged yet, this does nothing and returns false.
     pub(crate) fn release_retired(&self, last: u64, segment: u32) -> io::Result<bool> {
         let mut state = self.state();
         let Some(purged) = state.index.purged.filter(|id| id.index() >= last) else {
             return Ok(false);
         };
 
+        // Those segments may also have void entries, which a truncation has dropped. An idle cluster would never purge
+        // their indexes, so they must not keep a segment.
         state.index.forget_void(segment);
         self.release(&mut state, purged).map(|()| true)
     }

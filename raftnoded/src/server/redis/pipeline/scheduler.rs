@@ -3,12 +3,15 @@
 //! A *submission* has the steps of one connection. A *request* to the cluster has the steps of many submissions, so
 //! that they share one read or one log entry. [`Waiting`] chooses these submissions, and this file decides when.
 //!
+//! A *large change* is a delete or undo that locks its keys while it runs. A submission that needs such a key is
+//! *parked*: it is set aside, so that the others can run.
+//!
 //! Each turn of the loop handles one event. If several are ready, the first in this table wins:
 //!
 //! | event | what happens |
 //! | --- | --- |
-//! | A request ends. | Its submissions get their results, or wait again. |
-//! | A large change ends, or the wait for it times out. | The submissions that it has locked out wait again. |
+//! | A request ends. | Its submissions get their results, or return to [`Waiting`] for a later request. |
+//! | A large change ends, or the wait for it times out. | Its parked submissions may run again. |
 //! | Submissions wait, and there is room for a request. | The next request starts. |
 
 use std::{
@@ -40,12 +43,14 @@ use crate::{
 pub(super) struct Scheduler {
     client: Client,
     service: Weak<Service>,
-    /// Whether each request is a transaction that only stores values.
+    /// Whether each request runs as one transaction: all of its steps, or none. That holds only for the queue of the
+    /// steps that just store values.
     is_atomic: bool,
     /// Each task returns the revision of a large change when its parked submissions should try again.
     large_changes: JoinSet<u64>,
     waiting: Waiting,
-    /// No request gets an earlier deadline. So while requests succeed, the commands behind them do not time out.
+    /// The earliest deadline that a new request may get. Each successful request moves it forward, so commands do not
+    /// time out merely because the queue before them is long.
     earliest_deadline: Instant,
     /// The size of the results of the request that ended last.
     reply_bytes: u64,

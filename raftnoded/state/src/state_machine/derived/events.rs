@@ -15,8 +15,8 @@
 //!
 //! - Every member creates the same events in the same order, so a position among them means the same
 //!   on all members.
-//! - The event of a HyperLogLog has its size, but no value: the first million elements change 12 KiB
-//!   59,000 times, which would fill the history.
+//! - The event of a HyperLogLog has its size, but no value. Adding the first million elements changes that value about
+//!   59,000 times, and as many copies of 12 KiB would fill the history.
 //! - The event of a short bitmap has [patches](record::patch) instead of values, so its size does not grow with the
 //!   bitmap. A watcher [joins](crate::state_machine::join_bitmaps) them.
 //! - A rejected command has no events, and neither has a change of a TTL.
@@ -91,8 +91,8 @@ impl Event {
         self.old.as_ref().filter(|_| self.kind != EventKind::Change)
     }
 
-    /// Returns the size of the bitmaps that must be [joined](crate::state_machine::join_bitmaps) for its value, and
-    /// for the former one.
+    /// Returns the bytes that the new and the old value will take when their patches are
+    /// [joined](crate::state_machine::join_bitmaps) into whole bitmaps. It is 0 if the event has no patches.
     pub fn unjoined_size(&self) -> usize {
         let records = self.new.iter().chain(&self.old);
         let sizes = records.filter_map(|stored| record::patched_size(stored));

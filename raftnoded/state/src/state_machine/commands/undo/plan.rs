@@ -14,6 +14,10 @@
 //! the key is *newer*: it has changed again, and the user wants to keep that. Each effect is counted in the [`Tally`],
 //! and each change to revert is added to the [`Pieces`]. Nothing is written here.
 //!
+//! The [`Scope`] is one change, one revision, or all changes after a moment. Each change in it has a [`Role`]: it is the
+//! `First` of its key, a `Later` one, or that of an `OtherKey` that the user has not named. A first change is `Outdated`
+//! if its key has changed again after the scope.
+//!
 //! The *life* of an entry says when it expires. Its *parts* are the contents of a collection or Bloom filter, which are
 //! stored apart from the entry. The history may have [kept](Kept) them, or not.
 //!
@@ -77,7 +81,8 @@ pub(super) fn plan(
         false => Vec::new(),
     };
 
-    // The commands of several clients may share a revision. A merge takes each queue as it was just before its delete.
+    // The commands of several clients may share a revision, so one revision may pop from a queue and then delete it.
+    // The first change of that queue has nothing to restore. Find such deletes, so that a merge reverts them instead.
     let names_key = matches!(revert.target, WatchTarget::Key(_));
     let last_states = match newer == Some(Newer::Merge) && (names_key || only_adds) {
         true => LastStates::find(log, scope, range)?,
@@ -239,8 +244,9 @@ impl Planner<'_> {
     ) -> Result<(), EngineError> {
         let head = change.head;
 
-        // The undo leaves this change alone, so a later undo may still need the entry that it replaced. For an undo to
-        // a moment, that counts only in a revision that the history spares.
+        // The undo leaves this change alone, so a later undo may still need the entry that it replaced. Mark the plan
+        // as partial: a large undo that is short of memory is then refused, instead of clearing the history. An undo to a
+        // moment passes the changes of all other keys, so it counts only those of a spared revision, such as a large delete.
         if role == Role::OtherKey {
             let mut spared = self.log.history.large.spared.iter();
             self.tally.plan.needs.is_partial |= change.old.is_some()
@@ -358,10 +364,13 @@ impl Planner<'_> {
         }
         self.note_removal_of_restored(key, before, current, effect);
 
-        // The kept parts may be the result of a merge that was reverted. Workers may have taken its newer elements
-        // since then. Only a list can tell those apart, so warn that any other collection repeats them.
-        let has_run_on = is_newer || self.only_adds();
-        let unmerged = kept.as_ref().filter(|kept| kept.is_unmerged && has_run_on);
+        // The kept parts may be the result of a merge that was reverted. They then have both the old elements and the
+        // newer ones, which workers may have taken since then. Only a list records which elements were the newer ones.
+        // Any other collection brings them back, so warn of that.
+        let may_have_changed = is_newer || self.only_adds();
+        let unmerged = kept
+            .as_ref()
+            .filter(|kept| kept.is_unmerged && may_have_changed);
         if unmerged.is_some_and(|kept| kept.added.is_none()) {
             let key = Bytes::copy_from_slice(key);
             self.tally.note(UndoNote::Repeats { key });
@@ -478,7 +487,7 @@ impl Planner<'_> {
         before: Before<'_>,
         effect: Option<UndoEffect>,
     ) -> Option<UndoEffect> {
-        // A held key must stay as it is.
+        // Skip a key that the plan of the moves holds in place, for example because it would be stranded otherwise.
         let is_skipped = effect.is_some_and(UndoEffect::is_skip);
         if effect.is_some() && !is_skipped && moves.held.contains(&name) {
             return Some(UndoEffect::SkipMoved);

@@ -16,6 +16,14 @@
 //!
 //! A chunk that is complete goes into the batch at once.
 //!
+//! # Parts and locked keys
+//!
+//! The *parts* of a collection or Bloom filter are the records with its elements or blocks. A chunk has no copy of them.
+//! Instead, the history [takes them over](Recorder::keep) when their entry is removed.
+//!
+//! A *large change* is a delete or undo that spans many log entries, and *locks* its keys until it ends. The changes of
+//! those keys wait in a separate list, and go into chunks that the large change has reserved.
+//!
 //! # Gaps
 //!
 //! The leader gives each log entry some *room*: the memory that its changes may take. A change that does not fit leaves
@@ -288,7 +296,8 @@ impl Recorder {
             return Ok(false);
         }
 
-        // Without room, the change leaves a gap, unless a large change runs.
+        // Without room, the change is not recorded, and leaves a gap. That does not hold while a large change runs,
+        // because it may need the history that the gap would clear. See `record`.
         Ok(self.has_room(0) || !cx.locks.holders().is_empty())
     }
 

@@ -109,7 +109,8 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
     let mut waiting = HashMap::<&[u8], usize>::new();
     let mut ahead = picked.iter().enumerate().peekable();
 
-    log.visit(first_chunk, false, |change| {
+    let reverse = false;
+    log.visit(first_chunk, reverse, |change| {
         // This change has replaced the entry that the waiting one wrote.
         if let Some(number) = waiting.remove(change.key) {
             written[number] = change.old;
@@ -139,6 +140,9 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
 /// Returns the current record of a key, as the event of its put has it.
 fn last_written(reader: &dyn Reader, place: Key<'_>) -> Result<Slice, EngineError> {
     let found = Found::read(reader, place, record::require(reader, place)?)?;
+
+    // The event of a short bitmap has a patch instead of the record. This patch is empty, because it does not differ
+    // from the current entry. `events_of` fills in the bytes if they are wanted.
     let bitmap_size = found.collection().and_then(|record| record.value_size());
     Ok(match bitmap_size {
         Some(size) => record::patch(&found.head, size, false, &[]),
@@ -234,8 +238,9 @@ fn is_quiet(log: &Log<'_>, range: KeyRange<'_>, from: u64) -> Result<bool, Engin
     let (dropped, floor) = (log.history.dropped, log.history.floor);
     let is_one_key = range.as_key().is_some();
 
-    // The proof needs the summary of the trimmed changes, so that summary must reach back to `from`. It does not tell
-    // which keys were removed, so any removal may concern a range of several keys.
+    // `dropped` sums up the changes that were trimmed: the revision after which it covers them all, and the last one that
+    // removed a key. The proof needs that summary to reach back to `from`. The summary does not tell which key was
+    // removed, so any removal may concern a range of several keys.
     let is_before_summary = dropped.trimmed_after.is_none_or(|after| from <= after);
     if is_before_summary || (!is_one_key && dropped.last_removal >= from) {
         return Ok(false);
@@ -431,7 +436,8 @@ fn pick_newest(
     let mut is_complete = true;
 
     let (last_chunk, _) = before;
-    log.visit(last_chunk, true, |change| {
+    let reverse = true;
+    log.visit(last_chunk, reverse, |change| {
         // The scan goes backwards, so nothing after an earlier revision can match.
         let revision = change.head.revision;
         if list.revision.is_some_and(|wanted| revision < wanted) {
