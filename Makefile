@@ -107,7 +107,7 @@ SKIP_ON_REQUEST := $(call skip,on request)
 # With test-all among the goals, both tiers use one build.
 IS_FULL := $(filter test-all,$(MAKECMDGOALS))
 
-# The tests of the first tier mostly wait. Those of the second keep a core busy.
+# Tests often wait, so there are more threads than cores: three per core in the first tier, and half as many in the second.
 test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first tier of tests (no RocksDB, no root)
 	@command -v curl >/dev/null || { echo "please install curl" >&2; exit 1; }
 	cargo fmt --all --check
@@ -115,7 +115,7 @@ test: $(if $(IS_FULL),setup-all,setup) ## Check the format, and run the first ti
 	$(if $(IS_FULL),$(TEST_FULL),$(TEST_QUICK) -- $(SKIP_SLOW))
 
 test-all: test lint setup-all previous-release ## Run make test and make lint, and add slow tests, RocksDB, fault scenarios and real client libraries
-	@export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 8 ? $(CORES) : 8))}
+	@export RUST_TEST_THREADS=$${RUST_TEST_THREADS:-$$(($(CORES) < 6 ? 3 * $(CORES) / 2 : 8))}
 	cargo test --locked -p checks --features program
 	$(TEST_FULL) --test tests -- --ignored $(SKIP_ON_REQUEST)
 	$(UPGRADE) compatibility::rolling::short
@@ -163,9 +163,9 @@ previous-release: setup-rocksdb ## Build the programs of a release once (PREVIOU
 # Runs the tests of upgrades whose names follow.
 UPGRADE := RAFTNODE_PROGRAMS=$(PREVIOUS_BIN) $(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored
 
-# Runs the scripts of each release against the new programs. Releases before 0.4 have none.
-RELEASED_SCRIPTS := for release in 0.4 0.5; do \
-  scripts/with-scripts-of $$release $(TEST_FULL) --test tests -- --ignored scripts::on_request::; done
+# Runs the scripts of each release against the new programs, two releases at a time. Releases before 0.4 have none.
+RELEASED_SCRIPTS := printf '%s\n' 0.4 0.5 | xargs -P 2 -I {} \
+  scripts/with-scripts-of {} $(TEST_FULL) --test tests -- --ignored scripts::on_request::
 
 test-upgrade: previous-release ## Run the scripts of each release, upgrade clusters of the previous one under load, and go back (PREVIOUS=0.5, or a commit)
 	@$(CARGO_ROCKSDB) build $(FULL) --bins
