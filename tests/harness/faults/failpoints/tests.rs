@@ -5,7 +5,10 @@ use std::{fs, time::Duration};
 use common::types::Put;
 
 use super::{PROGRAM, UNSYNCED, VARIABLE, is_killed, reached, set};
-use crate::harness::cluster::{Cluster, program, wait_for};
+use crate::harness::{
+    cluster::{Cluster, program, wait_for},
+    has_text,
+};
 
 #[tokio::test]
 #[ignore = "test-all: needs failpoints"]
@@ -46,11 +49,7 @@ async fn a_member_is_killed_at_its_failpoint() {
 #[test]
 #[ignore = "test-all: needs failpoints"]
 fn only_the_faulty_program_reads_the_variable() {
-    let contains = |name| {
-        let bytes = fs::read(program(name)).expect("program");
-        let mut windows = bytes.windows(VARIABLE.len());
-        windows.any(|window| window == VARIABLE.as_bytes())
-    };
+    let contains = |name| has_text(&fs::read(program(name)).expect("program"), VARIABLE);
     assert!(contains(PROGRAM));
     assert!(!contains("raftnoded"));
 }
