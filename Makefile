@@ -20,7 +20,7 @@ help: ## Show this list
 CARGO_ROCKSDB := scripts/with-rocksdb cargo
 
 # PGO=yes adds profile-guided optimization to each release build. It is the default only for the packages.
-PGO ?= $(if $(filter deb dist,$(MAKECMDGOALS)),yes,no)
+PGO ?= $(if $(filter deb dist test-deb,$(MAKECMDGOALS)),yes,no)
 $(if $(filter yes no,$(PGO)),,$(error PGO must be yes or no))
 BUILD_RELEASE := $(if $(filter yes,$(PGO)),scripts/build-profiled,cargo build --locked --release) $(PROGRAMS)
 
@@ -145,10 +145,11 @@ test-one: $(if $(IS_TIER_2),setup-all,setup) ## Run the tests whose names contai
 	$(TEST_ONE) -- "$$name"
 	$(if $(IS_TIER_2),$(TEST_ONE) --test tests -- --ignored $(SKIP_ON_REQUEST) "$$name")
 
-test-deb: setup-rocksdb ## Install the Debian package and the archive into a new Debian system, and start them there
+test-deb: package-programs ## Install the Debian package and the archive into a new Debian system, and start them there (PGO=no builds faster)
 	@scripts/setup deb
-	env -u ROCKSDB_LIB_DIR cargo build $(FULL) --bins
-	env -u ROCKSDB_LIB_DIR cargo test $(FULL) --test tests -- --ignored --nocapture --test-threads 1 packaging::on_request::
+	$(CARGO_ROCKSDB) build $(FULL) --bins
+	export RAFTNODE_PROGRAMS=$(RELEASE)
+	$(CARGO_ROCKSDB) test $(FULL) --test tests -- --ignored --nocapture --test-threads 1 packaging::on_request::
 
 test-patroni: setup-all ## Run PostgreSQL with Patroni, and kill our leader ten times
 	@$(CARGO_ROCKSDB) build $(FULL) --bins

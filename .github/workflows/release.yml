@@ -22,8 +22,8 @@ jobs:
       - uses: actions/checkout@v4
       - name: Compare the tag with the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: make test-deb
-      - run: make dist deb OUTPUT="$PWD/packages"
+      # One call builds the programs once, so the packages get the programs that were tested.
+      - run: make test-deb dist deb OUTPUT="$PWD/packages"
       - name: Add a checksum for the Debian package
         working-directory: packages
         run: for package in *.deb; do sha256sum "$package" >"$package.sha256"; done

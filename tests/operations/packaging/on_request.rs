@@ -3,7 +3,7 @@
 //! `make test-deb` runs these tests one at a time, because they share that system.
 
 use std::{
-    fs,
+    env, fs,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -30,9 +30,10 @@ fn obstacle() -> Option<String> {
     Some(format!("{missing} is not installed"))
 }
 
-/// Returns the folder with the programs that the packages get.
+/// Returns the folder with the release build that the packages get.
 fn programs() -> PathBuf {
-    program("raftnoded").parent().expect("folder").to_owned()
+    let folder = env::var_os("RAFTNODE_PROGRAMS");
+    PathBuf::from(folder.expect("RAFTNODE_PROGRAMS is a folder of programs"))
 }
 
 /// Returns a command in another system.
@@ -48,7 +49,7 @@ fn inside(system: &Path, command: &str) -> Command {
 
 /// Returns a Debian system without raftnode or further packages. Downloads it once.
 fn bare_debian() -> PathBuf {
-    let system = programs().join("debian");
+    let system = program("raftnoded").with_file_name("debian");
     let complete = system.join("complete");
     if !complete.exists() {
         let _ = fs::remove_dir_all(&system);
@@ -134,7 +135,7 @@ async fn the_archive_unpacks_into_a_bare_system_and_starts() {
 
     // These are the commands of the guide to deployment. `chroot` runs them in the root, where the archive is.
     let version = env!("CARGO_PKG_VERSION");
-    let archive = format!("raftnode-{version}-{}-linux.tar.gz", std::env::consts::ARCH);
+    let archive = format!("raftnode-{version}-{}-linux.tar.gz", env::consts::ARCH);
     let check = format!("sha256sum --check {archive}.sha256");
     let unpack = format!("tar -xf {archive} -C /usr/local --strip-components=1 --no-overwrite-dir");
     run(&mut inside(&system, &check));
