@@ -14,13 +14,17 @@ pub const WAITS_FOR_DISK: &str = "waits for disk space to start";
 /// Returns a problem as the released `alarms` and `notices` have it.
 pub fn sentence(problem: &Problem) -> String {
     use ProblemCode::*;
+
     let message = &problem.message;
     if problem.code.rejects_writes() {
         return format!("rejects writes: {message}");
     }
+
     let Some(remedy) = &problem.remedy else {
         return message.clone();
     };
+
+    // The code decides whether the sentence includes the remedy, and with which punctuation.
     match problem.code {
         DiskLow
         | SnapshotPostponed

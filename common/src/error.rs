@@ -464,7 +464,7 @@ impl Error {
             | Self::TimeUnknown { .. } => ErrorCode::Compacted,
             Self::UndoConflict { .. } | Self::PreviewOutdated { .. } => ErrorCode::UndoConflict,
             Self::ChangeNotFound { .. } => ErrorCode::ChangeNotFound,
-            // Not `OutcomeUnknown`, which invites retries until the tag is forgotten.
+            // Do not use `OutcomeUnknown` here, because that code invites retries until the tag is forgotten.
             Self::ReplyErased { .. } => ErrorCode::Compacted,
             Self::NotErased { .. } => ErrorCode::NotErased,
         }

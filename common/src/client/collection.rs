@@ -160,19 +160,26 @@ impl Loader {
             overwrite,
             ..
         } = self.load.clone();
+
+        // Without `overwrite`, the write needs the key to be absent. `absent` has that comparison, or none.
         let absent = (!overwrite).then(|| Comparison {
             namespace: namespace.clone(),
             key: key.clone(),
             target: Target::Exists(false),
         });
         let absent = absent.into_iter().collect();
+
+        // A collection with only one part needs no draft, so store it under its key at once.
         let Some(draft) = self.draft.clone() else {
             return self
                 .run(absent, vec![self.part(&key, elements, lifetime)])
                 .await;
         };
+
         self.add(elements).await?;
-        // If the rename fails, the draft has this lifetime until it is deleted below.
+
+        // Give the draft its final lifetime and name. If the rename fails, the draft has this lifetime until it is
+        // deleted below.
         let touch = Touch {
             namespace: namespace.clone(),
             key: draft.clone(),
@@ -187,11 +194,14 @@ impl Loader {
         };
         let steps = vec![Step::Touch(touch), Step::Rename(rename)];
         let renamed = self.run(absent, steps).await;
+
+        // Delete a draft that was not renamed, so that its parts do not take up space.
         if !matches!(renamed, Ok(Some(_))) {
             self.client
                 .write(Delete::new(namespace, vec![draft]))
                 .await?;
         }
+
         renamed
     }
 

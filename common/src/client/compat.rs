@@ -28,13 +28,18 @@ impl Client {
         if parts.len() > 1 {
             self.check_parts(change).await?;
         }
+
+        // Send the parts in order, and keep the replies that describe the namespace. `is_partial` says whether an
+        // earlier part may have changed something.
         let (mut info, mut history, mut is_partial) = (None, None, false);
         for (position, part) in (0..).zip(&parts) {
             match self.for_part(position).submit(part).await {
                 Ok(Outcome::Namespace(reply)) => info = Some(reply),
                 Ok(Outcome::History(reply)) => history = reply,
                 Ok(_) => {}
+                // A cluster without histories has none to turn off, so skip this part.
                 Err(Error::UpgradeRequired { .. }) if part.ends_history() => {}
+                // No earlier part has changed anything. The error may have to say that later parts were not sent.
                 Err(cause) if !is_partial && position + 1 < parts.len() as u128 => {
                     return Err(of_first_part(cause).into());
                 }
@@ -43,11 +48,13 @@ impl Client {
             is_partial |= !part.keeps_limits();
         }
         let info = info.ok_or_else(mismatch)?;
+
+        // Read the settings back, because the replies have only some of them.
         let described = self.describe_settings(name, Linearizable).await;
         let is_complete = described.is_ok();
         let space = match described {
             Ok(described) => Description { info, ..described },
-            // The change has succeeded, so a failed read must not report an error.
+            // The change has succeeded, so a failed read must not report an error. Return what is known instead.
             Err(_) => Description {
                 info,
                 history,
@@ -56,6 +63,7 @@ impl Client {
                 is_etcd: change.recipient == Recipient::NewForEtcd,
             },
         };
+
         Ok(Configured { space, is_complete })
     }
 

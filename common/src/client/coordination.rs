@@ -134,30 +134,38 @@ impl LockRequest {
             Some((granter, writer)) => (granter, writer),
             None => (&space.client, &space.client),
         };
+
+        // Count the TTL from before the request, so that the lease cannot expire before `earliest`.
         let began = Instant::now();
         let lease = granter.grant_lease(ttl).await?.id;
         let (keep, ends) = watch::channel(End {
             earliest: began + ttl,
             is_gone: false,
         });
+        // `every` is the pause between two renewals.
         let every = self.renew_every.unwrap_or(ttl).max(MIN_PAUSE).min(ttl / 3);
+
         let prefix: Bytes = [&self.name[..], b"/"].concat().into();
         let key: Bytes = [&prefix[..], place_of(lease).as_bytes()].concat().into();
-        // Starts now, because a failover may delay the write for longer than the lease lasts.
+
+        // Start the renewals before the write, because a failover may delay it for longer than the lease lasts.
         let keeper = keep_alive(space.clone(), key.clone(), lease, (ttl, every), keep);
         let keeper = KeepAliveTask(tokio::spawn(keeper));
+
+        // Enter the queue. The revision of this write decides the place, and is the fencing token.
         let put = writer.namespace(&space.name).put(key.clone(), self.value);
         let placed = match put.lease(lease).if_absent().await {
             Ok(placed) => placed,
-            // Another attempt may use the lease.
+            // Another attempt with the same tags may use the lease, so do not revoke it.
             Err(error) if tagged.is_some() => return Err(error),
             Err(error) => {
                 drop(keeper);
-                // The write may have been applied: do not leave a place without an owner.
+                // The write may have been applied. Revoke the lease, so that no place is left without an owner.
                 let _ = space.client.revoke_lease(lease).await;
                 return Err(error);
             }
         };
+
         Ok(Contender {
             namespace: space,
             prefix,
@@ -414,13 +422,16 @@ async fn keep_alive(
     (ttl, every): (Duration, Duration),
     ends: watch::Sender<End>,
 ) {
+    // `every` is the pause after a renewal, and `again` is the pause after a failed attempt.
     let again = (ttl / 20).clamp(MIN_PAUSE, MAX_PAUSE);
     let client = space.client.with_timeout((ttl / 3).max(MIN_ATTEMPT));
     let space = client.namespace(space.name);
     let mut restored_at = client.router.restored_at();
     let mut pause = every;
+
     loop {
-        // A restored cluster may give the name to another contender at once, so a lost connection ends the pause.
+        // Wait for the next renewal. A lost connection ends the pause early, because a restored cluster may give the
+        // name to another contender at once.
         let due = Instant::now() + pause;
         loop {
             tokio::time::sleep_until(due.min(Instant::now() + MAX_PAUSE).into()).await;
@@ -428,15 +439,18 @@ async fn keep_alive(
                 break;
             }
         }
+
         let began = Instant::now();
         let has_place = async {
             client.keep_alive_lease(id).await?;
-            // A backup may have the lease, but not yet its key.
+
+            // A backup may have the lease, but not yet its key. So check the key after each restore.
             let current = client.router.restored_at();
             let has_key = current == restored_at || space.get(key.clone()).await?.is_some();
             restored_at = current;
             Ok(has_key)
         };
+
         pause = match has_place.await {
             Ok(true) => {
                 ends.send_modify(|end| end.earliest = began + ttl);
@@ -449,7 +463,7 @@ async fn keep_alive(
                 ends.send_modify(|end| end.is_gone = true);
                 return;
             }
-            // The next attempt may succeed. `lost` watches the time.
+            // Retry, because the next attempt may succeed. `Contender::lost` notices if the TTL passes first.
             Err(error) => {
                 tracing::debug!(%error, lease = id, "a lease was not kept alive");
                 again

@@ -475,6 +475,7 @@ impl<'a> HistoryFailure<'a> {
     /// Returns the details of an error, if it is about a history and has any.
     pub fn of(error: &'a Error) -> Option<Self> {
         let mut failure = Self::default();
+
         match error {
             Error::RevisionUnavailable {
                 oldest,
@@ -506,9 +507,11 @@ impl<'a> HistoryFailure<'a> {
             Error::Locked { revision } | Error::InProgress { revision } => {
                 failure.revision = Some(Id(*revision))
             }
+            // Without a revision, this error has no details, so `?` returns `None`.
             Error::ChangeNotFound { revision, .. } => failure.revision = Some(Id((*revision)?)),
             _ => return None,
         }
+
         Some(failure)
     }
 }

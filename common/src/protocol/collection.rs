@@ -240,10 +240,11 @@ impl Mutation {
         )
     }
 
-    /// Returns whether a collection of this type has the operation.
+    /// Returns whether a collection of this type has the operation, and the operation's arguments are valid for it.
     pub fn suits(&self, kind: CollectionKind) -> bool {
         let is_sorted = kind == CollectionKind::SortedSet;
         let is_set = is_sorted || kind == CollectionKind::Set;
+
         match self {
             Self::Push { .. }
             | Self::Move { .. }

@@ -89,15 +89,20 @@ impl Configure {
             let namespace = name();
             Command::SetEvictionPolicy(SetEvictionPolicy { namespace, policy })
         });
+
+        // List the parts in their safe order. A part that the change does not need is `None`.
         let (exists, ends_history) = (!self.creates(), self.ends_history());
         let parts = [
             self.creation(),
             (exists && self.evict == Some(false)).then(|| eviction(false)),
             (self.names_history() && !ends_history).then(|| history(self.history_age)),
+            // A new namespace starts without large hashes, so it needs this part only to turn them on.
             self.large_hashes
                 .filter(|is_on| exists || *is_on)
                 .map(hashes),
+            // A new namespace gets its limits with its creation.
             exists.then(|| Command::SetNamespace(self.limits.clone())),
+            // A policy also turns eviction on, so one of the two commands is enough.
             policy.or_else(|| self.evicts().then(|| eviction(true))),
             ends_history.then(|| history(Change::Clear)),
         ];

@@ -110,6 +110,7 @@ impl<R: Read> SnapshotReader<R> {
     }
 
     fn read_header(&mut self, oldest_layout: u32) -> Result<Header, FormatError> {
+        // A stream that ends within the magic bytes counts as a truncated snapshot, not as another kind of file.
         let magic = self.read_up_to(MAGIC.len())?;
         if !MAGIC.starts_with(&magic) {
             return Err(FormatError::NotASnapshot);
@@ -120,6 +121,7 @@ impl<R: Read> SnapshotReader<R> {
                 offset: self.offset,
             });
         }
+
         let version = u32_at(&self.take(4, Part::Header)?, 0);
         if version > SNAPSHOT_VERSION {
             return Err(FormatError::Newer {
@@ -128,6 +130,8 @@ impl<R: Read> SnapshotReader<R> {
                 supported: SNAPSHOT_VERSION,
             });
         }
+
+        // Read the body. The checksum after it covers all bytes so far.
         let corrupt = |reason: String| corrupt(Part::Header, 0, reason);
         let len = u32_at(&self.take(4, Part::Header)?, 0) as usize;
         if len > MAX_HEADER {
@@ -138,7 +142,9 @@ impl<R: Read> SnapshotReader<R> {
         if self.take_sum(Part::Header)? != sum {
             return Err(corrupt("the checksum does not match".into()));
         }
-        // The layout comes second in the body, before anything a newer version may have added.
+
+        // Check the layout before the extra bytes, so that a newer snapshot is not reported as corrupt. The layout
+        // comes second in the body, before anything that a newer version may have added.
         let (header, rest) = postcard::take_from_bytes::<Header>(&body)
             .map_err(|error| corrupt(error.to_string()))?;
         if header.layout > LAYOUT_VERSION {
@@ -156,6 +162,7 @@ impl<R: Read> SnapshotReader<R> {
         if !rest.is_empty() {
             return Err(corrupt(format!("{} bytes too many", rest.len())));
         }
+
         Ok(header)
     }
 
@@ -165,6 +172,9 @@ impl<R: Read> SnapshotReader<R> {
                 return Ok(None);
             }
         }
+
+        // A record has two lengths of 4 bytes each, then the key and the value. `sizes.0` holds the lengths, and
+        // `sizes.1` the rest of the block.
         let part = Part::Block(self.blocks);
         let damage = |reason: &str| corrupt(part, self.block_start, reason.into());
         let rest = &self.block[self.consumed..];
@@ -179,16 +189,19 @@ impl<R: Read> SnapshotReader<R> {
         let value = rest
             .get(..value_len)
             .ok_or_else(|| damage("a value reaches beyond its end"))?;
+
         if self.last_key.as_deref().is_some_and(|last| last >= key) {
             return Err(damage("its keys are not in order"));
         }
         (self.check)(key).map_err(|reason| damage(&reason))?;
+
         let record: Record = (key.into(), value.into());
         self.consumed += 8 + key_len + value_len;
         self.left_in_block -= 1;
         if self.left_in_block == 0 && self.consumed != self.block.len() {
             return Err(damage("bytes follow its last record"));
         }
+
         self.last_key = Some(record.0.clone());
         self.records += 1;
         Ok(Some(record))
@@ -196,6 +209,7 @@ impl<R: Read> SnapshotReader<R> {
 
     /// Reads one block. Returns false after the trailer.
     fn read_block(&mut self) -> Result<bool, FormatError> {
+        // `before` is the checksum of the stream up to here. The trailer must have the same one.
         let (start, before) = (self.offset, self.checksum);
         let part = Part::Block(self.blocks + 1);
         let tag = self.take(1, part)?[0];
@@ -210,6 +224,9 @@ impl<R: Read> SnapshotReader<R> {
                 ));
             }
         }
+
+        // Check the head before its length is used. It has the tag, the length of the payload, the number of records,
+        // and the checksum of the payload.
         let mut head = [tag; BLOCK_HEAD - 4];
         head[1..].copy_from_slice(&self.take(BLOCK_HEAD - 5, part)?);
         if self.take_sum(part)? != crc32c::crc32c(&head) {
@@ -219,6 +236,7 @@ impl<R: Read> SnapshotReader<R> {
                 "the checksum of its head does not match".into(),
             ));
         }
+
         let (len, records) = (u32_at(&head, 1) as usize, u32_at(&head, 5));
         self.block = self.take(len, part)?;
         if u32_at(&head, 9) != crc32c::crc32c(&self.block) {
@@ -227,6 +245,7 @@ impl<R: Read> SnapshotReader<R> {
         if records == 0 {
             return Err(corrupt(part, start, "it holds no record".into()));
         }
+
         self.block_start = start;
         self.consumed = 0;
         self.left_in_block = records;

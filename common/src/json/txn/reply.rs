@@ -101,7 +101,7 @@ impl<'a> From<(&'a Operation, &'a TxnResult)> for OperationResult<'a> {
                 ("get", &get.namespace, place, false)
             }
             Operation::Delete(delete) => {
-                // A document has one key in each delete.
+                // A document has one key in each delete, so the first key is the only one.
                 let key = delete.keys.first().map_or(&b""[..], |key| key);
                 let place = Place::Key(Key::new(key));
                 ("delete", &delete.namespace, place, delete.previous)
@@ -111,6 +111,7 @@ impl<'a> From<(&'a Operation, &'a TxnResult)> for OperationResult<'a> {
                 ("delete_prefix", &delete.namespace, place, false)
             }
         };
+
         let state = |entry: Option<&'a Entry>| entry.map(EntryState::from);
         let outcome = match result {
             TxnResult::Put(reply) => OperationOutcome::Put {
@@ -126,6 +127,7 @@ impl<'a> From<(&'a Operation, &'a TxnResult)> for OperationResult<'a> {
                 previous: wants_previous.then(|| state(reply.previous.first())),
             },
         };
+
         Self {
             op,
             namespace,

@@ -242,6 +242,8 @@ fn operation(
 ) -> Result<Operation, DocumentError> {
     let below = |name: &str| format!("{path}.{name}");
     let Given(delete_prefix) = fields.delete_prefix;
+
+    // Exactly one of the four fields must be given.
     match (fields.put.0, fields.get.0, fields.delete.0, delete_prefix) {
         (Some(Object(put)), None, None, None) => {
             let path = &below("put");
