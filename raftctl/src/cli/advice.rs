@@ -19,6 +19,7 @@ pub(super) async fn improve(
     keys: Option<(&str, &[u8])>,
     invocation: &Invocation,
 ) -> Failure {
+    // `better` yields a more helpful failure, or `None` if there is no advice.
     let better = async {
         match &error {
             Error::Rejected(Rejection::NamespaceNotFound { namespace }) => {
@@ -51,6 +52,8 @@ pub(super) async fn improve(
             _ => None,
         }
     };
+
+    // Advice may need further requests. Return the original error if they take too long.
     let better = tokio::time::timeout(MEMBER_TIMEOUT, better).await;
     better.ok().flatten().unwrap_or_else(|| error.into())
 }
