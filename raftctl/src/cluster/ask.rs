@@ -84,15 +84,21 @@ async fn ask_once(
     endpoints: &[String],
     timeout: Duration,
 ) -> Result<Survey, Error> {
+    // `next` has the routes to ask next, and `asked` all routes that were asked. `pending` has those whose request is
+    // still in `waiting`.
     let mut next: Vec<Route> = endpoints.iter().map(Route::from).collect();
     let mut asked: Vec<Route> = Vec::new();
     let mut waiting = FuturesUnordered::new();
     let mut pending: Vec<Route> = Vec::new();
+
+    // `relay` is the address of the first member that responded directly. `far` has the ids of the members that
+    // responded through a relay. `extra` is the time that later requests get in addition to `timeout`.
     let mut replies: Vec<Reply> = Vec::new();
     let mut relay: Option<String> = None;
     let mut reports = Vec::new();
     let mut far = Vec::new();
     let mut extra = Duration::ZERO;
+
     loop {
         for route in next.drain(..) {
             if !asked.contains(&route) {
@@ -104,17 +110,20 @@ async fn ask_once(
                 });
             }
         }
-        // An address that responded on one route need not respond on another.
+
+        // Stop once each pending address has responded on another route. One response for an address is enough.
         if pending.iter().all(|route| has_responded(&replies, route)) {
             break;
         }
         let Some((route, report)) = waiting.next().await else {
             break;
         };
+
         pending.retain(|other| *other != route);
         if has_responded(&replies, &route) {
             continue;
         }
+
         let address = route.address().to_owned();
         match &report {
             Ok(report) if report.relayed => far.push(report.status.id),
@@ -126,16 +135,22 @@ async fn ask_once(
         if let Ok(report) = &report {
             extra = extra.max(extra_time(&report.details));
         }
+
+        // This reply replaces an error from another route to the same address.
         replies.retain(|(known, _)| *known != address);
         reports.extend(report.clone());
         replies.push((address, report.map(|report| report.status)));
+
+        // Ask the members that the replies name and that have not responded. The relay is a second way to them.
         if let Some(relay) = &relay {
             let route = |member: &Member| Route::relayed(&member.client_address, relay, member.id);
             next = silent(&replies).map(route).collect();
         }
     }
-    // In the order of the endpoints, no matter which responded first.
+
+    // Sort the replies in the order of the endpoints, no matter which responded first.
     replies.sort_by_key(|(address, _)| asked.iter().position(|route| route.address() == address));
+
     let allowance = allowance(
         reports
             .iter()
@@ -147,12 +162,15 @@ async fn ask_once(
     }
     survey.relay = relay;
     survey.is_closed = client.credentials().is_some();
-    // With the token of one member, all others respond through it.
+
+    // Name the members that cannot be reached from here. Skip that with the token of one member, because all others
+    // then respond through that member.
     if client.credentials().and_then(Credentials::only).is_none() {
         let members = survey.membership().map(|seen| &seen.member);
         let remark = remark_on_relayed(members.filter(|it| far.contains(&it.id))).await;
         survey.remarks.extend(remark);
     }
+
     Ok(survey)
 }
 
@@ -370,9 +388,11 @@ impl Leader {
                 .iter()
                 .filter_map(|(member, reply)| Some((member, reply.as_ref().ok()?)))
         };
+
+        // Of the members that say that they lead, take the one with the highest term.
         let leaders = reports().filter(|(_, status)| status.role == Role::Leader);
         if let Some((member, status)) = leaders.max_by_key(|(_, status)| status.term) {
-            // A follower behind a partition may have a higher term. It has no followers.
+            // Use the leader's term. A follower behind a partition may have a higher term, but has no followers.
             return Self {
                 member: Some(member.clone()),
                 status: Some(status.clone()),
@@ -381,7 +401,9 @@ impl Leader {
                 quorum_lost: status.since_quorum.filter(|since| *since > QUORUM_LOST),
             };
         }
-        // The leader did not respond to this client. Others may still follow it.
+
+        // No leader has responded to this client, but others may still follow one. Look for a silent member that a
+        // report of the highest term names as the leader.
         let term = reports().map(|(_, status)| status.term).max().unwrap_or(0);
         let named = reports()
             .filter(|(_, status)| status.term == term)
@@ -390,6 +412,8 @@ impl Leader {
         let member = silent
             .map(|(member, _)| member)
             .find(|member| Some(member.id) == named);
+
+        // The most recent contact of a follower says when that leader was last heard.
         let followers = reports().filter(|(_, status)| member.is_some() && status.leader == named);
         Self {
             in_contact: followers
@@ -441,22 +465,30 @@ fn seen(
     leader: Option<&MemberStatus>,
     allowance: Duration,
 ) -> MemberReport {
+    // `known` is the member's lag as the leader sees it. `itself` is the leader's report, if this member leads.
     let known = leader.and_then(|leader| leader.lags.iter().find(|lag| lag.id == member.id));
     let itself = leader.filter(|leader| leader.id == member.id);
-    // Others may have reported later than the leader.
+
+    // Compare the leader with its own commit index, because others may have reported later, with a higher one.
     let commit = itself.map_or(commit, |leader| leader.commit);
     let status = answer.as_ref().ok();
     let lag = status.map(|status| commit.saturating_sub(status.applied));
+
+    // Decide whether the member is late. `most` is the largest accepted lag in entries. It is higher for the leader
+    // itself, and if the leader reports for how long the member has been behind.
     let most = match (known, itself) {
         (None, None) => ENTRIES_BEHIND,
         _ => ENTRIES_FAR_BEHIND,
     };
     let is_late = lag.is_some_and(|lag| lag > most)
         || known.is_some_and(|known| known.beyond(allowance).behind > Lag::MAX_BEHIND);
+
+    // The order of the arms matters: the first condition that holds gives the health.
     let health = match status {
         None => Health::Unreachable,
         Some(status) => match status.role {
-            // A member has this role until it has opened its state, also during a repair.
+            // A member has this role until it has opened its state, also during a repair. So one that is not ready
+            // counts as starting.
             Role::Forming if !status.ready => Health::Starting,
             Role::Forming => Health::Forming,
             Role::Joining if member.id == 0 => Health::Waiting,
@@ -472,6 +504,8 @@ fn seen(
             _ => Health::Ok,
         },
     };
+
+    // Find out how the member catches up: with a snapshot from the leader, or with log entries.
     let transfer = leader.and_then(|leader| {
         let mut transfers = leader.transfers.iter();
         transfers.find(|it| it.direction == TransferDirection::Sending && it.peer == member.id)
@@ -491,6 +525,9 @@ fn seen(
         }
         _ => None,
     };
+
+    // The leader's view fills in for a member that did not respond. `lacks` is the number of the leader's entries that
+    // the member does not have.
     let lacks = leader.zip(known.and_then(|known| known.matched));
     let lacks = lacks.map(|(leader, matched)| leader.last_log.saturating_sub(matched));
     let heard = status.and_then(|status| status.since_leader);

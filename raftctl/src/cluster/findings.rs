@@ -194,6 +194,8 @@ impl Survey {
         let mut causes = seen.problems();
         causes.retain(|cause| cause.severity > Severity::Notice);
         let codes = || causes.iter().map(|cause| cause.code);
+
+        // Choose the code of the finding. The first arm that matches wins.
         let code = match seen.health {
             Health::Ok | Health::Joining => return None,
             Health::Waiting if self.voters > 0 => {
@@ -205,6 +207,7 @@ impl Survey {
                 .with_remedy(format!("`raftctl members add {address}` adds it"));
                 return Some(Finding::about(seen, problem));
             }
+            // No node that responded has a cluster. `no_cluster` already reports that as an outage.
             Health::Waiting if self.waits_to_be_added().is_some() => return None,
             _ if codes().any(|code| code == ProblemCode::WaitsForDisk) => ProblemCode::WaitsForDisk,
             Health::Unreachable if self.differs(seen.member.id) => ProblemCode::DataDiffers,
@@ -212,6 +215,7 @@ impl Survey {
             Health::CatchingUp => ProblemCode::MemberBehind,
             Health::Removed => ProblemCode::MemberRemoved,
             Health::ReadOnly | Health::Alarm => {
+                // Prefer the cause that makes the member reject writes.
                 let full = codes().find(|code| code.rejects_writes());
                 full.or(codes().next()).unwrap_or(ProblemCode::Other)
             }
@@ -221,6 +225,8 @@ impl Survey {
             | Health::Waiting
             | Health::Stopping => ProblemCode::MemberNotReady,
         };
+
+        // The message has the name and the health, and then the details in parentheses.
         let mut details = vec![seen.detail()];
         if matches!(seen.health, Health::CatchingUp | Health::Unreachable) {
             details.extend(behind(seen));
@@ -230,6 +236,7 @@ impl Survey {
         if !details.is_empty() {
             what.push_str(&format!(" ({})", details.join(", ")));
         }
+
         let mut problem = Problem::new(code, what);
         problem.remedy = self.remedy(seen, code);
         Some(Finding {

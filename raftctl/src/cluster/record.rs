@@ -43,6 +43,9 @@ impl MemberReport {
         let member = &self.member;
         let status = self.status();
         let reported = |field: fn(&MemberStatus) -> Value| status.map_or(Value::None, field);
+
+        // The symbol before the name is a cross for an unreachable member, a star for the leader, a full circle for a
+        // healthy member, and an empty circle otherwise. Each has an ASCII form.
         let symbol = match (self.health, self.leads(), style.unicode) {
             (Health::Unreachable, _, true) => "\u{2717}",
             (Health::Unreachable, _, false) => "x",
@@ -58,12 +61,14 @@ impl MemberReport {
         } else {
             Tone::Normal
         };
+
         let disk = status.and_then(|it| it.disk);
         let (memory, max_memory) = self.memory();
         let memory_used = memory.map(|used| match self.memory_percent() {
             Some(percent) => format!("{percent} %"),
             None => size(used),
         });
+
         let percent = self.catch_up.and_then(CatchUp::percent);
         let detail = Some(self.detail()).filter(|detail| !detail.is_empty());
         let health =
@@ -71,7 +76,9 @@ impl MemberReport {
                 Some(percent) => format!("{} {percent} %", self.health.words()),
                 None => self.health.words().to_owned(),
             };
-        // Fields that change while the cluster is idle come last.
+
+        // Fields that change while the cluster is idle come last. Calls such as `title`, `shown` and `rank` apply to
+        // the field before them. A table that is too wide omits the columns with the lowest rank first.
         Record::new()
             .field("name", &member.name)
             .title("  name")

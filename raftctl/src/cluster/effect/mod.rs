@@ -100,6 +100,9 @@ impl Effect {
             self.warnings
                 .push(format!("{name} leads: it hands leadership over first"));
         }
+
+        // `unable` has the voters that stay, but cannot acknowledge writes. `changes` says whether the number of voters
+        // changes.
         let unable: Vec<&MemberReport> = survey
             .membership()
             .filter(|seen| seen.member.voter && !seen.can_acknowledge())
@@ -110,6 +113,8 @@ impl Effect {
             self.warnings
                 .push(unable_voters_warning(&unable, self.after));
         }
+
+        // A user who adds a voter while exactly one is down may mean to replace that one.
         if let (Change::Add { learner: false }, [one]) = (change, &unable[..])
             && !one.is_up()
         {
@@ -119,12 +124,14 @@ impl Effect {
                 survey.reference(&one.member)
             ));
         }
+
         self.warnings
             .extend(even_voters(self.after.voters).filter(|_| changes));
         if self.after.voters == 1 && self.before.voters > 1 {
             self.warnings
                 .push("one voter tolerates no failure, and has the only copy".to_owned());
         }
+
         if let Change::Promote(seen) = change
             && !seen.is_up()
         {
