@@ -402,6 +402,8 @@ async fn list_after(client: &Client, done: &str) -> Result<Vec<ScheduleInfo>, Fa
 async fn schedule(request: &ScheduleCommand, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
+
+    // `ls` prints its table and returns. Each other subcommand yields the schedule's name, and a verb for what it did.
     let (name, done) = match request {
         ScheduleCommand::Ls => {
             let schedules = client.read(ListSchedules, Consistency::default()).await?;
@@ -414,6 +416,8 @@ async fn schedule(request: &ScheduleCommand, invocation: &Invocation) -> Result<
                     " saves a backup now"
                 ]);
             }
+
+            // Survey the cluster only while a backup runs, to name the member that makes it.
             let is_running = |it: &ScheduleInfo| it.schedule.running.is_some();
             let cluster = match schedules.iter().any(is_running) {
                 true => Some(invocation.survey().await?),
@@ -443,14 +447,18 @@ async fn schedule(request: &ScheduleCommand, invocation: &Invocation) -> Result<
             (&schedule.name, "deleted")
         }
     };
+
+    // Read the schedule back for the confirmation.
     let schedules = list_after(&client, &format!("the schedule {name} was {done}")).await?;
-    // The change is done, so the request must not fail for lack of a detail.
+    // The change is done, so the command must not fail for lack of a detail. Ignore an error about the logs.
     let logs = client.kept_logs().await.unwrap_or_default();
     let info = schedules.iter().find(|info| info.schedule.name == *name);
     let record = match info {
         Some(info) => describe(info, &logs, None),
         None => Record::new().field("name", name),
     };
+
+    // End the confirmation with the time of the next backup, or with a reminder that the schedule is paused.
     let next = info.and_then(|info| info.next);
     let is_paused = info.is_some_and(|info| info.schedule.paused);
     let is_requested = info.is_some_and(|info| info.schedule.requested.is_some());
@@ -538,27 +546,36 @@ fn storage_hint(url: &str) -> String {
 async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
+
+    // `due` is the time of the request. Only results that were due then or later belong to it.
     let before = change(&client, name, ScheduleChange::Run).await?;
     let due = before.requested.unwrap_or_default();
     let bar = output.progress(None, "{spinner} {binary_bytes} sent  {elapsed}");
-    // Earlier results may have later dates, if a clock was wrong.
+
+    // Remember the earlier failures, so that only new ones are reported. Their dates are not enough: earlier results
+    // may have later dates, if a clock was wrong.
     let failures = before.failures.iter();
     let mut seen: BTreeSet<_> = failures.map(|it| (it.member, it.at)).collect();
+    // `idle` is the time of the last sign of work: a new failure, or a running backup.
     let mut idle = Instant::now();
     let gone = || {
         let name = name.to_owned();
         Failure::from(Error::from(Rejection::ScheduleNotFound { name }))
     };
+
+    // Poll the schedule until it has the new backup, or no member has worked on it for too long.
     let last = loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let schedules = list_after(&client, &format!("the backup {name} was requested")).await?;
         let mut schedules = schedules.into_iter().map(|info| info.schedule);
         let schedule = schedules.find(|it| it.name == name).ok_or_else(gone)?;
+
         if schedule.last != before.last
             && let Some(last) = schedule.last.filter(|last| last.due >= due)
         {
             break last;
         }
+
         for failure in schedule.failures.iter().filter(|it| it.due >= due) {
             if seen.insert((failure.member, failure.at)) {
                 output.note(Hint::of_member(&failure.reason));
@@ -569,6 +586,7 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
             bar.set_position(running.bytes);
             idle = Instant::now();
         }
+
         if idle.elapsed() > IDLE_TIMEOUT {
             let message = format!("no member could make the backup {name}");
             let hint = hint![
@@ -580,6 +598,7 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         }
     };
     bar.finish_and_clear();
+
     if let Some(warning) = &last.warning {
         output::warning(&format!("old backups were not deleted: {warning}"));
     }

@@ -206,7 +206,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     let plan = Plan::new(command)?;
     let (load, exactly_once) = (&plan.load, plan.exactly_once);
     let connections = load.connections.unwrap_or(load.clients).min(load.clients);
-    // Each starts with another endpoint: stale reads stay with the member that was reached first.
+
+    // Each connection starts with another endpoint. That spreads stale reads over the members, because they stay with
+    // the member that was reached first.
     let clients: Vec<Client> = stream::iter(0..connections as usize)
         .map(|first| {
             invocation.connect_with(move |config| {
@@ -218,11 +220,14 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         .buffered(CONNECTING)
         .try_collect()
         .await?;
+
     match clients[0].create_namespace(&load.namespace).await {
         Ok(_) | Err(Error::Rejected(Rejection::NamespaceExists { .. })) => {}
         Err(error) => return Err(error.into()),
     }
-    // Writes are concurrent, so the outcome of some is unknown.
+
+    // Writes are concurrent, so the outcome of some is unknown after a failure. `partly` therefore adds that the
+    // namespace may have keys.
     let partly = |failure: Failure| {
         let name = &load.namespace;
         let done = format!("namespace {name:?} exists and may have keys of the benchmark");
@@ -235,6 +240,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             .map_err(partly)?,
         None => Vec::new(),
     };
+
+    // Errors are part of the result. The command fails only if there were errors, and no measured request succeeded.
     let tally = measure(&plan, &clients, watchers, output).await;
     if let Some(error) = tally
         .first_error
@@ -243,6 +250,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     {
         return Err(partly(error.clone().into()));
     }
+
     let record = tally.record(&plan, connections);
     let style = output.style();
     let text = || {
@@ -341,6 +349,8 @@ async fn measure(
     let from = began + plan.load.warmup;
     let until = from + plan.load.duration;
     let tally = RefCell::new(Measurements::default());
+
+    // Each client sends one request at a time, until the measurement ends.
     let send_requests = async |client: &Client| {
         let value = random_bytes(plan.load.value_size);
         loop {
@@ -348,6 +358,7 @@ async fn measure(
             if sent >= until {
                 return;
             }
+
             let (operation, reply) = send(client, plan, &value).await;
             let now = Instant::now();
             let failed = reply.is_err();
@@ -355,11 +366,13 @@ async fn measure(
             tally
                 .borrow_mut()
                 .add(operation, reply, latency, now >= from, now < until);
+
             if failed {
                 tokio::time::sleep(PAUSE).await;
             }
         }
     };
+
     let count_changes = async |mut watch: Watch| {
         loop {
             match watch.next().await {
@@ -371,6 +384,7 @@ async fn measure(
             }
         }
     };
+
     let show_progress = async || {
         let length = (until - began).as_millis() as u64;
         let bar = output.progress(Some(length), "{wide_bar} {msg}");
@@ -384,8 +398,10 @@ async fn measure(
             bar.set_position(began.elapsed().as_millis() as u64);
         }
     };
+
+    // The clients share the connections in turn. Only they ever finish, so they end the `select!`.
     let tasks = clients.iter().cycle().take(plan.load.clients as usize);
-    // Everything runs in one task, which would pause after some requests.
+    // Everything runs in one task, which Tokio would make yield after some requests. `unconstrained` prevents that.
     tokio::task::unconstrained(async {
         tokio::select! {
             _ = join_all(tasks.map(send_requests)) => {}
@@ -394,6 +410,7 @@ async fn measure(
         }
     })
     .await;
+
     tally.into_inner()
 }
 
@@ -497,6 +514,8 @@ impl Measurements {
                 .title("p99.9")
                 .field("max_us", quantile(1.0))
         };
+
+        // The table has a line for each operation, and a total if there are several.
         let results = self.results.iter();
         let mut lines: Vec<Record> = results
             .map(|(operation, latencies)| line(operation, latencies.len(), Some(latencies)))
@@ -505,10 +524,13 @@ impl Measurements {
             let total = self.results.values().map(Histogram::len).sum();
             lines.push(line("total", total, None));
         }
+
+        // Watches of other keys receive no changes, but still get their line.
         let is_idle = |watch: WatchArgs| matches!(watch.watched, Watched::Other);
         if self.changes > 0 || plan.watch.is_some_and(is_idle) {
             lines.push(line("watch", self.changes, None));
         }
+
         Record::new()
             .json("namespace", &plan.load.namespace)
             .json("clients", Value::Count(plan.load.clients.into()))
@@ -535,6 +557,7 @@ impl Measurements {
                 "max_us": latencies.max(),
             }))
         };
+
         let watch = plan.watch.map(|watch| {
             json!({
                 "watchers": watch.watchers,
@@ -543,11 +566,13 @@ impl Measurements {
                 "per_second": plan.per_second(self.changes),
             })
         });
+
         let consistency = (plan.reads_percent > 0).then_some(match plan.consistency {
             Consistency::Linearizable => "linearizable",
             Consistency::Stale { .. } => "stale",
         });
         let total: u64 = self.results.values().map(Histogram::len).sum();
+
         Record::new()
             .json("workload", plan.workload)
             .json("duration_seconds", json!(plan.load.duration.as_secs_f64()))
@@ -592,6 +617,7 @@ impl Plan {
             fill: Fill::Never,
             watch: None,
         };
+
         Ok(match command {
             Command::Put { load, write, watch } => Self {
                 watch: (watch.watchers > 0).then_some(*watch),

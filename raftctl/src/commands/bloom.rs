@@ -144,6 +144,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         let client = invocation.connect_for(at).await?;
         Ok::<_, Failure>(client.namespace(&at.namespace))
     };
+
     match command {
         Command::Create {
             at,
@@ -153,10 +154,13 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             fixed,
             existing,
         } => {
+            // A filter with an expansion of 0 never grows.
             let expansion = if *fixed { 0 } else { *expansion };
             let filter = BloomFilter::new(*capacity, *error_rate, expansion)?;
             let space = space(at).await?;
             let created = space.bloom_create(at.key.clone(), filter.clone()).await;
+
+            // With `--if-not-exists`, an existing filter is no error. Warn if it differs from the requested one.
             if existing.if_not_exists
                 && matches!(
                     created,
@@ -169,12 +173,16 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 differences(&found, &filter).warn("the filter", advice, output);
                 return Ok(());
             }
+
             created?;
             output.done(&describe(at, &filter))
         }
         Command::Add(args) => {
             let (at, mut parts) = (&args.at, input::items(&args.all(), args.raw)?);
             let space = space(at).await?;
+
+            // Each part is a separate write, so a failure says how many items were stored before it. `given` counts the
+            // items so far, and `added` those that were new to the filter.
             let (mut added, mut given) = (0, 0);
             while let Some(part) = parts.recv().await {
                 let adding =
@@ -189,6 +197,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 given += reply.added.len() as u64;
                 added += reply.added.iter().filter(|added| **added).count() as u64;
             }
+
             let record = at.record();
             let record = record
                 .field("added", Value::Count(added))
@@ -199,6 +208,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         Command::Check(args) => {
             let (at, mut parts) = (&args.at, input::items(&args.all(), args.raw)?);
             let space = space(at).await?;
+
+            // Print the results part by part. One absent item is enough for the exit code `NOT_FOUND`.
             let (mut table, mut exit) = (Table::default(), Exit::OK);
             while let Some(part) = parts.recv().await {
                 let part = part?;
@@ -206,6 +217,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 if found.contains(&false) {
                     exit = Exit::NOT_FOUND;
                 }
+
                 let records = part.iter().zip(found).map(|(item, found)| {
                     let (found, tone) = match found {
                         true => ("maybe", Tone::Good),
@@ -218,6 +230,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                     output.list(&mut table, &records.collect::<Vec<_>>())?;
                 }
             }
+
             exit.result()
         }
         Command::Info(at) => {

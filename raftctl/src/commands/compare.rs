@@ -27,23 +27,27 @@ pub(crate) async fn run(
     let leader = cluster.leader()?;
     let (client, output) = (invocation.client(), &invocation.output);
     let ask = |request| client.compare_at(cluster.route_to(leader), request);
+
     let start = match args.slow {
         true => Compare::StartSlowly,
         false => Compare::Start,
     };
     let mut latest = Ok(ask(start).await?);
+
+    // Poll until the comparison ends. An error also ends the loop, but is reported only after the survey below.
     let template = "{spinner} comparing {wide_bar} {percent} %  {elapsed}";
     let bar = output.progress(Some(100), template);
     while let Ok(comparison) = &latest
         && comparison.is_running
     {
-        // The size is only an estimate.
+        // The expected size is only an estimate, so stop the bar at 99 %.
         bar.set_position((comparison.bytes * 100 / comparison.expected_bytes.max(1)).min(99));
         tokio::time::sleep(PROGRESS).await;
         latest = ask(Compare::Progress).await;
     }
     bar.finish_and_clear();
-    // A leader that differs has exited, so the others must tell.
+
+    // Ask all members whose data differs. The leader alone cannot tell, because it exits if its own data differs.
     let after = invocation.look(&cluster.addresses()).await?;
     let odd = Vec::from_iter(after.membership().filter_map(|seen| {
         let id = seen.member.id;
@@ -54,10 +58,12 @@ pub(crate) async fn run(
         let failure = Failure::new(Exit::ERROR, "data_differs", message);
         return Err(failure.with_hint(hint![command("health"), " names the remedy"]));
     }
-    // The error is about one member, although its text may speak of all.
+
+    // Replace the error of a failed poll. It is only about the leader, although its text may speak of all members.
     let lost = |_| incomplete(&[format!("{} no longer answers", label(leader))]);
     let comparison = latest.map_err(lost)?;
     check_complete(&comparison, label(leader))?;
+
     let members = cluster.membership().count() as u64;
     let record = Record::new()
         .field("members", Value::Count(members))

@@ -34,6 +34,7 @@ pub(crate) enum Command {
 pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let contexts = Contexts::load()?;
+
     match command {
         Command::Ls => {
             if let Err(failure) = contexts.find(None) {
@@ -41,6 +42,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
                     "{failure}; `raftctl context use NAME` selects one"
                 ));
             }
+
             let records = contexts.list().map(|(name, context, is_current)| {
                 Record::new()
                     .field("name", name)
@@ -55,6 +57,7 @@ pub(crate) fn run(command: &Command, invocation: &Invocation) -> Result<(), Fail
             if let Some(context) = contexts.find(Some(name))? {
                 warn_if_overridden(name, context);
             }
+
             let record = Record::new().field("name", name);
             output.done_as(
                 &record,

@@ -64,13 +64,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         diagnostics: true,
         ..ActivityRequest::default()
     };
+
+    // Open the file first, so that a bad path fails before the wait.
     let mut destination = Destination::open(Some(&file))?;
+
+    // Ask twice, so that the bundle shows how the metrics change during the interval.
     let bar = output.progress(None, "{spinner} reading the metrics twice  {elapsed}");
     bar.enable_steady_tick(PROGRESS);
     let first = invocation.activity(request).await?;
     tokio::time::sleep(*interval).await;
     let second = invocation.activity(request).await?;
     bar.finish_and_clear();
+
     let members = second.iter().filter(|(_, reply)| reply.is_ok()).count();
     let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let archive = archive(first, second, seconds)
@@ -79,6 +84,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
     destination.write(archive).await?;
     let is_stdout = destination.is_stdout();
     destination.finish().await?;
+
     let name = file.display().to_string();
     let text = format!(
         "saved {} of {}  {}",
@@ -86,11 +92,13 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         counted(members as u64, "member"),
         size(bytes)
     );
-    // The confirmation would become part of the archive.
+
+    // Print no confirmation if the archive went to stdout, because it would become part of the archive.
     if is_stdout {
         output.verbose(&text);
         return Ok(());
     }
+
     let record = Record::new()
         .field("file", name)
         .field("bytes", Value::Size(bytes))
@@ -110,11 +118,15 @@ fn archive(
         header.set_size(text.len() as u64);
         header.set_mode(0o600);
         header.set_mtime(time);
-        // A name comes from another program.
+
+        // The member's name comes from another program. Replace slashes and dots, so that it stays one part of the
+        // path.
         let member = member.replace(['/', '.'], "_");
         let path = format!("raftnode-debug/{member}/{name}");
         archive.append_data(&mut header, path, text.as_bytes())
     };
+
+    // The first reading contributes only its metrics. All other files come from the second one.
     for (name, reply) in first {
         if let Ok((_, activity)) = reply
             && let Some(found) = activity.diagnostics
@@ -122,6 +134,7 @@ fn archive(
             add(&name, "metrics-1.txt", &found.metrics)?;
         }
     }
+
     for (name, reply) in second {
         let (status, mut activity) = match reply {
             Ok(reply) => reply,
@@ -130,9 +143,12 @@ fn archive(
                 continue;
             }
         };
+
+        // The diagnostics get separate files, so take them out of the activity.
         let diagnostics = activity.diagnostics.take().unwrap_or_default();
-        // The metrics have them in a readable form.
+        // Omit the operations, because the metrics have them in a readable form.
         activity.operations.clear();
+
         let status = serde_json::to_string_pretty(&json::Member::from(&status))?;
         add(&name, "status.json", &status)?;
         let activity = serde_json::to_string_pretty(&activity)?;
@@ -141,5 +157,6 @@ fn archive(
         add(&name, "settings.toml", &diagnostics.settings)?;
         add(&name, "log.txt", &diagnostics.log.join("\n"))?;
     }
+
     archive.into_inner()?.finish()
 }

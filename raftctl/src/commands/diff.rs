@@ -67,6 +67,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let scope = Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref());
     let client = invocation.connect().await?;
     let is_table = output.format() == Format::Table;
+
+    // Read and print one page at a time. `printed` counts the differences so far, and `next` is the next page's token.
     let (mut table, mut printed, mut next) = (Table::default(), 0, None::<Bytes>);
     let mut from = args.from;
     let mut types = Reader::new(&client, scope.namespace, Consistency::Linearizable);
@@ -86,8 +88,10 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             }
             request.await
         };
+
         let page = match invocation.scan(&client, "comparing", read).await {
             Ok(page) => page,
+            // If a duration reaches back further than the namespace, retry from the empty namespace.
             Err(error) => match creation::empty_state(from, &error, &client, output).await {
                 Some(empty) => {
                     from = empty;
@@ -96,6 +100,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 None => return Err(backup::advise(error, &scope, from, invocation).await),
             },
         };
+
         if is_table && !args.keys_only {
             let color = output.style().color;
             for (index, difference) in (printed..).zip(&page.differences) {
@@ -108,9 +113,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             output.list(&mut table, &records.collect::<Vec<_>>())?;
         }
         output.flush()?;
+
         printed += page.differences.len() as u64;
         next = page.next;
         if next.is_none() {
+            // An empty result may come from a mistake: the key may be meant as a folder or as a second namespace.
             if printed == 0 {
                 scope.note_folder(&client, output).await;
                 note_second_namespace(args, &client, output).await;

@@ -148,8 +148,12 @@ async fn observe(claim: &Claim<'_>, client: &Client, signals: &mut Signals) -> R
     let mut table = Table::streaming(&[9, 36, 20]);
     let gone = Output::reader_gone();
     tokio::pin!(gone);
+
+    // `printed` is `None` before the first line, and `Some(None)` after a line that shows no leader.
     let mut printed: Option<Option<Entry>> = None;
     loop {
+        // The watch only says when to read the leader again. Skip the items that list the existing candidates, so that
+        // such a list causes only one read.
         let next = async {
             while matches!(
                 follow.next().await?,
@@ -162,6 +166,8 @@ async fn observe(claim: &Claim<'_>, client: &Client, signals: &mut Signals) -> R
             caught = signals.next() => return Err(caught.into()),
             () = &mut gone => return Ok(()),
         };
+
+        // A change of the candidates need not change the leader, so print only if the leader's entry differs.
         if printed.as_ref() != Some(&leader) {
             let found = leader.as_ref();
             let found = found.map(|entry| (entry.create_revision, &entry.key, &entry.value));

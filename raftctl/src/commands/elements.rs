@@ -49,9 +49,12 @@ pub(super) async fn print(
 ) -> Result<(), Failure> {
     let mut read = ReadElements::new(namespace, key.clone());
     read.page.clone_from(&args.page);
+    // `left` is the number of elements that may still be printed, or `None` with `--all`.
     let mut left = (!args.all).then(|| args.limit.unwrap_or(PAGE));
     let mut table = Table::default();
+
     loop {
+        // A limit of 0 asks for as many elements as fit into a page.
         read.limit = u32::try_from(left.unwrap_or(0)).unwrap_or(u32::MAX);
         let page = client.elements(read.clone(), moment, consistency).await?;
         let Some(entry) = page.entry else {
@@ -62,12 +65,14 @@ pub(super) async fn print(
             let failure = Failure::new(Exit::ERROR, "wrong_type", message);
             return Err(failure.with_hint("omit --limit, --page and --all"));
         };
+
         let records = page.elements.iter().map(|it| record(it, output.format()));
         output.list(&mut table, &records.collect::<Vec<_>>())?;
         output.flush()?;
         if collection.length == 0 && output.format() == Format::Table {
             output.note("no elements");
         }
+
         left = left.map(|left| left.saturating_sub(page.elements.len() as u64));
         let Some(next) = page.next else {
             return Ok(());

@@ -115,6 +115,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let state = source.read(None, output).await?;
         Ok::<_, Failure>((source, state))
     };
+
+    // Read the keys. With a supervisor, a signal cancels the read.
     let supervisor = args
         .is_supervised()
         .then(|| Supervisor::new(args.program.grace, GRACE, output));
@@ -126,6 +128,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if state.entries.is_empty() && !args.select.require_keys {
         output::warning("there are no keys for the command; check the namespace and the prefix");
     }
+
+    // `states` yields the later states of the prefix. Only `--watch` uses it.
     let states = source.states(state.revision, output);
     let mut selection = Selection::new(&args.select, &source.prefix, output);
     let convert = |selection: &mut Selection<'_>, state: State| {
@@ -134,15 +138,20 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         converted.map(|(variables, _)| variables)
     };
     let variables = convert(&mut selection, state)?;
+
+    // Without a supervisor, the program replaces this process. `replace` returns only if that fails.
     let Some(supervisor) = supervisor else {
         return Err(supervisor::replace(args.command(&variables)));
     };
+
     if !args.watch {
-        // The connection is of no further use.
+        // Drop the connection, because nothing uses it while the program runs.
         drop(states);
         drop(source);
         return supervise(args, variables, stream::empty(), supervisor, output).await;
     }
+
+    // Skip a state that cannot be read or converted, so that the program keeps its last configuration.
     let updates = states.filter_map(|state| {
         let update = state.and_then(|state| convert(&mut selection, state));
         std::future::ready(selection.tolerate(update))
@@ -158,8 +167,10 @@ async fn supervise(
     mut supervisor: Supervisor<'_>,
     output: &Output,
 ) -> Result<(), Failure> {
+    // The end of the updates must not end the program, so make the stream endless.
     let mut updates = pin!(updates.chain(stream::pending()).fuse());
     let mut child = supervisor.start(args.command(&variables))?;
+
     loop {
         let new = match supervisor
             .wait(&mut child, updates.select_next_some())
@@ -176,15 +187,19 @@ async fn supervise(
         if new == variables {
             continue;
         }
+
         if let Some(signal) = args.signal {
             output.note("the keys have changed: CMD gets the signal");
             child.send(signal);
             variables = new;
             continue;
         }
+
+        // Restart the program. If it cannot start with the new variables, start it with the previous ones.
         output.note("the keys have changed: CMD restarts");
         supervisor.stop(&mut child, None, pending()).await;
         child = match supervisor.start(args.command(&new)) {
+            // A signal has asked raftctl to end, so do not start the program again.
             Err(signal @ Failure::Silent(_)) => return Err(signal),
             Ok(child) => {
                 variables = new;

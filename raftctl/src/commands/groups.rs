@@ -38,6 +38,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Some(group) => (Rows::Consumers(group), "no consumers"),
     };
     let (consistency, client) = (args.read.consistency()?, invocation.connect().await?);
+
     let mut read = ReadElements::new(namespace, key.clone());
     let mut table = Table::default();
     let mut is_empty = true;
@@ -55,6 +56,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             let message = format!("key {} is not a stream", quote(key));
             return Err(Failure::new(Exit::ERROR, "wrong_type", message));
         }
+
+        // The reply for a group starts with the row of that group. So an empty first page means that it does not exist.
         if let Some(group) = args
             .group
             .as_ref()
@@ -64,6 +67,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             let failure = Failure::new(Exit::NOT_FOUND, "group_not_found", message);
             return Err(failure.with_hint("omit the group to list them"));
         }
+
+        // Print either the groups, or the rows that follow the row of the chosen group.
         let is_wanted = |row: &&GroupRow| matches!(row, GroupRow::Group(_)) == args.group.is_none();
         let records: Vec<_> = page
             .elements
@@ -75,11 +80,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         is_empty &= records.is_empty();
         output.list(&mut table, &records)?;
         output.flush()?;
+
         read.page = page.next;
         if read.page.is_none() {
             break;
         }
     }
+
     if is_empty && output.format() == Format::Table {
         output.note(nothing);
     }

@@ -36,6 +36,9 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     let Some(limit) = args.wait else {
         return report(&invocation.survey().await?, output)?.result();
     };
+
+    // `wait` returns its last check, also if the time ran out. So any result other than a healthy cluster or a
+    // permanent error is a timeout.
     let timed_out = |exit, reason: String| {
         let message = format!(
             "the cluster is not healthy after {}: {reason}",
@@ -59,6 +62,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Err(error) if error.is_retryable() => {
             let last = Failure::from(error);
             let failure = timed_out(last.exit(), last.to_string());
+            // Keep the hint of the last error, if it has one.
             Err(last.hint().into_iter().fold(failure, Failure::with_hint))
         }
         Err(error) => Err(error.into()),
@@ -154,6 +158,7 @@ pub(super) fn verdict_text(cluster: &Survey, color: bool) -> String {
 fn health_text(cluster: &Survey, color: bool) -> String {
     let leader = cluster.leader.as_ref().map_or("none", label);
     let leader = format!("leader {}, term {}", escape(leader), cluster.term);
+
     let summary = match cluster.worst() {
         Severity::Notice => {
             // A member that does not vote yet is no help in a failure, so it does not count as up.
@@ -177,6 +182,8 @@ fn health_text(cluster: &Survey, color: bool) -> String {
         }
         Severity::Outage => "writes fail".to_owned(),
     };
+
+    // Below the verdict, list the problems, the progress of joining members, and the members' notices.
     let mut text = format!("{}: {summary}\n", verdict_text(cluster, color));
     text.extend(
         cluster
@@ -211,6 +218,7 @@ pub(super) fn summary(cluster: &Survey) -> Record {
         "ok": cluster.has_quorum(),
         "tolerates": cluster.counts().tolerates,
     });
+
     let finding = |finding: Finding| {
         Record::new()
             .json("code", finding.problem.code.as_str())
@@ -223,6 +231,7 @@ pub(super) fn summary(cluster: &Survey) -> Record {
     let findings = cluster.findings();
     let codes = BTreeSet::from_iter(findings.iter().flat_map(Finding::codes));
     let findings: Vec<Record> = findings.into_iter().map(finding).collect();
+
     Record::new()
         .json("cluster_id", &cluster.cluster_id)
         .json("leader", leader)

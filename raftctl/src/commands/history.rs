@@ -159,7 +159,9 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     let consistency = args.read.consistency()?;
     let client = invocation.connect().await?;
     let space = client.namespace(namespace);
+    // With `--since`, only the changes after this revision are listed.
     let after = revision_since(args, namespace, &client).await?;
+
     let scope = Scope::new(namespace, args.key.as_ref(), args.prefix.as_ref());
     let mut request = space.history_of(scope.target).consistency(consistency);
     if let Some(revision) = args.revision {
@@ -174,9 +176,12 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
     if let Some(page) = &args.page {
         request = request.page(page.clone());
     }
+
     let is_table = output.format() == Format::Table;
     let is_terminal = is_table && output.style().height.is_some();
     let limit = args.limit.or(is_terminal.then_some(TERMINAL_LIMIT));
+
+    // Read and print one page at a time, newest changes first.
     let mut table = Table::default();
     let mut printed = 0;
     let mut types = Reader::new(&client, namespace, consistency);
@@ -190,6 +195,8 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
                 return Err(young.unwrap_or_else(|| failure(error, args.revision)));
             }
         };
+
+        // End the list at the first change that is too old for `--since`. If `after` is `None`, no change matches.
         if let Some(end) = page
             .changes
             .iter()
@@ -198,6 +205,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             page.changes.truncate(end);
             page.next = None;
         }
+
         if args.diff && is_table {
             for (index, change) in (printed..).zip(&page.changes) {
                 let gap = if index == 0 { "" } else { "\n" };
@@ -222,9 +230,14 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
         }
         output.flush()?;
         printed += page.changes.len() as u64;
+
+        // A key without any change may be meant as a folder.
         if let (0, None, Some(key)) = (printed, &page.next, &args.key) {
             folder::note(namespace, key, Takes::PastPrefix, &client, output).await;
         }
+
+        // Continue with the next page. At the end, print the token for more changes, or say why the list may be shorter
+        // than expected.
         let (since, oldest) = (since(page.since_ms), page.oldest);
         let is_empty = printed == 0 && is_table;
         match page.next {
@@ -242,6 +255,7 @@ async fn list(args: &Args, namespace: &str, invocation: &Invocation) -> Result<(
             )),
             None => {}
         }
+
         types.remark_if_late(output);
         return Ok(());
     }

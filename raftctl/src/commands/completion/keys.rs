@@ -30,10 +30,13 @@ pub(super) async fn folder(
         keys_only: true,
         ..List::default()
     };
+
+    // `fold` cuts a key after the first separator that follows the typed text. So all keys of a folder give one name.
     let fold = |key: &Bytes| match key.iter().skip(typed.len()).position(is_separator) {
         Some(at) => key.slice(..=typed.len() + at),
         None => key.clone(),
     };
+
     let mut names = Vec::new();
     loop {
         let reply = client.read(list.clone(), Consistency::STALE).await?;
@@ -42,15 +45,17 @@ pub(super) async fn folder(
         if reply.next.is_none() || list.reverse {
             return Ok(names);
         }
+
         list.page = reply.next;
         if names.len() >= PAGE as usize || Instant::now() >= deadline {
+            // Stop the search, and read only the last key.
             (list.page, list.reverse, list.limit) = (None, true, 1);
         } else if let Some(entry) = reply.entries.last()
             && let Some((separator, name)) = fold(&entry.key).split_last()
             && name.len() >= typed.len()
             && is_separator(separator)
         {
-            // Skips the rest of the folder.
+            // The page ends within a folder. Skip the rest of it: start at the first key that sorts after the folder.
             list.start = Some([name, &[separator + 1]].concat().into());
             list.page = None;
         }

@@ -83,19 +83,26 @@ impl Kind {
         current: &str,
     ) -> Option<Vec<String>> {
         let client = invocation.client();
+        // `command` has the arguments of the innermost subcommand.
         let command = iter::successors(Some(typed), |it| Some(it.subcommand()?.1)).last()?;
         let namespace = || command.try_get_one::<String>("namespace").ok().flatten();
+
         Some(match self {
             Self::Namespace => namespaces(&client).await?,
             Self::Key => keys(&client, namespace()?, current).await?,
             Self::KeyOrNamespace => {
-                // The names end with the current word. A prefix stands for the key.
+                // Collect the words after the namespace. The last one is the current word, and a prefix stands for the
+                // key.
                 let prefix = command.try_get_one::<Bytes>("prefix").ok()?;
                 let names = command.try_get_many::<Bytes>("names").ok()?;
                 let names = Vec::from_iter(prefix.into_iter().chain(names.into_iter().flatten()));
+
+                // The third word can only be a key in the namespace that the second one names.
                 if let [_, to_namespace, _] = names[..] {
                     return keys(&client, str::from_utf8(to_namespace).ok()?, current).await;
                 }
+
+                // Any other word may be a key or a namespace, so offer both.
                 let (keys, namespaces) =
                     tokio::join!(keys(&client, namespace()?, current), namespaces(&client));
                 keys.into_iter().chain(namespaces).flatten().collect()
@@ -128,6 +135,7 @@ impl Kind {
                     .map(|token| token.id.to_string())
                     .collect()
             }
+            // `names` reads the contexts without asking the cluster.
             Self::Context => return None,
         })
     }

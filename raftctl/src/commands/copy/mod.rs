@@ -223,6 +223,9 @@ impl Transfer<'_> {
 pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let (output, command) = (&invocation.output, verb.command(args, invocation));
     let route = Route::parse(&command, &args.namespace, args.prefix.as_ref(), &args.names)?;
+
+    // A real transfer retries for a long time while the cluster is down, unless the user has chosen a timeout. The
+    // `impatient` client keeps the ordinary timeout, for the requests that need not wait that long.
     let client = invocation
         .connect_with(|config| {
             if !invocation.chosen && !args.dry_run {
@@ -231,6 +234,7 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
         })
         .await?;
     let impatient = client.with_timeout(invocation.timeout);
+
     let bar = output.progress(None, "{spinner} checking {human_pos} keys  {elapsed}");
     let mut job = Job {
         verb,
@@ -244,6 +248,8 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
         has_moves: Cell::new(true),
         bar,
     };
+
+    // Check the keys before anything is written. A dry run ends after this step.
     let survey = survey::run(&job).await;
     job.bar.finish_and_clear();
     let survey = survey?;
@@ -251,6 +257,7 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
     if args.dry_run {
         return Ok(());
     }
+
     let template = "{msg} {wide_bar} {human_pos}/{human_len} keys  {elapsed}";
     job.bar = output.progress(Some(survey.keys), template);
     job.bar.set_message(verb.ongoing());
@@ -448,6 +455,7 @@ async fn copy_batch(
 
 /// Warns of keys that other clients have created in the source. The move is complete, so nothing here fails.
 async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
+    // Count the keys that were created after the survey, and keep the first one as an example.
     let (mut count, mut example) = (0, None);
     let take = async |event| {
         let Event::Batch(batch) = event else {
@@ -464,6 +472,8 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
         }
         Ok(())
     };
+
+    // Read the keys of the source again, with the ordinary timeout and without a progress bar.
     let job = &Job {
         client: &job.impatient,
         impatient: job.impatient.clone(),
@@ -474,6 +484,7 @@ async fn warn_of_new_keys(survey: &Survey, job: &Job<'_>) {
         ..*job
     };
     let read = source::read(job, &[job.route.source()], true, &Left::default(), take).await;
+
     if let Some(key) = example {
         job.output().shortfall(format!(
             "the source still has {} that other clients have created during the move, such as {}",

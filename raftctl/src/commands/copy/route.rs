@@ -74,6 +74,8 @@ impl Route {
             let message = "a key has at least one byte";
             return Err(Failure::usage(message, forms(command)));
         }
+
+        // Refuse to replace a folder by a prefix without a separator: `a/` to `b` would turn `a/x` into `bx`.
         let is_folder = |name: &Bytes| folder::ends_with_separator(name);
         if self.is_prefix && is_folder(from) && !is_folder(to) {
             let separator = from.last().copied().filter(folder::is_separator);
@@ -87,6 +89,8 @@ impl Route {
                 "the new prefix must end with a separator, or the names would run together";
             return Err(Failure::usage(message, hint));
         }
+
+        // Refuse a new key that ends like a folder. For `a/x` to `b/`, the user probably means `b/x`.
         if !self.is_prefix && folder::is_named_like(to) && !is_folder(from) {
             let start = from.iter().rposition(folder::is_separator);
             let mut meant = self.clone();
@@ -98,6 +102,7 @@ impl Route {
             );
             return Err(Failure::usage(message, hint));
         }
+
         Ok(())
     }
 

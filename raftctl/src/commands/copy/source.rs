@@ -112,6 +112,9 @@ pub(super) async fn read(
     } else {
         COPIED_KEYS
     };
+
+    // The reader leaves its result in `ended`, and never completes. So its error cannot cancel `taking` while parts are
+    // still in the channel.
     let ended = RefCell::new(Ok(Seen::default()));
     let reading = async {
         let mut source = Source {
@@ -130,15 +133,20 @@ pub(super) async fn read(
         };
         let read = source.run(targets).await;
         *ended.borrow_mut() = read.map(|()| source.seen);
+
+        // Dropping the source closes the channel, so `taking` ends after the last part.
         drop(source);
         pending().await
     };
+
     let taking = async {
         while let Some(event) = job.patiently(events.recv()).await {
             take(event).await?;
         }
         Ok::<_, Failure>(())
     };
+
+    // Run both concurrently. An error of `take` returns at once, and cancels the reader.
     tokio::select! {
         taken = taking => taken?,
         () = reading => {}

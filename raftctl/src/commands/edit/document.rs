@@ -169,6 +169,8 @@ fn unit(key: &Bytes) -> Bytes {
 /// Reads a text as `import --replace` does. Returns its keys and the warnings.
 fn parse(text: &[u8], prefix: &Bytes) -> Result<(Wanted, Vec<String>), Failure> {
     const BATCH: usize = 1000;
+
+    // Collect the keys and the warnings. The names in the document lack the prefix, so add it.
     let (mut wanted, mut warnings) = (Wanted::new(), Vec::new());
     let mut send = |event| {
         match event {
@@ -181,6 +183,7 @@ fn parse(text: &[u8], prefix: &Bytes) -> Result<(Wanted, Vec<String>), Failure> 
         }
         true
     };
+
     let options = Options {
         format: Some(Format::Yaml),
         repeats: Some(Rule::Refuse),
@@ -191,9 +194,10 @@ fn parse(text: &[u8], prefix: &Bytes) -> Result<(Wanted, Vec<String>), Failure> 
         sink.target.records_names = true;
         read::stream(text, &options, sink)
     });
+
     match read {
         Ok(()) => Ok((wanted, warnings)),
-        // The hint of an import names options that an edit lacks.
+        // A key is repeated. Replace the hint of the import, because it names options that an edit lacks.
         Err(failure) if failure.code() == "exists" => {
             let failure = Failure::new(Exit::ERROR, "invalid_input", failure.to_string());
             Err(failure.with_hint("remove or rename one of them"))

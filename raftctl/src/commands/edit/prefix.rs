@@ -72,11 +72,14 @@ impl Edit<'_> {
         let Some(mut draft) = Draft::edit(FILE, text.as_bytes()).await? else {
             return self.unchanged("unchanged");
         };
+
+        // Each round tries to store the file. After an invalid text or a conflict, the user may edit it again.
         loop {
             if is_blank(&draft.text) {
                 draft.discard();
                 return self.unchanged("the file is empty");
             }
+
             let (changes, warnings) = match document.changes(&draft.text) {
                 Ok(read) => read,
                 Err(failure) if self.can_ask() => {
@@ -91,6 +94,7 @@ impl Edit<'_> {
                 }
             };
             warnings.iter().for_each(|text| output::warning(text));
+
             let (merged, now) = match self.write(&changes, &document.settings).await? {
                 Outcome::Unchanged => {
                     draft.discard();
@@ -102,6 +106,8 @@ impl Edit<'_> {
                 }
                 Outcome::Conflict(merged, now) => (merged, now),
             };
+
+            // Someone else's change conflicts with the edit. If the user cannot be asked, fail and keep the file.
             self.show_conflicts(&merged.conflicts, &now);
             let failure = self.conflict(&merged.conflicts);
             if !self.can_ask() {
@@ -112,12 +118,15 @@ impl Edit<'_> {
                 let details = Record::new().json("keys", json!(Vec::from_iter(keys)));
                 return Err(kept(failure, details, draft));
             }
+
             output.preview(|_| format!("{failure}\n"));
             self.ask(
                 "Edit the new values, with your other changes?",
                 failure.exit(),
             )
             .await?;
+
+            // Start again from the current keys. The new text keeps the user's changes that did not conflict.
             document = Document::new(now)?;
             draft.replace(self.text(&document.settings, &merged).as_bytes())?;
             draft.reopen().await?;

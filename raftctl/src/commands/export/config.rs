@@ -141,6 +141,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let (output, config) = (&invocation.output, &args.config);
     let path = args.path().filter(|path| *path != Path::new("-"));
+
     if path.is_none() && (format == Format::Dir || config.watch || config.reload.has_command()) {
         return Err(Failure::usage(
             "--format dir, --watch and --exec cannot write to stdout",
@@ -153,6 +154,7 @@ pub(super) async fn run(
             "use --format json or yaml, or omit --nested",
         ));
     }
+
     let source = Prefix {
         client: config.startup.connect(invocation).await?,
         namespace: args.namespace.clone(),
@@ -167,13 +169,16 @@ pub(super) async fn run(
         selection: Selection::new(&config.select, &source.prefix, output),
         written: None,
     };
+
     let state = source.read(args.past.moment(), output).await?;
     if state.entries.is_empty() && !config.select.require_keys {
         output::warning("there are no keys to export");
     }
+
     if config.watch {
         return super::watch::run(&source, state, target, &config.reload).await;
     }
+
     target.update(&state, false).await?;
     if config.reload.has_command() {
         config.reload.run(false, &mut Signals::listen()?).await?;
@@ -230,11 +235,14 @@ impl Target<'_> {
         if self.written.as_ref() == Some(&content) && !is_forced {
             return Ok(false);
         }
+
         if let Some(path) = self.path.filter(|path| keys == 0 && content.empties(path)) {
-            // At the start, the prefix may be misspelled. Later, somebody has removed the keys.
+            // Ask only before the first write, when the prefix may be misspelled. Later, somebody has removed the keys,
+            // so a warning is enough.
             let asks = self.written.is_none();
             announce_emptying(path, asks.then_some(self.prompt)).await?;
         }
+
         let is_file = match content.clone() {
             Content::Text(text) => {
                 let mut file = self.args.open()?;
@@ -258,7 +266,8 @@ impl Target<'_> {
             }
         };
         self.written = Some(content);
-        // A closed stdout must not keep the reload command from running.
+
+        // Ignore an error here, because a closed stdout must not keep the reload command from running.
         let _ = confirm(self.args, keys, state.revision, is_file, self.output)
             .and_then(|()| self.output.flush());
         Ok(true)

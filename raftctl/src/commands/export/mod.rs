@@ -154,6 +154,7 @@ impl Args {
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
+    // Exports to Redis and as configuration have separate modules. The rest of this function writes JSON lines.
     if let Some(server) = args.redis()? {
         return redis::run(args, server, invocation).await;
     }
@@ -166,6 +167,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             "add --format env, or another format that `raftctl export --help` lists",
         ));
     }
+
     let output = &invocation.output;
     let client = args.config.startup.connect(invocation).await?;
     let mut settings = None;
@@ -173,6 +175,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let space = client.describe_settings(&args.namespace, Default::default());
         settings = Some(Settings::from(&space.await?));
     }
+
     let mut file = args.open()?;
     let is_file = file.is_file();
     let bar = output.progress(None, "{spinner} exporting {human_pos} keys  {elapsed}");
@@ -191,13 +194,16 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         let keys = counted(exported.expired, "key");
         output::warning(&format!("the export omits {keys} whose TTL has passed"));
     }
+
+    // The old file is replaced only by `finish`. Say so first if an export without keys would empty it.
     let path = args.path().filter(|_| is_file);
     if let Some(path) = path.filter(|path| exported.keys == 0 && has_keys(path)) {
-        // A scheduled export must not fail when its namespace becomes empty.
+        // Ask only in an interactive run, because a scheduled export must not fail when its namespace becomes empty.
         let prompt = Some(invocation.prompt).filter(|prompt| prompt.is_interactive());
         announce_emptying(path, prompt).await?;
     }
     file.finish().await?;
+
     if let Some(advice) = path.and_then(advice) {
         output.caution(format!("the export has written JSON lines; {advice}"));
     }

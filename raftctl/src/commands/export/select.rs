@@ -80,9 +80,13 @@ impl<'a> Selection<'a> {
         format: impl FnOnce(&[Pair], &[Option<ValueType>]) -> Result<Written<T>, Failure>,
     ) -> Result<(T, u64), Failure> {
         let entries = &state.entries[..];
+
+        // Separate the entries that can be configuration from those that are skipped. `types` has the type of each
+        // pair.
         let (mut pairs, mut types, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
         for (entry, value_type) in entries.iter().zip(&state.types) {
             let key = entry.key.slice(self.removed.len().min(entry.key.len())..);
+            // A key that lists the names of a table matters only to a nested format. Others omit it without a warning.
             let reason = if shape::is_names_key(&key) && !is_nested {
                 continue;
             } else if entry.collection().is_some() {
@@ -100,6 +104,8 @@ impl<'a> Selection<'a> {
             };
             skipped.push(Problem::new(&key, reason));
         }
+
+        // The format may skip further keys. `keys` counts those that it has written.
         let written = format(&pairs, &types)?;
         let keys = (pairs.len() - written.skipped.len()) as u64;
         skipped.extend(written.skipped);
@@ -107,6 +113,8 @@ impl<'a> Selection<'a> {
             let key = quote([self.removed, &it.key[..]].concat());
             format!("key {key}: {}", it.reason)
         };
+
+        // A key that the format refuses is always an error. The hint names the formats that can hold it.
         if let [first, others @ ..] = &written.refused[..] {
             let mut message = format!("this format cannot hold {}", describe(first));
             if !others.is_empty() {
@@ -120,12 +128,16 @@ impl<'a> Selection<'a> {
             };
             return Err(Failure::new(Exit::ERROR, "key_refused", message).with_hint(hint));
         }
+
         if let (Some(first), true) = (skipped.first(), self.args.strict) {
             let all = counted(skipped.len() as u64, "key");
             let hint = format!("omit --strict to skip {all}");
             let message = format!("cannot use {}", describe(first));
             return Err(Failure::new(Exit::ERROR, "key_skipped", message).with_hint(hint));
         }
+
+        // Collect the warnings, each as a kind and a text. They are about skipped keys, keys that other programs would
+        // misread, and neighbours: keys that match only because the prefix ends within a word.
         let skips = skipped
             .iter()
             .map(|it| (it, format!("skipped {}", describe(it))));
@@ -142,6 +154,8 @@ impl<'a> Selection<'a> {
                     format!("the prefix {prefix} also matches key {key}; {hint}"),
                 )
             });
+
+        // Print only the warnings that the previous state did not have. The tally groups them by kind.
         let (known, mut new) = (std::mem::take(&mut self.warnings), Tally::default());
         for (kind, text) in neighbours.chain(problems) {
             if !known.contains(&text) {
@@ -151,6 +165,7 @@ impl<'a> Selection<'a> {
             self.warnings.insert(text);
         }
         new.lines().for_each(|line| output::warning(&line));
+
         if keys == 0 && self.args.require_keys {
             let (message, hint) = match entries {
                 [] => ("there are no keys", "check the namespace and the prefix"),
@@ -158,6 +173,7 @@ impl<'a> Selection<'a> {
             };
             return Err(Failure::new(Exit::NOT_FOUND, "no_keys", message).with_hint(hint));
         }
+
         Ok((written.content, keys))
     }
 

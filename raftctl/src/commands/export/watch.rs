@@ -39,10 +39,17 @@ pub(super) async fn run(
     let mut signals = Signals::listen_to(vec![Signal::INT, Signal::TERM])?;
     let (mut hangups, had_terminal) = (Signals::listen_to(vec![Signal::HUP])?, has_terminal());
     let mut states = pin!(source.states(written.revision, target.output));
+
+    // `written` is the last good state. `is_changed` says that the target was just written, so the command must run.
     let mut is_changed = target.update(&written, false).await?;
+    // `unwritten` is a newer state that is not written yet, and `retry` says when to repeat a failed command. `moves`
+    // counts the runs in a row after which the target was missing.
     let (mut unwritten, mut retry, mut moves) = (None, None::<Retry>, 0);
+    // `is_forced` says that SIGHUP has asked for a write. `problem` is the error of the last forced write.
     let (mut is_forced, mut problem) = (false, None);
+
     loop {
+        // Run the command after a write, or when its retry is due. A missing target is written again first, below.
         if is_changed
             || retry.as_ref().is_some_and(|it| it.at <= Instant::now()) && !target.is_missing()
         {
@@ -53,9 +60,12 @@ pub(super) async fn run(
                 0
             };
         }
+
+        // Wait for a signal, a new state, or the next check.
         tokio::select! {
             biased;
             caught = signals.next() => return Err(caught.into()),
+            // SIGHUP asks for a write, unless it comes from the loss of the terminal.
             caught = hangups.next() => match had_terminal && !has_terminal() {
                 true => return Err(caught.into()),
                 false => is_forced = true,
@@ -63,6 +73,7 @@ pub(super) async fn run(
             Some(next) = states.next() => match next {
                 Ok(state) => {
                     unwritten = Some(state);
+                    // A new state may fix a failing command, so reset the pause between retries.
                     retry = retry.map(|it| Retry { pause: CHECK / 2, ..it });
                 }
                 Err(failure) if failure.exit() == Exit::NOT_PERMITTED => return Err(failure),
@@ -70,6 +81,8 @@ pub(super) async fn run(
             },
             () = sleep(CHECK) => {}
         }
+
+        // Write the newer state. After a failure, it stays in `unwritten` for the next round.
         is_changed = false;
         if let Some(state) = &unwritten {
             let updated = target.update(state, false).await;
@@ -77,8 +90,11 @@ pub(super) async fn run(
                 (is_changed, written) = (differs, unwritten.take().unwrap_or(written));
             }
         }
+
+        // Write again after SIGHUP, or if the target is missing. If the command keeps moving the target away, write it
+        // again only for a retry.
         let is_due = retry.as_ref().is_some_and(|it| it.at <= Instant::now());
-        // The last good state is restored even while the latest one cannot be used.
+        // Use the last good state, so that the target is restored even while the latest state cannot be used.
         if !is_changed && (is_forced || (moves < MOVES || is_due) && target.is_missing()) {
             let failed = target
                 .update(&written, true)
@@ -90,6 +106,8 @@ pub(super) async fn run(
             }
             (is_changed, problem) = (failed.is_none(), failed);
         }
+
+        // A request from SIGHUP lasts until a write succeeds.
         is_forced &= !is_changed;
     }
 }

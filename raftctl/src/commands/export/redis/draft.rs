@@ -66,13 +66,17 @@ impl Draft {
         }
     }
 
-    /// Adds an element. Returns false if it is of an unknown kind. A group `counts_reads` from Redis 7 on.
+    /// Adds an element. Returns false if it is of an unknown kind.
+    ///
+    /// `counts_reads` says whether the consumer groups of the server count their reads, as they do from Redis 7 on.
     pub(super) fn add(
         &mut self,
         element: &Element,
         counts_reads: bool,
         commands: &mut Commands,
     ) -> bool {
+        // `open` collects many elements in one command, and counts them. A block of a bitmap and an item of a stream
+        // each need a separate command, so their arms update the count.
         match (self.collection.kind, element) {
             (CollectionKind::List, Element::Plain(value)) => {
                 _ = self.open("RPUSH", commands).arg(&value[..])
@@ -84,7 +88,7 @@ impl Draft {
                 self.open("ZADD", commands)
                     .arg((score.to_string(), &member[..]));
             }
-            // A block is named after its position.
+            // The name of a block is its position, so it serves as the offset for `SETRANGE`.
             (CollectionKind::Bitmap, Element::Field(start, bytes)) => {
                 self.count += bytes
                     .iter()
@@ -110,6 +114,7 @@ impl Draft {
             (_, Element::OfGroup(row)) => self.add_group_row(row, counts_reads, commands),
             _ => return false,
         }
+
         true
     }
 
