@@ -82,6 +82,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             texts,
             raw,
         } => {
+            // Count the elements locally, so that one write merges them all into the key.
             let mut parts = input::items(&[&elements[..], texts].concat(), *raw)?;
             let (mut all, mut given) = (HyperLogLog::new(), 0);
             while let Some(part) = parts.recv().await {
@@ -89,12 +90,14 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 given += part.len() as u64;
                 part.iter().for_each(|element| all.add(element));
             }
+
             let edit = Edit {
                 namespace: at.namespace.clone(),
                 key: at.key.clone(),
                 change: ValueChange::Merge(all.to_bytes().into()),
             };
             let reply = invocation.connect_for(at).await?.write(edit).await?;
+
             let record = at.record();
             let record = record
                 .field("elements", Value::Count(given))
@@ -103,15 +106,19 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             let text = format!("{}  revision {}", counted(given, "element"), reply.revision);
             output.done_as(&record, text)
         }
+
         Command::Count { namespace, keys } => {
             let space = space(namespace, keys, invocation).await?;
             let count = space.hll_count(keys.iter().cloned()).await?;
+
             let record = Record::new()
                 .json("namespace", namespace)
                 .field("count", count);
-            // A bare number, for `$(raftctl hll count ...)`.
+
+            // Print a bare number, for `$(raftctl hll count ...)`.
             output.print_as(&record, || format!("{count}\n"))
         }
+
         Command::Merge {
             namespace,
             to,
@@ -119,6 +126,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
         } => {
             let space = space(namespace, from.iter().chain([to]), invocation).await?;
             let reply = space.hll_merge(to.clone(), from.iter().cloned()).await?;
+
             let record = Record::new()
                 .json("namespace", namespace)
                 .json("key", to)

@@ -137,7 +137,8 @@ struct LocalSettings {
 impl LocalSettings {
     fn find(cluster: &Survey, old: Option<&Member>) -> Result<Self, Failure> {
         let members: Vec<&Member> = cluster.membership().map(|seen| &seen.member).collect();
-        // With the addresses of the old member, clients need no change.
+
+        // Prefer the addresses of the old member, so that clients need no change.
         let inherited = old.and_then(addresses).filter(|(client, peer)| {
             can_bind(client.ip(), client.port()) && can_bind(peer.ip(), peer.port())
         });
@@ -146,6 +147,9 @@ impl LocalSettings {
             Failure::new(Exit::PRECONDITION, "no_local_member", message)
                 .with_hint("run this on the machine of a member, or add --listen and --peer-listen to the command of another invitation")
         })?;
+
+        // Choose a label whose data directory does not exist yet. A new member also takes the label as its name, so no
+        // other member may have that name.
         let directory = |name: &str| format!("raftnode-{name}");
         let is_unused = |name: &String| !Path::new(&directory(name)).exists();
         let label = match old {
@@ -161,6 +165,7 @@ impl LocalSettings {
                 .find(|name| is_unused(name) && members.iter().all(|it| it.name != *name)),
         };
         let label = label.unwrap_or_default();
+
         Ok(Self {
             directory: directory(&label),
             name: old.is_none().then_some(label),

@@ -87,21 +87,26 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
+
     match command {
         Command::Grant { ttl } => {
             let info = client.write(GrantLease { ttl: *ttl }).await?;
-            // The id is data: --quiet does not hide it.
+
+            // The id is data, so print it even with --quiet.
             output.print_as(&lease(&info), || format!("OK  {}\n", summary(&info)))
         }
+
         Command::Keepalive { id, follow } => {
             let began = Instant::now();
             let info = client.write(KeepAliveLease { id: *id }).await?;
             output.done_as(&lease(&info), summary(&info))?;
+
             match follow {
                 true => keep_alive(info, began, &client, output).await,
                 false => Ok(()),
             }
         }
+
         Command::Revoke { id, missing } => {
             let revoke = async {
                 let reply = client.write(RevokeLease { id: *id }).await?;
@@ -115,6 +120,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             };
             missing.apply(revoke.await, output)
         }
+
         Command::Ls { read } => {
             let mut table = Table::default();
             let mut list = ListLeases { after: None };
@@ -126,18 +132,22 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 {
                     output.note("no leases");
                 }
+
                 let leases: Vec<Record> = page.leases.iter().map(lease).collect();
                 output.list(&mut table, &leases)?;
+
                 if page.next.is_none() {
                     return Ok(());
                 }
                 list.after = page.next;
             }
         }
+
         Command::Show { id, keys, read } => {
             let reply = client
                 .read(DescribeLease { id: *id }, read.consistency()?)
                 .await?;
+
             let key = |(namespace, key): &(String, _)| {
                 Record::new()
                     .field("namespace", namespace)
@@ -150,6 +160,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 true => output.table(attached)?,
                 false => output.print(&lease(&reply.lease).field("attached", attached))?,
             }
+
             if shown < reply.lease.keys {
                 let (shown, all) = (grouped(shown), grouped(reply.lease.keys));
                 output.shortfall(format!("only the first {shown} of {all} keys are shown"));

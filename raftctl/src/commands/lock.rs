@@ -66,6 +66,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         name: &args.name,
         ttl: args.ttl,
     };
+
     if args.show {
         let client = args.program.startup.connect(invocation).await?;
         let holder = client
@@ -80,15 +81,18 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             );
             return Err(Failure::new(Exit::NOT_FOUND, "not_held", message));
         };
+
         let holder = (holder.create_revision, &holder.key, &holder.value);
         return output.print(&claim.record(Some(holder)));
     }
-    // Others see where the holder runs.
+
+    // Store the host and the process id as the value, so that others see where the holder runs.
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
         .into_owned();
     let value = Bytes::from(format!("{host} pid {}", std::process::id()));
+
     let (mut supervisor, client) = args.program.begin(invocation).await?;
     supervisor.stops_at_hangup = true;
     claim

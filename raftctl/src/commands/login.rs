@@ -27,13 +27,17 @@ pub(crate) struct Args {
 /// Checks a token and stores it with the addresses of the members.
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
-    // A damaged file must fail before the user types a token.
+
+    // Load the contexts first, so that a damaged file fails before the user types a token.
     Contexts::load()?;
+
     let given = invocation.credentials.as_ref().and_then(Credentials::token);
     let mut token = match given {
         Some(token) => Some(token.clone()),
         None => ask(&args.endpoint, invocation).await?,
     };
+
+    // Check the token: connect with it, and ask the cluster who the sender is.
     let enter = async |token: Option<Token>| {
         let credentials = token.map(Credentials::new);
         let client = invocation
@@ -42,7 +46,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         Ok::<_, Failure>((whoami::sender(&client).await?, client))
     };
     let (sender, client) = match enter(token.clone()).await {
-        // Only now: with an open cluster, stdin may belong to the script, or never end.
+        // Read a token from stdin only after the cluster has refused a login without one. With an open cluster, stdin
+        // may belong to the script, or never end.
         Err(failure)
             if token.is_none() && failure.exit() == Exit::NOT_PERMITTED && input::is_offered() =>
         {
@@ -53,10 +58,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         }
         entered => entered?,
     };
+
     let mut endpoints = client.addresses();
-    // The given address may be the only one that works from here.
+    // Put the given address first, because it may be the only one that works from here.
     endpoints.retain(|address| *address != args.endpoint);
     endpoints.insert(0, args.endpoint.clone());
+
     let name = args.name.as_ref().unwrap_or(&args.endpoint);
     let context = Context {
         endpoints,
@@ -64,6 +71,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     };
     Contexts::add(name, context.clone())?;
     warn_if_overridden(name, &context);
+
     let name = escape(name);
     output.done_as(&sender, format!("{name} is now the default cluster"))
 }

@@ -114,6 +114,9 @@ fn print_exact_keys(entries: &[Entry], output: &Output) -> Result<(), Failure> {
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let consistency = args.read.consistency()?;
+
+    // Choose the state to list. `first` is the revision of the first page, if --page continues the list of a past
+    // state.
     let (first, page) = args.page.clone().unzip();
     let mut moment = match (first.flatten(), args.past.moment()) {
         (Some(first), Some(Moment::Revision(other))) if first != other => {
@@ -123,10 +126,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         // The state of the first page replaces a time, because `--at 10m` moves.
         (first, requested) => first.map(Moment::Revision).or(requested),
     };
+
     let client = invocation.connect().await?;
     let is_terminal = output.format() == Format::Table && output.style().height.is_some();
     let default_limit = (is_terminal && !args.all).then_some(TERMINAL_LIMIT);
     let limit = args.limit.or(default_limit);
+
     let mut list = List {
         namespace: args.namespace.clone(),
         prefix: args.prefix().cloned().unwrap_or_default(),
@@ -137,14 +142,19 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         keys_only: args.keys_only || args.null,
         ..List::default()
     };
+
     let mut table = Table::default();
     let mut printed = 0;
     loop {
+        // A limit of 0 leaves the size of the page to the server.
         let left = limit.map_or(0, |limit| limit - printed);
         list.limit = u32::try_from(left).unwrap_or(u32::MAX);
         let reply = read(&client, list.clone(), moment, consistency).await?;
-        // More changes may still get a recent date.
+
+        // Read the next pages of a past state at this revision. A date could name another state by then, because more
+        // changes may still get a recent date.
         moment = moment.and(Some(Moment::Revision(reply.revision)));
+
         let records = reply.entries.iter().map(|listed| match list.keys_only {
             true => Record::new()
                 .json("namespace", &args.namespace)
@@ -157,12 +167,14 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                 .json("lease", listed.lease.map(Value::Id)),
             false => entry(&args.namespace, listed),
         });
-        // An exact key could control a terminal.
+
+        // Print exact keys only outside a terminal, because their bytes could control it.
         match args.null && output.style().height.is_none() {
             true => print_exact_keys(&reply.entries, output)?,
             false => output.list(&mut table, &records.collect::<Vec<_>>())?,
         }
         output.flush()?;
+
         printed += reply.entries.len() as u64;
         let is_last = reply.next.is_none() || limit == Some(printed);
         if is_last {
@@ -177,10 +189,12 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
                     None => base64(&next),
                 });
             }
+
             if printed == 0 && !args.null && output.format() == Format::Table {
                 output.note("no keys");
                 typo::note_pattern(&args.namespace, &list.prefix, output);
             }
+
             if reply.staleness.is_some() {
                 output.note(format!(
                     "stale read: {}",
@@ -189,6 +203,7 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             }
             return Ok(());
         }
+
         list.page = reply.next;
     }
 }

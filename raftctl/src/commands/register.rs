@@ -73,11 +73,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         &invocation.output,
     )
     .await;
+
     let tenure = Tenure {
         kind: Kind::Registration,
         name: &args.at.key,
         ttl: args.ttl,
     };
+
     let grant = async { Ok(client.grant_lease(args.ttl).await?.id) };
     let lease = supervisor.prepare(grant).await?;
     let registration = Registration {
@@ -87,6 +89,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         client,
         output: &invocation.output,
     };
+
+    // Store the key, and renew the lease during that write. Without a command, keep the key until a signal arrives.
     let store = async {
         tokio::select! {
             stored = registration.store() => stored?,
@@ -103,6 +107,8 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             _ => Ok(supervisor::command(&args.command)),
         }
     };
+
+    // Start the command. If a step fails or a signal arrives first, remove the key.
     let command = supervisor.prepare(store).await;
     let mut child = match command.and_then(|it| supervisor.start(it)) {
         Ok(child) => child,
@@ -113,12 +119,18 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
             return Err(failure);
         }
     };
+
+    // Keep the key until the command exits or a signal asks to stop. `request` is that signal.
     let Wake::End(mut request) = supervisor.wait(&mut child, registration.keep()).await;
-    // Further signals belong to the command, so they do not cancel this.
+
+    // Remove the key first, so that no client finds a service that is stopping. Further signals belong to the command,
+    // so they do not cancel the removal.
     let mut removal = pin!(maybe_done(
         tenure.release(registration.remove(), pending::<()>())
     ));
     let _ = timeout(HEAD_START, &mut removal).await;
+
+    // Stop the command. A removal that is still in progress continues at the same time.
     let stop = async {
         // A second request ends the delay, and replaces the first.
         if let Some(delay) = args.stop_delay
@@ -205,11 +217,14 @@ impl Registration<'_> {
                 .if_absent()
         };
         let mut outage = Outage::new("the registration", self.output);
+
         loop {
             self.client
                 .namespace(namespace)
                 .wait_until_missing(key.clone())
                 .await;
+
+            // If the lease is gone too, store the key under a new one.
             let stored = async {
                 match put().await {
                     Err(Error::Rejected(Rejection::LeaseNotFound { .. })) => {
@@ -220,15 +235,18 @@ impl Registration<'_> {
                     stored => stored,
                 }
             };
+
             match stored.await {
                 Ok(_) => {
                     outage.over();
                     self.output
                         .note(format!("key {} was gone, and is stored again", quote(key)));
                 }
+                // The key exists again. Keep its value, because it may belong to another process.
                 Err(Error::Rejected(Rejection::ConditionFailed { .. })) => {}
                 Err(error) => outage.note(&error),
             }
+
             tokio::time::sleep(PAUSE).await;
         }
     }

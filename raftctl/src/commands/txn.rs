@@ -230,6 +230,8 @@ fn result((operation, result): (&Operation, &TxnResult)) -> Record {
         ),
         Operation::DeletePrefix(delete) => ("delete_prefix", &delete.namespace, &delete.prefix),
     };
+
+    // `entry` is the entry that a get has read, or the previous one that a put or delete has returned.
     let (text, entry) = match result {
         TxnResult::Put(reply) => (
             format!("version {}", reply.version),
@@ -242,6 +244,7 @@ fn result((operation, result): (&Operation, &TxnResult)) -> Record {
             reply.previous.first(),
         ),
     };
+
     Record::new()
         .field("operation", name)
         .field("namespace", namespace)

@@ -79,6 +79,8 @@ async fn finish(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure
         let record = Record::new().field("level", u64::from(level));
         record.json("changed", json!(level > upgrade.level))
     };
+
+    // Finish if that is possible. The arms that do not return give the reason why it is not.
     let obstacle = match &upgrade.next {
         NextStep::None if upgrade.level == 0 => "no member runs a newer release than 0.1",
         NextStep::None => {
@@ -101,6 +103,7 @@ async fn finish(cluster: &Survey, invocation: &Invocation) -> Result<(), Failure
             return output.done_as(&record(level), format!("feature level {level}"));
         }
     };
+
     let message = format!("cannot finish the upgrade: {obstacle}; nothing was changed");
     let hint = upgrade
         .advice()

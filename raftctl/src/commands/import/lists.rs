@@ -67,11 +67,15 @@ impl Lists {
                 "the source has more than {most} keys, so old elements of its lists may stay unnoticed"
             ));
         }
+
+        // Drop the prefixes of nested lists, because the scan of the outer list reads their keys, too. The prefixes are
+        // sorted, so an inner one follows its outer one.
         let mut outermost = Vec::from_iter(&self.prefixes);
         outermost.dedup_by(|inner, outer| inner.starts_with(outer));
         let mut found = stream::iter(outermost)
             .map(|it| self.old_key(it, client, args))
             .buffered(PARALLEL);
+
         let mut warnings = Tally::default();
         while let Some(old) = found.next().await {
             match old {
@@ -93,6 +97,7 @@ impl Lists {
                 }
             }
         }
+
         warnings.lines().for_each(|line| warning(&line));
     }
 

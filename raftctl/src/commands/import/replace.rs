@@ -42,6 +42,8 @@ pub(super) async fn run(
         namespace: args.namespace.clone(),
         prefix: reader.target.prefix.clone(),
     };
+
+    // Start again if another client changes the keys between the read and the write.
     for _ in 0..ATTEMPTS {
         let state = patiently(read(&prefix, output), reader, output).await?;
         if reader.is_flat {
@@ -51,12 +53,16 @@ pub(super) async fn run(
             guard::keep_lifetimes(&mut wanted, &state, output);
         }
         let plan = Plan::new(wanted.clone(), &state);
+
         if let Some(since) = args.unless_changed_since {
             let check = guard::check(&plan, [since, state.revision], &prefix, invocation);
             patiently(check, reader, output).await?;
         }
+
         show(&plan, args, output)?;
         warn_of_types(&plan, &state, output);
+
+        // Find what the cluster would refuse, before anything is written.
         let check = async {
             let destination = args.destination(reader);
             let options = args.options(&destination, reader.unit);
@@ -65,6 +71,7 @@ pub(super) async fn run(
             check.end(reader.settings.is_some()).await
         };
         patiently(check, reader, output).await?;
+
         import.unchanged = plan.unchanged.len() as u64;
         if args.dry_run {
             let added = plan.puts.iter().filter(|(_, old)| old.is_none()).count();
@@ -80,10 +87,12 @@ pub(super) async fn run(
         if args.dry_run {
             return Ok(());
         }
+
         import.create_namespace(reader, invocation).await?;
         if plan.is_empty() {
             return Ok(());
         }
+
         // An empty file and a forgotten prefix are likely mistakes, so even a script must confirm them.
         let is_doubtful = wanted.is_empty() || prefix.prefix.is_empty() && plan.deletes_strangers();
         if !plan.deletes.is_empty() && (is_doubtful || invocation.prompt.is_interactive()) {
@@ -93,6 +102,7 @@ pub(super) async fn run(
                 .confirm(format!("this deletes {keys} that the source lacks"))
                 .await?;
         }
+
         match patiently(apply(&plan, import, args, output), reader, output).await? {
             Applied::Whole => {
                 let prefix = Prefix {
@@ -108,6 +118,7 @@ pub(super) async fn run(
             }
         }
     }
+
     Err(outpaced())
 }
 

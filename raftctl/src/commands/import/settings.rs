@@ -109,6 +109,8 @@ impl Created {
         invocation: &Invocation,
     ) -> Result<(), Failure> {
         let (name, output) = (&self.space.info.name, &invocation.output);
+
+        // Set the quotas, if the export has any. The default TTL was set when the namespace was created.
         let wanted = self.settings.creation(name).limits;
         if [wanted.max_keys, wanted.max_bytes, wanted.max_value_bytes] != [Change::Clear; 3] {
             let quotas = Configure {
@@ -120,6 +122,7 @@ impl Created {
             };
             client.configure(&quotas).await.map_err(|it| it.cause)?;
         }
+
         if let Some(notified) = self.settings.notify_keyspace_events {
             let namespaces = vec![name.clone()];
             let set = SetNotifications {
@@ -128,6 +131,8 @@ impl Created {
             };
             client.request(set).await?;
         }
+
+        // Report the settings, and warn if the imported keys do not fit them.
         let space = client.describe_settings(name, Default::default()).await?;
         output.remark(format!("namespace {name:?} has {}", listed(&self.settings)));
         if is_over_limits(&space) {

@@ -150,6 +150,7 @@ impl Source {
     }
 
     fn read(self, args: &Args, target: Target, is_first: bool, output: &Output) -> Reader {
+        // `again` is the way to read the source a second time. A pipe gets one later, if it holds a document.
         let (unit, again) = match &self {
             Self::Stream(stream) => (
                 Unit::Line,
@@ -158,6 +159,8 @@ impl Source {
             Self::Folder(path) => (Unit::File, Some(Again::Folder(path.clone()))),
             Self::Redis(_) => (Unit::Key, None),
         };
+
+        // Show the progress. The first of two readings only checks the source.
         let (size, template) = match &self {
             Self::Stream(stream) if stream.size.is_some() => {
                 (stream.size, "{msg} {wide_bar} {bytes}/{total_bytes}")
@@ -168,6 +171,7 @@ impl Source {
         let is_check = args.dry_run || is_first && again.is_some();
         let bar = output.progress(size, template);
         bar.set_message(if is_check { "checking" } else { "importing" });
+
         let options = Options {
             path: args.source.clone(),
             format: args.format,
@@ -178,6 +182,8 @@ impl Source {
                 OnConflict::Overwrite => Rule::KeepLast,
             }),
         };
+
+        // Read in another thread, and pass on the events. `send` returns false if the receiver is gone.
         let (name, progress, limit) = (self.name(), bar.clone(), args.batch as usize);
         let (sender, events) = mpsc::channel(2);
         let (copy, is_verbose, is_dry_run) = (target.clone(), output.is_verbose(), args.dry_run);
@@ -190,11 +196,13 @@ impl Source {
                     Event::Batch(_) | Event::Skipped | Event::Document(_) | Event::Settings(_) => {}
                     Event::Detail(_) if !is_verbose => return true,
                     _ if is_first => {}
-                    // The first reading has made these remarks.
+
+                    // Drop the remarks, because the first reading has made them.
                     _ => return true,
                 }
                 sender.blocking_send(event).is_ok()
             };
+
             Sink::run(limit, &mut send, |sink| {
                 sink.target = copy;
                 match self {
@@ -206,6 +214,7 @@ impl Source {
                 }
             })
         });
+
         Reader {
             bar,
             unit,

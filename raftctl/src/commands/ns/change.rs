@@ -86,10 +86,12 @@ pub(super) async fn create(
             "omit --history off",
         ));
     }
+
     let client = invocation.connect().await?;
     let created = client.configure(&change).await;
     let exists = matches!(&created, Err(error) if error.cause.code() == ErrorCode::NamespaceExists);
-    // Another kind of namespace with this name is an error, even with `--if-not-exists`.
+
+    // If the namespace exists but is not for etcd, fail even with `--if-not-exists`.
     if is_etcd
         && exists
         && !client
@@ -102,6 +104,7 @@ pub(super) async fn create(
         let hint = "export its keys, delete it, and import them into the new one";
         return Err(Failure::new(Exit::PRECONDITION, code, message).with_hint(hint));
     }
+
     let Configured { space, is_complete } = created.map_err(|error| {
         let done = format!("namespace {name:?} was created without some of its settings");
         failure(error, &done, "add them; `raftctl ns set --help` shows how")
@@ -111,6 +114,7 @@ pub(super) async fn create(
     let text = format!("created {}  id {id}  revision {revision}", escape(name));
     output.done_as(&in_full(&space), text)?;
     output.flush()?;
+
     if !is_complete {
         note_unread(output);
     } else if space.history.is_none() && space.cache.is_none() {
@@ -222,6 +226,8 @@ async fn confirm(
 ) -> Result<(), Failure> {
     let (name, output, prompt) = (change.name(), &invocation.output, invocation.prompt);
     let (ends_history, evicts) = (change.ends_history(), change.evicts());
+
+    // Collect the risks that need a question. They depend on what the namespace holds now.
     let mut risks = Vec::new();
     if (ends_history || evicts) && !prompt.assumes_yes() {
         let before = client.describe_settings(name, Default::default()).await?;
@@ -230,6 +236,7 @@ async fn confirm(
                 "this permanently erases the history of namespace {name:?}"
             ));
         }
+
         let is_volatile = change.evict_policy == Some(EvictionPolicy::Volatile);
         if let Some(cache) = before.cache {
             if cache.kept_keys > 0 && change.evict_policy == Some(EvictionPolicy::AllKeys) {
@@ -249,23 +256,28 @@ async fn confirm(
             ));
         }
     }
+
     if risks.is_empty() && output.is_quiet() {
         return Ok(());
     }
+
+    // Ask the cluster what the change would evict or erase.
     let lost = match client.preview_settings(change).await {
         Ok(preview) => losses(&preview),
         Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
             return Err(error.into());
         }
-        // The command itself reports any other obstacle.
+        // Ignore any other obstacle, because the change itself reports it.
         Err(_) => None,
     };
+
     if !risks.is_empty() {
         let lost = lost.map(|lost| format!(" (the change {lost})"));
         return prompt
             .confirm(risks.join(", and ") + &lost.unwrap_or_default())
             .await;
     }
+
     if let Some(lost) = lost {
         output.caution(format!("in namespace {name:?}, this {lost}"));
     }

@@ -30,6 +30,8 @@ pub(in crate::commands) fn differences(space: &Description, wanted: &Configure) 
     let quotas = &wanted.limits;
     let number = |number: u64| number.to_string();
     let duration = |duration| exact(duration).replace(' ', "");
+
+    // Compare the limits as they are typed on a command line. `typed` gives `None` for a limit that is not named.
     let limits = [
         (
             "max-keys",
@@ -64,6 +66,7 @@ pub(in crate::commands) fn differences(space: &Description, wanted: &Configure) 
             differences.compare(option, found, wanted);
         }
     }
+
     let switch = |is_on| if is_on { "on" } else { "off" };
     if let Some(wanted) = wanted.large_hashes {
         differences.compare("large-hashes", switch(space.large_hashes), switch(wanted));
@@ -78,6 +81,7 @@ pub(in crate::commands) fn differences(space: &Description, wanted: &Configure) 
             wanted.as_str(),
         );
     }
+
     differences
 }
 

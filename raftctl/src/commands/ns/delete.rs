@@ -19,11 +19,15 @@ use crate::{
 
 pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let (client, output) = (invocation.connect().await?, &invocation.output);
+
+    // Ask or warn first. `created` is the revision that created the namespace, and `cover` says whether a backup has
+    // it.
     let (mut created, mut cover, mut only_if_empty) = (None, None, false);
     if !invocation.prompt.assumes_yes() {
         let info = client.describe_namespace(name).await?;
         created = Some(info.create_revision);
-        // Without keys, there is nothing to confirm, unless somebody writes one now.
+
+        // An empty namespace needs no confirmation. The delete then fails if somebody writes a key before it.
         only_if_empty = info.keys == 0;
         if info.keys > 0 {
             cover = confirm(&info, &client, invocation).await?;
@@ -42,14 +46,17 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
             Err(error @ (Error::NoLeader { .. } | Error::Unreachable { .. })) => {
                 return Err(error.into());
             }
+            // Ignore any other obstacle, because the delete itself reports it.
             Err(_) => {}
         }
     }
+
     let delete = DeleteNamespace {
         name: name.to_owned(),
         only_if_empty,
     };
     let reply = client.write(delete).await?;
+
     let record = Record::new()
         .json("name", name)
         .field("keys", Value::Count(reply.deleted))
@@ -58,6 +65,8 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
     let text = format!("deleted {} with {keys}  revision {revision}", escape(name));
     output.done_as(&record, text)?;
     output.flush()?;
+
+    // Show the way back. Search the backups now, unless the question has done so.
     if let Some(created) = created.filter(|_| !output.is_quiet()) {
         let cover = match cover {
             Some(cover) => cover,
@@ -67,6 +76,7 @@ pub(super) async fn run(name: &str, invocation: &Invocation) -> Result<(), Failu
                 cover
             }
         };
+
         if let Some(command) = cover.way_back(name, revision, invocation.program()) {
             output.remark(match cover.is_found() {
                 true => format!("to bring it back: {command}"),

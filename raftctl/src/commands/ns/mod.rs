@@ -205,6 +205,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             existing,
         } => {
             let result = change::create(name, settings, *etcd, invocation).await;
+
+            // With `--if-not-exists`, warn if the existing namespace has other settings.
             let compare = async || {
                 let client = invocation.connect().await?;
                 let space = client.describe_settings(name, Default::default()).await?;
@@ -214,7 +216,9 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             };
             existing.apply(result, output, compare).await
         }
+
         Command::Ls { read } => list(read, invocation).await,
+
         Command::Describe { name, read } => {
             let client = invocation.connect().await?;
             output.print(&in_full(
@@ -223,11 +227,13 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                     .await?,
             ))
         }
+
         Command::Set {
             name,
             settings,
             dry_run,
         } => change::set(name, settings, *dry_run, invocation).await,
+
         Command::Delete { name, missing } => {
             missing.apply(delete::run(name, invocation).await, output)
         }
@@ -284,12 +290,16 @@ fn in_full(space: &Description) -> Record {
 fn namespace(info: &NamespaceInfo, history: Record, cache: Option<CacheInfo>) -> Record {
     let evicted = cache.map(|it| it.evicted);
     let settings = &info.settings;
+
+    // `used` is the share of a limit in percent. Only a cache has `evicted`. A full cache is normal, so it gets no
+    // warning color.
     let used = quota(info).map(|(used, _)| used);
     let tone = match used.filter(|_| evicted.is_none()) {
         Some(100..) => Tone::Bad,
         Some(used) if used > NEARLY_FULL => Tone::Warning,
         _ => Tone::Normal,
     };
+
     Record::new()
         .field("name", &info.name)
         .tone(Tone::Accent)

@@ -38,6 +38,7 @@ impl Certificate {
             let message = format!("{} exists, and a program may be using it", taken.display());
             return Err(Failure::usage(message, "give --certificate a new folder"));
         }
+
         let failed = |error: rcgen::Error| {
             let message = format!("cannot create a key: {error}");
             Failure::new(Exit::ERROR, "internal", message)
@@ -48,9 +49,12 @@ impl Certificate {
         parameters.distinguished_name.push(DnType::CommonName, user);
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = parameters.self_signed(&key).map_err(failed)?;
+
         let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
         created
             .map_err(|error| Failure::io(format!("cannot create {}", folder.display()), &error))?;
+
+        // Write the files in the order of `FILES`. Only the owner may read the private key.
         let contents = [
             (ca, 0o644),
             (certificate.pem(), 0o644),
@@ -63,6 +67,7 @@ impl Certificate {
             file.write(text).await?;
             files.push(file);
         }
+
         let key = KeyHash::of(&key.subject_public_key_info());
         Ok(Self { key, files })
     }

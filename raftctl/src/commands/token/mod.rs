@@ -62,6 +62,7 @@ pub(crate) enum Command {
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let client = invocation.connect().await?;
+
     match command {
         Command::New {
             user,
@@ -77,11 +78,14 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 label: label.clone(),
                 ttl: *expires,
             };
+
             let Some(folder) = certificate else {
                 let token = Token::generate(TokenKind::Client, ca);
                 register(described(token.hash()), etcd.as_ref(), &client).await?;
                 return print(&token, output);
             };
+
+            // The files appear only after the cluster has accepted the key.
             let files =
                 Certificate::prepare(folder, user, ca::certificate(invocation).await?).await?;
             let hash = certificate_hash(ca, files.key);
@@ -89,13 +93,18 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
             files.finish().await?;
             print_files(TokenId::from(&hash), folder, output)
         }
+
         Command::Ls => {
             let list = client.read(ListAccess, Default::default()).await?;
+
+            // Find the tokens that no longer work since a restore. If that fails, mark none.
             let dead = invocation
                 .look(&[])
                 .await
                 .map(|it| it.dead_tokens())
                 .unwrap_or_default();
+
+            // `tenants` pairs token ids with their etcd namespaces. Without any, the table omits that column.
             let tenants = client.etcd_tenants(Default::default()).await?.tokens;
             output.table(list.tokens.iter().map(|info| {
                 let etcd = tenants.iter().find(|it| it.0 == info.id).map(|it| &it.1);
@@ -106,6 +115,7 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
                 }
             }))
         }
+
         Command::Rm { id, missing } => {
             let revoke = async {
                 client.write(ChangeAccess::RemoveToken(*id)).await?;

@@ -175,7 +175,7 @@ fn choose(
 ) -> Option<Stored> {
     let is_earlier = |revision: Revision, date: u64| match moment {
         Moment::Revision(wanted) => revision <= wanted,
-        // The date in a name is rounded down to a second.
+        // The date in a name is rounded down to a second, so that whole second must have passed.
         Moment::Date(wanted) => date.saturating_add(1000) <= wanted,
         _ => false,
     };
@@ -184,11 +184,16 @@ fn choose(
         Moment::Date(wanted) => wanted < period.to_date,
         _ => false,
     };
+
+    // `--before` excludes its value, so add one to include the wanted moment.
     let before = match moment {
         Moment::Revision(wanted) => wanted.saturating_add(1).to_string(),
         Moment::Date(wanted) => time::date(wanted.saturating_add(1)),
         _ => return None,
     };
+
+    // Prefer the log, because it gives the exact state. Either a stored period covers the moment, or the log is still
+    // uploaded and continues a base from before the moment. The files are sorted newest first.
     let is_stored = periods
         .iter()
         .any(|it| is_earlier(it.from_revision, it.from_date) && is_reached(it));
@@ -200,6 +205,8 @@ fn choose(
             before,
         });
     }
+
+    // Otherwise, take the last backup before the moment.
     let earlier = files.iter().filter(|it| is_earlier(it.revision, it.date));
     let file = earlier.max_by_key(|it| it.revision)?;
     Some(Stored::Backup {

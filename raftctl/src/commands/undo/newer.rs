@@ -67,6 +67,8 @@ impl Undo<'_> {
             _ => String::new(),
         };
         let failure = Failure::Api(error);
+
+        // Offer `--keep-newer` if it changes any key. `restored` is the number of those keys.
         let keep = self.alternative((changes, Newer::Keep), client, invocation);
         let restored = match keep.await {
             Ok((0, _)) => 0,
@@ -83,6 +85,8 @@ impl Undo<'_> {
             }
             Err(_) => return failure.with_other_hint(&hint),
         };
+
+        // Offer `--merge` if it changes more keys than that.
         let merge = self.alternative((changes, Newer::Merge), client, invocation);
         if let Ok((keys, command)) = merge.await
             && keys > restored
@@ -91,6 +95,7 @@ impl Undo<'_> {
             let merged = counted(keys - restored, "newer collection");
             hint += &format!("\nthis{also} adds the old elements to {merged}:\n  {command}");
         }
+
         failure.with_other_hint(&hint)
     }
 

@@ -73,6 +73,7 @@ pub(super) async fn sample_of_revision(
     let Some((key, _)) = key.filter(|_| changed(plan) == 1) else {
         return Sample::new();
     };
+
     let request = client.namespace(namespace).key_history(key.clone());
     let page = request.revision(plan.undone).with_values().await;
     let mut page = page.unwrap_or_default();
@@ -80,7 +81,9 @@ pub(super) async fn sample_of_revision(
         page.changes.truncate(1);
         page.next = None;
     }
-    // A transaction may have changed the key more than once.
+
+    // A transaction may have changed the key more than once, so take its last and its first change. The page starts
+    // with the newest one. Show no sample if changes or values are missing.
     let (Some(last), Some(first), None) = (page.changes.first(), page.changes.last(), &page.next)
     else {
         return Sample::new();
@@ -88,17 +91,21 @@ pub(super) async fn sample_of_revision(
     if last.lacks_value || first.lacks_previous {
         return Sample::new();
     }
+
     let now = (last.event.kind == EventKind::Put).then_some(&last.event.value[..]);
     let before = first.event.previous.as_ref().map(|it| &it.value[..]);
-    // A history shows a collection as an empty value.
+    // A history shows a collection as an empty value, so a diff to an empty value could be wrong.
     if before.is_some_and(<[u8]>::is_empty) {
         return Sample::new();
     }
+
+    // The undo runs backwards: its old type is the one after the revision, and its new type the one before.
     let mut reader = Reader::new(client, namespace, Consistency::Linearizable);
     let types = Types {
         old: reader.change(last, None).await.new,
         new: reader.change(first, None).await.old,
     };
+
     let mut lines = shortened(diff::lines(now, before), PREVIEW_LINES);
     lines.extend(types.change().as_deref().map(diff::note));
     Sample::from([(key.clone(), lines)])
@@ -172,12 +179,14 @@ pub(super) fn plan_of_moment(
     style: Style,
 ) -> String {
     let (plan, color) = (&preview.effects, style.color);
+
     let mut text = format!("To go back to revision {}:\n", plan.undone);
     for (key, effect) in first_keys(plan) {
         let effect = tone(*effect).paint(effect.as_str(), color);
         text += &format!("{effect}  {}\n", Tone::Accent.paint(&escape(key), color));
         text.extend(sample.get(key).map(|lines| diff::unified(lines, color)));
     }
+
     let more = changed(plan).saturating_sub(SAMPLE as u64);
     if more > 0 {
         text += &format!(
@@ -185,6 +194,7 @@ pub(super) fn plan_of_moment(
             counted(more, "more key")
         );
     }
+
     let [restored, deleted, skipped] = [plan.restored, plan.deleted, plan.skipped].map(grouped);
     let authors = preview.authors.iter().map(|(user, changes)| {
         format!(
