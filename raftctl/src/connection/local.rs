@@ -24,6 +24,8 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
         Some(directory) => vec![directory.to_owned()],
         None => default_directories().collect(),
     };
+
+    // Use the first directory with a readable token. If there is none, report the first failure.
     let mut failure = None;
     for directory in files {
         let path = directory.join(TOKEN_FILE);
@@ -41,11 +43,13 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
                 continue;
             }
         };
+
         let Ok(credentials) = Credentials::local(&text) else {
             let message = format!("{} is not complete", path.display());
             return Err(Failure::usage(message, "restart the member"));
         };
-        // A restored member has another token and another key.
+
+        // Let the client reload the file, because a restored member has another token and another key.
         let load = move || Credentials::local(&read_file(&path).ok()?).ok();
         return Ok(Access {
             endpoints: credentials.only().into_iter().map(str::to_owned).collect(),
@@ -54,6 +58,7 @@ pub(super) fn access(directory: Option<&Path>) -> Result<Access, Failure> {
             is_by_token: false,
         });
     }
+
     Err(failure
         .unwrap_or_else(|| Failure::usage("no data directory is known", "name it: --local=DIR")))
 }
