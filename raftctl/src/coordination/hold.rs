@@ -237,10 +237,15 @@ impl Claim<'_> {
             .env("RAFTNODE_LOCK_NAMESPACE", self.namespace)
             .env("RAFTNODE_LOCK_NAME", self.name);
         let mut child = supervisor.start(command)?;
+
+        // Both margins count back from the end of the lease. The command is asked to stop at `stop_margin`, and killed
+        // at `kill_margin`.
         let kill_margin = KILL_TIME.min(self.ttl / 20);
-        // A short TTL is mostly needed for renewals.
+        // A short TTL is mostly needed for renewals, so the grace time gets at most a quarter of it instead of half.
         let share = if self.ttl >= 2 * GRACE { 2 } else { 4 };
         let stop_margin = supervisor.grace.min(self.ttl / share) + kill_margin;
+
+        // Wait until the command exits, a signal asks it to stop (`request`), or the lease is lost or about to expire.
         let lost = async {
             tokio::select! {
                 () = contender.lost() => {}
@@ -252,6 +257,9 @@ impl Claim<'_> {
             Wake::End(request) => (request, false),
             Wake::Event(()) => (None, true),
         };
+
+        // Stop the command. Losing the lease now starts the grace time. That counts as a failure only after a signal,
+        // because otherwise the command has already exited. If `lost` has fired before, it never fires again.
         let hurry = async {
             lost.await;
             is_lost = request.is_some();
@@ -264,6 +272,8 @@ impl Claim<'_> {
         if exit.is_none() {
             child.kill_all().await;
         }
+
+        // Report a loss or a kill at the end of the lease instead of the exit code.
         exit.filter(|_| !is_lost)
             .ok_or_else(|| self.lost())?
             .result()
