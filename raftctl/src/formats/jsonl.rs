@@ -157,6 +157,9 @@ impl<R: BufRead> Reader<R> {
         loop {
             let text = self.text()?;
             let is_blank = !text.is_empty() && text.trim_ascii().is_empty();
+
+            // If a collection is open, the line must be its next element. After the last item of a stream, the line may
+            // belong to a consumer group.
             if let Some((parts, length)) = self.collection.take_if(|_| !is_blank) {
                 let line = (!text.is_empty()).then(|| self.parse(&text));
                 if parts.so_far().length < length {
@@ -172,6 +175,8 @@ impl<R: BufRead> Reader<R> {
                     continue;
                 }
             }
+
+            // Empty text is the end of the input, because even a blank line has its line feed.
             if text.is_empty() {
                 let is_complete = !self.is_export || self.has_ended;
                 return match is_complete {
@@ -187,6 +192,8 @@ impl<R: BufRead> Reader<R> {
             if self.has_ended {
                 return Err(self.invalid("there is text after the last line of the export"));
             }
+
+            // Outside an export, try to read the line as a record of another program.
             match (!self.is_export).then(|| serde_json::from_slice::<Object>(&text)) {
                 Some(Ok(object)) if object.is_record() => {
                     self.keys += 1;
@@ -194,7 +201,8 @@ impl<R: BufRead> Reader<R> {
                     object.read(self.line, dialect, sink)?;
                     continue;
                 }
-                // The object has too many fields.
+                // An object fails with a data error if it has too many fields. Report that, and leave other errors to
+                // the parser below.
                 Some(Err(error))
                     if error.is_data() && text.trim_ascii_start().starts_with(b"{") =>
                 {
@@ -202,6 +210,8 @@ impl<R: BufRead> Reader<R> {
                 }
                 _ => {}
             }
+
+            // Any other line has the format of an export. Only the first line has a version.
             let line = self.parse(&text)?;
             if let Some(version) = line.version {
                 if ![VERSION, VERSION_WITH_SETTINGS].contains(&version) {
@@ -213,10 +223,12 @@ impl<R: BufRead> Reader<R> {
                     return Err(self.invalid("another export starts here"));
                 }
                 self.is_export = true;
+
                 let header: serde_json::Value = serde_json::from_slice(&text).unwrap_or_default();
                 let prefix = header["prefix"].as_str().map(Vec::from);
                 let prefix = prefix.or_else(|| from_base64(header["prefix_b64"].as_str()?));
                 sink.start_export(&prefix.unwrap_or_default())?;
+
                 if version == VERSION_WITH_SETTINGS {
                     let settings = serde_json::from_value(header["settings"].clone());
                     let invalid = |error| self.invalid(format!("invalid `settings`: {error}"));
@@ -239,6 +251,7 @@ impl<R: BufRead> Reader<R> {
             } else if line.element.is_some() {
                 return Err(self.invalid("the element does not belong to a collection before it"));
             } else {
+                // The line starts a key. Remember a Bloom filter or a collection, because its parts follow.
                 self.keys += 1;
                 let (collection, last_id) = (line.collection, self.last_id(&line)?);
                 let item = self.convert(line)?;
@@ -384,6 +397,9 @@ impl<R: BufRead> Reader<R> {
                 _ => Err(self.invalid(format!("either `{name}` or `{name}_b64` is required"))),
             };
         let key = bytes("key", line.key, line.key_b64)?;
+
+        // Only a plain key has a value in this line. The blocks of a Bloom filter and the elements of a collection
+        // follow.
         let mut filter = None;
         let mut value = Bytes::new();
         if let Some(text) = line.bloom_b64 {
@@ -395,6 +411,7 @@ impl<R: BufRead> Reader<R> {
         } else if line.collection.is_none() {
             value = bytes("value", line.value, line.value_b64)?;
         }
+
         let lifetime = match line.ttl_ms.map(Duration::from_millis) {
             Some(ttl) if ttl.is_zero() || ttl > MAX_TTL => {
                 let most = MAX_TTL.as_millis();
@@ -405,6 +422,7 @@ impl<R: BufRead> Reader<R> {
             None if self.is_export => Lifetime::Forever,
             None => Lifetime::Default,
         };
+
         let value_type = line.value_type;
         check_type(value_type, &value).map_err(|it| self.invalid(it))?;
         Ok(Item {
@@ -475,6 +493,8 @@ pub(super) mod tests {
     #[test]
     fn everything_before_an_invalid_line_is_read() {
         let end = |keys: u64| format!("{{\"end\":true,\"keys\":\"{keys}\"}}\n");
+
+        // Each input has two valid keys in lines 2 and 3, and then `rest`.
         for (rest, message) in [
             (
                 format!("{{}}\n{}", lines(&["c"])),
@@ -502,8 +522,12 @@ pub(super) mod tests {
             let found = ended.unwrap_err();
             assert!(found.starts_with(message), "{found}");
         }
+
+        // Blank lines may follow the last line.
         let (_, ended) = read(&format!("{HEADER}\n{}{}\n\n", lines(&["a"]), end(1)), 9);
         assert_eq!(ended, Ok(()));
+
+        // The error for a byte of Latin-1 names the encoding.
         let latin = Outcome::of(
             &b"{\"key\":\"\xfc\",\"value\":\"\"}\n"[..],
             "",

@@ -131,14 +131,20 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
         Some((_, xml)) if xml.starts_with('<') && xml.ends_with('>') => return Vec::new(),
         Some((_, first)) => first,
     };
+
+    // The start of a text is enough to recognize JSON. A `[` alone is not, because it may also start a section.
     let array = text.trim_start().strip_prefix('[');
     let has_records = array.is_some_and(|it| it.trim_start().starts_with(['{', ']', '/']));
     if has_records || ["{", "//", "/*"].iter().any(|it| first.starts_with(it)) {
         return vec![Format::Json];
     }
+
+    // `assigned` is the name before `=` in the first line. The filter excludes lines of YAML and CSV, such as `sep=;`.
     let assigned = first.split_once('=').map(|(name, _)| name);
     let assigned = assigned.filter(|name| !name.contains([':', ',', ';']) && *name != "sep");
     let signs = Signs::of(text);
+
+    // Pair each format with whether it fits. An assignment or a section in the first line selects the first group.
     let choices = if assigned.is_some() || first.starts_with('[') {
         let starts_as_toml = assigned.is_none_or(|name| name.ends_with(' ') && is_toml(first));
         let has_syntax = signs.spaces || signs.quotes || signs.brackets;
@@ -151,7 +157,8 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
                 Format::Ini,
                 (is_nested || signs.semicolon) && signs.assignment && !signs.brackets,
             ),
-            // Quotes alone mean the same to TOML and to most programs that read INI.
+            // Quotes alone mean the same to TOML and to most programs that read INI, so only escapes in them make this
+            // dialect a candidate.
             (
                 Format::IniPhp,
                 signs.section && signs.quoted_escapes && !signs.brackets,
@@ -167,7 +174,8 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
             || first.contains(": ");
         let is_flat = !text.lines().any(|line| line.starts_with([' ', '-']));
         let header = table::header_line(text.as_bytes());
-        // A header may be a part of a value or of a comment.
+
+        // What looks like a CSV header may be a part of a YAML value or comment. Such a line does not rule out YAML.
         let fits_yaml =
             |line: &[u8]| matches!(line, [b' ' | b'-' | b'#', ..]) || line.contains(&b':');
         vec![
@@ -179,6 +187,7 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
             ),
         ]
     };
+
     let fitting = choices.into_iter().filter(|(_, fits)| *fits);
     fitting.map(|(format, _)| format).collect()
 }

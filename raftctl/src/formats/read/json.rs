@@ -229,13 +229,17 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
         let mut top = Container::new(None);
         while let Some(name) = members.next_key::<String>()? {
+            // The records of etcd are in `kvs`. Read them one at a time, so that the array is never in memory as a
+            // whole.
             if self.dialect == Some(Dialect::Etcd) && name == "kvs" {
                 members.next_value_seed(&mut *self)?;
                 continue;
             }
+
             let first_line = self.meter.line();
             let value = members.next_value::<Box<RawValue>>()?;
             let read = match (self.dialect, name.as_str()) {
+                // In a plain document, each member becomes a key or a tree of keys.
                 (None | Some(Dialect::Plain), _) => {
                     let line = self.line(&value);
                     let checked = self.check_name(0, &name, &value, line);
@@ -246,7 +250,10 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
                         })
                         .and_then(|key| self.flatten(key, &value, line, 1))
                 }
+
+                // The other members of a reply of etcd only describe the export.
                 (Some(Dialect::Etcd), "header") => self.sink.check_etcd_revision(revision(&value)),
+                // Refuse an incomplete export with --replace, which would delete the keys that it lacks.
                 (Some(Dialect::Etcd), "more")
                     if self.sink.target.is_replaced && value.get() == "true" =>
                 {
@@ -264,6 +271,7 @@ impl<'de> Visitor<'de> for &mut Reader<'_, '_> {
             };
             self.finish::<A::Error>(read)?;
         }
+
         let finished = top.finish(self.sink);
         self.finish(finished)
     }

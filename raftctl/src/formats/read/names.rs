@@ -71,18 +71,24 @@ impl<'a> Container<'a> {
 
     /// Passes on the key for the names, if they need one.
     pub(super) fn finish(mut self, sink: &mut Sink) -> Result<(), Failure> {
+        // A table whose names are 0, 1, 2 and so on would be exported as a list. Listing the name `0` prevents that.
         if self
             .highest
             .is_some_and(|it| Some(it) == self.members.checked_sub(1))
         {
             self.add("0", NameKind::Text, sink);
         }
+
         let Some((line, first)) = self.first else {
             return Ok(());
         };
+
         if self.is_flat {
             sink.flat();
         }
+
+        // Store the names if the import records them. The names of a flat file are paths instead, except with
+        // --replace, which decides that later from the existing keys.
         match (self.is_flat, sink.target.records_names) {
             (true, false) => {}
             (true, true) if !sink.target.is_replaced => {
@@ -98,7 +104,8 @@ impl<'a> Container<'a> {
             (_, true) => {
                 let (name, value) = shape::names_key(&self.names);
                 let key = join(self.key, &name, line)?;
-                // Several documents may have the same names.
+
+                // Several documents may have the same names, so pass on their key only once.
                 if sink.paths.replace(&key, 0).is_none() {
                     sink.item(Item::leaf(self.line, key, value, false))?;
                 }

@@ -164,7 +164,9 @@ impl Object<'_> {
         let dialect = chosen.unwrap_or_else(|| self.dialect());
         let item = self.item(line, dialect);
         let mut item = item.map_err(|message| invalid(line, message))?;
-        // Many short words are valid base64.
+
+        // Many short words are valid base64. So if Consul is only a guess and the decoded value is not text, let the
+        // user choose the format.
         if chosen.is_none() && dialect == Dialect::Consul && str::from_utf8(&item.value).is_err() {
             return Err(
                 invalid(line, "`flags` suggests Consul, but its base64 is not text").with_hint(
@@ -179,8 +181,11 @@ impl Object<'_> {
         if chosen.is_none() {
             sink.encodings.add(&item, dialect);
         }
+
         let is_set = |name| self.get(name).is_some_and(|value| value.get() != "0");
-        // The gateway of etcd sends numbers as strings.
+        // An export of etcd has the id of a lease, but not its TTL, which comes from --leases. A key keeps its lease in
+        // an etcd namespace, and gets the TTL in any other. The gateway of etcd sends numbers as strings, so remove the
+        // quotes.
         let lease = self.get("lease").map(|it| it.get().trim_matches('"'));
         if let Some(lease) = lease.filter(|it| *it != "0" && dialect == Dialect::Etcd) {
             let known = lease
@@ -207,6 +212,8 @@ impl Object<'_> {
                 }
             }
         }
+
+        // Warn of the fields that are lost. Consul's `flags` is no loss if it is 0.
         for (name, _) in &self.0 {
             let is = |known: &&str| name.eq_ignore_ascii_case(known);
             let is_unused = dialect == Dialect::Consul && is(&"flags") && !is_set("flags");
@@ -217,6 +224,7 @@ impl Object<'_> {
                 );
             }
         }
+
         sink.item(item)
     }
 

@@ -80,6 +80,8 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
         is_chosen: true,
         lost_tag: None,
     };
+
+    // Load all documents. `starts` has the line of each one that is not empty, and `roots` has the chosen ones.
     let (mut starts, mut roots) = (Vec::new(), Vec::new());
     loop {
         loader.is_chosen = chosen.is_empty() || chosen.contains(&(starts.len() as u32 + 1));
@@ -94,6 +96,7 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
         }
         starts.push(line);
     }
+
     check_choice(&starts, chosen, sink)?;
     if let Some(line) = loader.lost_tag.filter(|_| sink.target.records_names) {
         sink.note(
@@ -101,9 +104,11 @@ pub(super) fn read(text: &str, chosen: &[u32], sink: &mut Sink) -> Result<(), Fa
             format!("line {line}: the value is stored without its tag"),
         );
     }
+
     if !chosen.is_empty() {
         roots = Vec::from_iter(overlay(&roots));
     }
+
     let read = roots
         .iter()
         .try_for_each(|root| flatten(None, root, 0, sink));
@@ -206,6 +211,7 @@ struct Loader<'a> {
 impl Loader<'_> {
     /// Returns the next node and its line, or nothing at the end of a collection or of the input.
     fn node(&mut self, depth: usize) -> Result<Option<(u64, Rc<Node>)>, Failure> {
+        // Skip events until one starts a node, or ends a collection or the input.
         let (line, anchor, node) = loop {
             let Some(next) = self.parser.next() else {
                 return Ok(None);
@@ -219,10 +225,12 @@ impl Loader<'_> {
             if event.is_node() {
                 self.count(1, line)?;
             }
+
             let tag = tag_name(event.tag().filter(|_| self.is_chosen), line)?;
             if let Some("set" | "omap" | "pairs" | "float" | "binary") = tag {
                 self.lost_tag.get_or_insert(line);
             }
+
             break match event {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. } => {
                     return Ok(None);
@@ -231,6 +239,7 @@ impl Loader<'_> {
                 Event::Alias { anchor_id, .. } => {
                     return Ok(Some((line, self.alias(anchor_id, line, depth)?)));
                 }
+
                 Event::Scalar {
                     value,
                     style,
@@ -238,8 +247,9 @@ impl Loader<'_> {
                     ..
                 } => {
                     let is_plain = matches!(style, ScalarStyle::Plain { .. });
-                    // The parser writes `~` for a value that is left out.
+                    // The parser gives `~` for a value that is left out. Keep such a value empty, as it is in the file.
                     let text = if style.is_omitted() { "" } else { &*value };
+
                     let kind = match tag {
                         Some("binary") => Kind::Binary,
                         _ if is_plain && text == "<<" => Kind::Merge,
@@ -250,6 +260,7 @@ impl Loader<'_> {
                     };
                     (line, anchor_id, Node::new(kind, text.into(), Vec::new()))
                 }
+
                 Event::SequenceStart { anchor_id, .. } => {
                     let mut elements = Vec::new();
                     while let Some((line, node)) = self.node(depth + 1)? {
@@ -267,6 +278,7 @@ impl Loader<'_> {
                         Node::new(Kind::Sequence, "[]".into(), elements),
                     )
                 }
+
                 Event::MappingStart { anchor_id, .. } => {
                     let members = self.members(depth + 1)?;
                     (
@@ -278,6 +290,8 @@ impl Loader<'_> {
                 _ => continue,
             };
         };
+
+        // Remember the node for later aliases. The id 0 means that it has no anchor.
         let node = Rc::new(node);
         if anchor != 0 {
             self.anchors.insert(anchor, Rc::clone(&node));
@@ -310,6 +324,7 @@ impl Loader<'_> {
 
     /// Reads a mapping. Its own members take precedence over merged ones.
     fn members(&mut self, depth: usize) -> Result<Vec<Child>, Failure> {
+        // Read the members, and set aside the mappings that `<<` merges.
         let (mut members, mut merged) = (Vec::<Child>::new(), Vec::new());
         let mut names = HashSet::new();
         while let Some((line, name)) = self.node(depth)? {
@@ -321,7 +336,8 @@ impl Loader<'_> {
                 }
                 Kind::Merge => merged.push((line, node)),
                 Kind::Text | Kind::Literal => {
-                    // Nobody means a boolean by these names.
+                    // YAML 1.1 reads `y` and `n` as booleans, but nobody means that in a name. So treat them and the
+                    // empty name as text.
                     let is_text =
                         name.kind == Kind::Text || ["", "y", "n", "Y", "N"].contains(&&*name.text);
                     let name_kind = Some(if is_text {
@@ -329,6 +345,7 @@ impl Loader<'_> {
                     } else {
                         NameKind::Literal
                     });
+
                     let name = Rc::<str>::from(&*name.text);
                     if !names.insert(Rc::clone(&name)) && self.is_chosen {
                         let earlier = members.iter().find(|it| it.name == name);
@@ -345,13 +362,16 @@ impl Loader<'_> {
                 _ => return Err(invalid(line, "a name must be text; is this a template?")),
             }
         }
-        // The line of the `<<` that has brought each name.
+
+        // Add the merged members whose names are still free. `origins` has the line of the `<<` that has brought each
+        // name.
         let mut origins = HashMap::new();
         for (line, mapping) in merged {
             if mapping.kind != Kind::Mapping {
                 return Err(invalid(line, "`<<` can only merge mappings"));
             }
             self.count(mapping.children.len(), line)?;
+
             for child in mapping
                 .children
                 .iter()
@@ -359,14 +379,16 @@ impl Loader<'_> {
             {
                 match origins.insert(Rc::clone(&child.name), line) {
                     None => members.push(child.clone()),
-                    // Programs disagree on which of two `<<` wins.
+                    // Programs disagree on which of two `<<` wins, so refuse the name.
                     Some(earlier) if earlier != line => {
                         return Err(twice(&child.name, line, earlier));
                     }
+                    // Within one `<<`, the first mapping wins.
                     Some(_) => {}
                 }
             }
         }
+
         Ok(members)
     }
 }

@@ -18,6 +18,7 @@ static INNER_FORMULA: LazyLock<Regex> =
 /// # Errors
 /// If the library fails.
 pub(crate) fn write(pairs: &[Pair]) -> Result<Written<String>, Failure> {
+    // Protect the start of each cell. A formula further inside a cell only gets a warning.
     let mut misread = Vec::new();
     let rows = each(pairs, |key, value| {
         let (name, text) = name_and_text(key, value)?;
@@ -29,8 +30,11 @@ pub(crate) fn write(pairs: &[Pair]) -> Result<Written<String>, Failure> {
                           it; open the file with the comma as its only separator";
             misread.push(Problem::new(key, reason));
         }
+
+        // The empty third cell belongs to the last column of the header, which marks the file as protected.
         Ok([cell::protect(name), cell::protect(text), "".into()])
     });
+
     let table = || {
         let mut writer = WriterBuilder::new()
             .quote_style(QuoteStyle::Always)
@@ -43,6 +47,7 @@ pub(crate) fn write(pairs: &[Pair]) -> Result<Written<String>, Failure> {
         String::from_utf8(bytes).map_err(io::Error::other)
     };
     let content = table().map_err(|error| Failure::io("cannot write the table", &error))?;
+
     Ok(Written {
         content,
         skipped: Vec::new(),

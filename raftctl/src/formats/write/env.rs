@@ -119,6 +119,7 @@ fn convert<T>(
     refuses: bool,
     mut convert: impl FnMut(&Bytes, String, &Bytes) -> Result<T, &'static str>,
 ) -> Result<Written<Vec<T>>, Failure> {
+    // `keys` maps each variable to the key that sets it. `collision` describes the first two keys with one variable.
     let mut keys = HashMap::new();
     let (mut protected, mut collision) = (Vec::new(), None);
     let written = each(pairs, |key, value| {
@@ -126,6 +127,7 @@ fn convert<T>(
         if !naming.keeps_case {
             name.make_ascii_uppercase();
         }
+
         if naming.protects(&name) {
             let reason = format!(
                 "{name} changes how programs run; if you trust all who can write the key, add \
@@ -137,16 +139,21 @@ fn convert<T>(
             });
             return Ok(None);
         }
+
         if let Some(other) = keys.insert(name.clone(), key) {
             let (other, key) = (quote(other), quote(key));
             collision.get_or_insert(format!("the keys {other} and {key} both set {name}"));
         }
+
         Ok(Some(convert(key, name, value)?))
     });
+
     if let Some(message) = collision {
         return Err(Failure::new(Exit::ERROR, "name_collision", message)
             .with_hint("rename one of them, or choose a longer prefix"));
     }
+
+    // Drop the `None` of each protected key. Add those keys to `skipped` last, so that they are never refused.
     let mut written = written.map(|all| all.into_iter().flatten().collect());
     if refuses {
         written.refused = std::mem::take(&mut written.skipped);

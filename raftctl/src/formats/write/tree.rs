@@ -71,6 +71,7 @@ impl Node {
 
     /// Returns the table or the list with these values. The top level, at depth 0, is always a table.
     pub(crate) fn build(mut leaves: Vec<Leaf<'_>>, depth: usize) -> Self {
+        // Take out the keys that list the names of this table. They are not members.
         let is_names = |key: &str| shape::is_names_key(key.as_bytes());
         let mut names = Names::new();
         for (_, value) in leaves.extract_if(.., |(key, _)| is_names(key) && !key.contains('/')) {
@@ -78,6 +79,9 @@ impl Node {
                 names.extend(serde_json::from_str::<Names>(&json).unwrap_or_default());
             }
         }
+
+        // Group the keys by their first name. That is the longest listed name at the start of the key, or else the text
+        // before the first `/`. A key becomes a member if nothing follows the name, or if it would nest too deeply.
         let (mut members, mut groups) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
         for (key, value) in leaves {
             let mut ends = key.match_indices('/').map(|(at, _)| at).chain([key.len()]);
@@ -93,6 +97,8 @@ impl Node {
                 None => drop(members.insert(key.to_owned(), value)),
             }
         }
+
+        // Turn each group into a nested table or list, unless it has only keys for names.
         for (name, leaves) in groups {
             if members.get(name).is_some_and(|value| !value.is_empty()) {
                 // `a` has a value, so `a/b` stands beside it.
@@ -102,14 +108,18 @@ impl Node {
                 members.insert(name.to_owned(), Self::build(leaves, depth + 1));
             }
         }
+
+        // Members that count from 0 without a gap form a list, unless `0` is listed as a name.
         let is_index = |name: &String| shape::index(name).is_some_and(|it| it < members.len());
         if depth > 0 && !names.contains_key("0") && members.keys().all(is_index) {
             let mut elements = Vec::from_iter(members);
             elements.sort_by_cached_key(|(name, _)| shape::index(name));
             return Self::List(elements.into_iter().map(|(_, value)| value).collect());
         }
+
         let member = |(name, value): (String, _)| {
-            // Any writer may have stored the names, and a literal is written without quotes.
+            // A literal is written without quotes, and any writer may have stored the names. So use the stored kind
+            // only if the name really is a literal.
             let kind = names
                 .get(&name)
                 .filter(|_| !name.is_empty() && shape::is_literal(&name));

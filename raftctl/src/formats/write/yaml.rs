@@ -41,10 +41,13 @@ pub(crate) fn nested(pairs: &[Pair], types: &[Option<ValueType>]) -> Written<Str
 
 /// Appends a value after its `:` or `-`. Its further lines have this indent. `is_inline` starts a container at once.
 fn node(value: &Node, indent: &str, is_inline: bool, out: &mut String) {
+    // `line` starts a new line at this indent. `gap` gives what comes before the element or member with an index.
     let (deeper, line) = (format!("{indent}  "), format!("\n{indent}"));
     let gap = |index| if index == 0 && is_inline { " " } else { &line };
+
     match value {
         Node::Text(text) if fits_block(text) => {
+            // `|` keeps the final line feed, and `|-` adds none. Empty lines get no indent.
             out.push_str(if text.ends_with('\n') { " |" } else { " |-" });
             for text in text.lines() {
                 out.extend([if text.is_empty() { "\n" } else { &line }, text]);
@@ -54,6 +57,7 @@ fn node(value: &Node, indent: &str, is_inline: bool, out: &mut String) {
         Node::Binary(bytes) => out.extend([" !!binary ", &base64(bytes)]),
         Node::Literal(text) if text.is_empty() => {}
         Node::Literal(text) => out.extend([" ", text]),
+
         Node::List(_) if value.is_empty() => out.push_str(" []"),
         Node::Table(_) if value.is_empty() => out.push_str(" {}"),
         Node::List(elements) => {

@@ -48,6 +48,8 @@ fn is_variable(name: &str) -> bool {
 /// Returns a value, and the text from the end of its last line.
 fn value(mut text: &str) -> Result<(String, &str), &'static str> {
     let mut value = String::new();
+
+    // Read the quoted parts at the start. Blanks around them are dropped.
     loop {
         text = text.trim_start_matches(BLANKS);
         if let Some(rest) = text.strip_prefix('\'') {
@@ -72,7 +74,9 @@ fn value(mut text: &str) -> Result<(String, &str), &'static str> {
             break;
         }
     }
-    // The length without trailing blanks.
+
+    // Read the rest of the line, where quotes are ordinary characters. `length` is the length of the value without its
+    // trailing blanks. An escaped blank is kept.
     let (mut characters, mut length) = (text.chars(), value.len());
     while !characters.as_str().starts_with(['\n', '\r'])
         && let Some(next) = characters.next()
@@ -85,6 +89,7 @@ fn value(mut text: &str) -> Result<(String, &str), &'static str> {
             length = value.len();
         }
     }
+
     value.truncate(length);
     Ok((value, characters.as_str()))
 }

@@ -33,6 +33,7 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
         if text.trim().is_empty() || is_comment(text) {
             continue;
         }
+
         if let Some(header) = text.strip_prefix('[') {
             let name = section_name(header).map_err(|message| invalid(line, message))?;
             if name == "DEFAULT" && matches!(dialect, Dialect::Common | Dialect::Python) {
@@ -44,6 +45,8 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
             section = Some(name);
             continue;
         }
+
+        // `split` removes only spaces and tabs. Python also removes other whitespace, and the other dialects refuse it.
         let (name, value) = split(text, dialect, line)?;
         let (name, value) = match (name.trim(), value.trim()) {
             trimmed if dialect == Dialect::Python || trimmed == (name, value) => trimmed,
@@ -54,6 +57,8 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
                 ));
             }
         };
+
+        // Read the value by the rules of the dialect. `typed` keeps its spelling in the file.
         let (depth, typed) = (indent(whole), value);
         let mut key = join(section, name, line)?;
         let value = match dialect {
@@ -81,7 +86,9 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
             }
             Dialect::Mysql => mysql::value(value),
         };
-        // The file may belong to none of the dialects.
+
+        // The file may belong to none of the dialects, so warn if the value keeps a part that many programs would
+        // remove.
         if let Some(what) = foreign(typed).filter(|_| value.starts_with(typed)) {
             sink.warn_of(
                 what,
@@ -91,6 +98,7 @@ pub(super) fn read(text: &str, dialect: Dialect, sink: &mut Sink) -> Result<(), 
         if value.contains("${") || value.contains("%(") {
             sink.warn_in(line, "a reference is kept as typed, and not expanded");
         }
+
         sink.item(Item::new(line, key, value))?;
     }
     Ok(())
@@ -128,6 +136,7 @@ fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failur
         return Err(invalid(line, "other files are not included")
             .with_hint("remove the line, and import those files separately"));
     }
+
     let parts = match dialect {
         // A name alone turns an option on.
         Dialect::Mysql => {
@@ -147,6 +156,8 @@ fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failur
             ]),
         );
     };
+
+    // Refuse the names that programs read in different ways.
     if dialect == Dialect::Common {
         if text[name.len()..].starts_with(':') && value.contains('=') {
             return Err(disputed(line, "whether `:` or `=` ends the name"));
@@ -155,6 +166,7 @@ fn split(text: &str, dialect: Dialect, line: u64) -> Result<(&str, &str), Failur
             return Err(disputed(line, "brackets in a name"));
         }
     }
+
     Ok((
         name.trim_end_matches(BLANKS),
         value.trim_start_matches(BLANKS),

@@ -65,6 +65,7 @@ pub(super) fn report(redis: &mut Connection, sink: &mut Sink) {
         let text = "the server does not tell which commands it has run (INFO commandstats), so they are not checked";
         return sink.note("commands", text.to_owned());
     }
+
     let missing = Missing::find(fields.iter().map(|(name, value)| (&**name, &**value)));
     if missing.of_programs.is_empty() {
         let text =
@@ -76,6 +77,7 @@ pub(super) fn report(redis: &mut Connection, sink: &mut Sink) {
             list(&missing.of_programs)
         ));
     }
+
     if missing
         .of_programs
         .iter()
@@ -84,6 +86,7 @@ pub(super) fn report(redis: &mut Connection, sink: &mut Sink) {
         let text = "CLIENT TRACKING is client-side caching; turn that off in the client library";
         sink.note("tracking", text.to_owned());
     }
+
     if !missing.of_operators.is_empty() {
         let text = format!(
             "raftnode also lacks these commands, which usually only operators and monitoring send: {}",

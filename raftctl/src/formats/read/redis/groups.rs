@@ -45,6 +45,7 @@ pub(super) fn read(redis: &mut Connection, key: &[u8]) -> RedisResult<Vec<GroupR
             lag: field(&mut fields, "lag"),
             ..Group::default()
         }));
+
         for mut fields in cmd("XINFO")
             .arg("CONSUMERS")
             .arg(key)
@@ -59,6 +60,8 @@ pub(super) fn read(redis: &mut Connection, key: &[u8]) -> RedisResult<Vec<GroupR
                 inactive: field::<i64>(&mut fields, "inactive").and_then(|it| it.try_into().ok()),
             }));
         }
+
+        // Read the pending items in pages. An empty page leaves `next` unset, which ends the loop.
         let mut next = Some(StreamId::MIN);
         while let Some(first) = next.take() {
             let mut pending = cmd("XPENDING");
@@ -83,5 +86,6 @@ pub(super) fn read(redis: &mut Connection, key: &[u8]) -> RedisResult<Vec<GroupR
             }
         }
     }
+
     Ok(rows)
 }

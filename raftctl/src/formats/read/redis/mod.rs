@@ -326,6 +326,8 @@ fn fetch_contents(
     keys: &[Vec<u8>],
     types: &[String],
 ) -> RedisResult<Vec<Fetched>> {
+    // Send two commands for each key, so that the replies come in pairs: the content and the TTL. `EXISTS` only fills
+    // the place of a content that is not read.
     let mut reads = pipe();
     for (key, kind) in keys.iter().zip(types) {
         match (kind.as_str(), CollectionKind::from_name(kind)) {
@@ -338,6 +340,8 @@ fn fetch_contents(
         reads.cmd("PTTL").arg(key);
     }
     let mut replies = reads.query::<Vec<Value>>(connection)?.into_iter();
+
+    // A collection that is incomplete in its reply becomes `Content::Collection`, and is read in pages later.
     let mut fetched = Vec::new();
     for kind in types {
         let reply = replies.next().unwrap_or(Value::Nil);
@@ -362,5 +366,6 @@ fn fetch_contents(
         };
         fetched.push((value, ttl));
     }
+
     Ok(fetched)
 }
