@@ -18,6 +18,8 @@ pub(crate) async fn page(
     if let Some(page) = if_supported(client.ask(query.clone(), consistency).await)? {
         return Ok(page);
     }
+
+    // An earlier release has no `Browse`, so build the window from lists of keys.
     let list = |start: Option<Bytes>, end: Option<Bytes>, reverse: bool| List {
         namespace: query.namespace.clone(),
         prefix: query.prefix.clone(),
@@ -35,13 +37,16 @@ pub(crate) async fn page(
             list(None, Some(key.clone()), true),
             list(Some(key), None, false),
         ],
-        // The first entry from a key on is the key itself, if it exists.
+        // Ask for one entry from each key on. That entry is the key itself, if the key exists.
         Window::Keys(keys) => Vec::from_iter(keys.into_iter().map(|key| List {
             limit: 1,
             ..list(Some(key), None, false)
         })),
     };
     let replies = try_join_all(lists.iter().map(|it| client.read(it.clone(), consistency))).await?;
+
+    // Join the replies into one page, which gets their oldest revision. `more` says whether there are keys before the
+    // page, and after it.
     let mut page = BrowsePage {
         revision: Revision::MAX,
         ..BrowsePage::default()
@@ -60,5 +65,6 @@ pub(crate) async fn page(
         page.items.extend(reply.entries.into_iter().map(Into::into));
         page.revision = page.revision.min(reply.revision);
     }
+
     Ok(page)
 }

@@ -259,29 +259,35 @@ impl Export<'_> {
             output,
             ..
         } = *self;
+
+        // Wait until no large change locks the keys.
         for target in targets {
             large::unlocked(&client.namespace(namespace), target.prefix(), output).await?;
         }
+
         // A past state does not change, so it needs no view.
         let opened = match moment {
             Some(_) => None,
             None => Some(client.read(OpenView, Default::default()).await?),
         };
         let view = opened.as_ref().map(|opened| opened.view);
+
         let list = |target: &WatchTarget, page| List {
             namespace: namespace.to_owned(),
             prefix: target.prefix().clone(),
-            // A key is the first one with its own name as the prefix.
+            // For a single key, one entry is enough: a key sorts first among those that start with its name.
             limit: u32::from(matches!(target, WatchTarget::Key(_))),
             start: reading.start.clone(),
             keys_only: reading.keys_only,
             page,
             ..List::default()
         };
+
         let prefix = match targets {
             [only] => &only.prefix()[..],
             _ => &[],
         };
+
         let (mut target, mut later) = (&targets[0], targets[1..].iter());
         let mut state = State {
             view,
@@ -291,11 +297,14 @@ impl Export<'_> {
             output,
         };
         let (mut whole, mut read_at) = read_page(client, list(target, None), state).await?;
+
+        // Pin the revision, so that all further reads see the same state, also if they fall back to the history.
         let revision = opened.map_or(whole.typed.page.revision, |opened| opened.revision);
         let exact = Some(Moment::Revision(revision));
         state.moment = moment.and(exact);
         state.fallback = exact.filter(|_| reading.uses_history);
         receiver.begin(prefix, revision)?;
+
         let (mut keys, mut expired) = (0, 0);
         loop {
             receiver
@@ -306,7 +315,9 @@ impl Export<'_> {
                 if !target.includes(&entry.key) {
                     continue;
                 }
-                // An import would replace the current value with one that expires at once.
+
+                // Omit a key from the history whose TTL has passed. An import would replace the current value with one
+                // that expires at once.
                 if moment.or(state.fallback).is_some() && entry.ttl == Some(Duration::ZERO) {
                     expired += 1;
                     continue;
@@ -314,6 +325,8 @@ impl Export<'_> {
                 if !receiver.wants(entry) {
                     continue;
                 }
+
+                // Pass on the key. The page may already have the elements of a collection; otherwise, read them now.
                 let mut is_whole = true;
                 if !reading.keys_only && entry.collection().is_some() {
                     if let Some(elements) = elements {
@@ -328,6 +341,7 @@ impl Export<'_> {
                 } else {
                     receiver.entry(entry, value_type)?;
                 }
+
                 if !reading.keys_only && entry.bloom.is_some() {
                     let blocks = ReadBlocks {
                         namespace: namespace.to_owned(),
@@ -337,10 +351,13 @@ impl Export<'_> {
                     };
                     read_blocks(client, blocks, state, receiver).await?;
                 }
+
                 receiver.end_key(entry, is_whole);
                 keys += u64::from(is_whole);
                 expired += u64::from(!is_whole);
             }
+
+            // Continue with the next page of a prefix, or else with the next target.
             let next = whole
                 .typed
                 .page
@@ -350,6 +367,7 @@ impl Export<'_> {
                 let Some(following) = later.next() else { break };
                 target = following;
             }
+
             // The next page is read while this one is written.
             let next = read_page(client, list(target, next), state);
             let (written, next) = tokio::join!(receiver.flush(), next);
@@ -357,10 +375,12 @@ impl Export<'_> {
             (whole, read_at) = next?;
             (self.progress)(keys);
         }
+
         if let Some(view) = view {
-            // The leader also closes a view that nobody uses.
+            // Ignore a failure, because the leader also closes a view that nobody uses.
             let _ = client.read(CloseView { view }, Default::default()).await;
         }
+
         Ok(Exported {
             keys,
             revision,
@@ -409,9 +429,13 @@ async fn read_collection(
             }
         };
         let page = state.read(request).await?;
+
+        // The key has expired. It still counts as whole if only its consumer groups were left to read.
         if page.entry.is_none() {
             return Ok(reads_groups);
         }
+
+        // The first page of elements starts the collection.
         if read.page.is_none() && !reads_groups {
             receiver.collection(entry, page.last_id)?;
         }
@@ -419,8 +443,10 @@ async fn read_collection(
             receiver.element(element)?;
         }
         receiver.flush().await?;
+
         read.page = page.next;
-        // The consumer groups of a stream follow its items.
+        // The consumer groups of a stream follow its items, and only a stream has a `last_id`. So after the last page,
+        // a stream sets `reads_groups` and starts again. It ends if the flag was already set.
         if read.page.is_none()
             && (page.last_id.is_none() || std::mem::replace(&mut reads_groups, true))
         {

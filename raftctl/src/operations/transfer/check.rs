@@ -158,14 +158,18 @@ impl<'a> Check<'a> {
         if !self.needs_lookup {
             return Ok(stored);
         }
+
+        // `wanted` has the indexes of the items to look up. A key that comes in several parts is looked up only once.
         let is_readable = |item: &Item| {
             (1..=MAX_KEY_BYTES).contains(&item.key.len())
                 && self.sender.may_read(self.namespace(), &item.key)
         };
         let is_wanted = |item: &Item| item.ends_key() && !item.is_block() && is_readable(item);
         let wanted = Vec::from_iter((0..batch.len()).filter(|it| is_wanted(&batch[*it])));
+
         let mut rest = &wanted[..];
-        // The values of a whole batch might not fit into memory.
+        // The values of a whole batch might not fit into memory, so a reply may cover only the first keys. Ask again
+        // for the rest.
         while !rest.is_empty() {
             let get = |index: &usize| Get::new(self.namespace(), batch[*index].key.clone());
             let keys = rest.iter().map(get).collect();
@@ -173,6 +177,7 @@ impl<'a> Check<'a> {
                 .client
                 .read(GetMany { keys }, Consistency::Linearizable)
                 .await?;
+
             for (index, entry) in rest.iter().zip(&reply.entries) {
                 stored[*index] = entry.as_ref().map(|entry| Stored {
                     size: entry.size,
@@ -183,8 +188,11 @@ impl<'a> Check<'a> {
                     value_type: None,
                 });
             }
+
+            // Advance by at least one key, so that the loop ends even after an empty reply.
             rest = &rest[reply.entries.len().clamp(1, rest.len())..];
         }
+
         if self.options.dry_run {
             self.add_types(batch, &mut stored).await?;
         }

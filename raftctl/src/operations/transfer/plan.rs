@@ -52,8 +52,13 @@ impl Difference<'_> {
 impl<'a> Plan<'a> {
     pub(crate) fn new(mut wanted: Wanted, state: &'a State) -> Self {
         let mut plan = Self::default();
+
+        // Only a nested document or an empty source says which keys for names should exist. Any other source leaves
+        // them.
         let knows_names = wanted.is_empty() || wanted.values().any(|it| it.is_leaf);
+
         for (old, &old_type) in state.entries.iter().zip(&state.types) {
+            // Delete a key that the source lacks, unless there is a reason to keep it.
             let Some(mut new) = take(&mut wanted, old, old_type, state) else {
                 match old {
                     _ if old.lease.is_some() => plan
@@ -67,17 +72,21 @@ impl<'a> Plan<'a> {
                 }
                 continue;
             };
+
+            // Keep the lifetime of the key if the source names none, if neither expires, or if the key has a lease.
             if new.lifetime == Lifetime::Default
                 || new.lifetime == Lifetime::Forever && old.ttl.is_none()
                 || old.lease.is_some()
             {
                 new.lifetime = Lifetime::Keep;
             }
+
             if !new.is_leaf && new.value_type.is_none() {
                 // The source knows no types, so a number stays one.
                 new.value_type =
                     old_type.filter(|it| new.value == old.value || it.admits(&new.value));
             }
+
             let has_same_type = || {
                 new.value_type == old_type
                     || Node::of(&new.value, new.value_type) == Node::of(&old.value, old_type)
@@ -91,6 +100,8 @@ impl<'a> Plan<'a> {
                 false => plan.puts.push((new, Some(old))),
             }
         }
+
+        // The keys that remain in `wanted` are new. Write all keys in the order of the source.
         plan.puts
             .extend(wanted.into_values().map(|new| (new, None)));
         plan.puts.sort_by_key(|(new, _)| new.line);
@@ -176,13 +187,18 @@ fn take(
     let Some(old_type @ (ValueType::Json | ValueType::Hash)) = old_type else {
         return same;
     };
+
+    // Find the new value in the form in which a nested export has written the old one.
     let stored = Node::of(&old.value, Some(old_type));
     let (line, new) = match (&same, &stored) {
+        // A JSON string is exported without its quotes, under the same key.
         (Some(new), Node::Text(_)) if new.is_leaf && old_type.admits(&old.value) => {
             (new.line, Node::of(&new.value, new.value_type))
         }
+        // A list or a table is exported as keys below `KEY/`. Collect them, except those that also exist as separate
+        // keys.
         (None, Node::List(_) | Node::Table(_)) if !stored.is_empty() => {
-            // `0` follows `/`.
+            // `0` follows `/` in ASCII, so this range has exactly the keys that start with `KEY/`.
             let [start, end] = [b"/", b"0"].map(|it| Bytes::from([&old.key, &it[..]].concat()));
             let is_separate = |key: &Bytes| state.get(key).is_some();
             let parts = wanted
@@ -198,6 +214,8 @@ fn take(
         }
         _ => return same,
     };
+
+    // Keep the stored bytes if the meaning is the same, so that another spelling is no change.
     let value = match new == stored {
         true => old.value.clone(),
         false => serde_json::to_vec(&new)

@@ -477,12 +477,14 @@ impl WriteTarget {
                 quote(path)
             ),
         };
+
+        // `delete` reverts the creation of a key, unless the key has changed again.
         let delete = |key: &[u8]| {
             let command = self.command("del", &[key], &format!("--if-revision {revision}"));
             Some(("revert this".to_owned(), command))
         };
         let remedy = match (&reshaped, only) {
-            // This is nearly always the repair of a list.
+            // This is nearly always the repair of a list, so it needs no remedy.
             (Reshaped::MapToList(_), _) => None,
             (Reshaped::Vanished(path, container), _) => {
                 let arguments = [path.as_bytes(), container.empty().as_bytes()];
@@ -494,6 +496,7 @@ impl WriteTarget {
             (_, Some(Change::Deleted(key))) => self.undo(key, revision).await,
             (_, Some(Change::MaybeDeleted(_)) | None) => None,
         };
+
         let text = format!("in `export --nested`, {effect}");
         Notice {
             text,
