@@ -168,6 +168,7 @@ pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Opt
                 other_name(own, moved)
             ))
         }
+
         UndoNote::Deleted {
             key,
             revision,
@@ -176,9 +177,11 @@ pub(crate) fn noted_reason(own: &str, skipped: &[u8], notes: &[UndoNote]) -> Opt
             "it has other changes, but the history keeps the {} that revision {revision} deleted",
             counted(*length, "element")
         )),
+
         UndoNote::Dropped { key, revision } if key == skipped => Some(format!(
             "the history no longer keeps the elements that revision {revision} deleted; only a backup has them"
         )),
+
         _ => None,
     })
 }

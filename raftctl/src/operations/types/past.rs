@@ -188,6 +188,9 @@ impl Types {
                 "elements of the {name} have changed; the history does not keep which"
             ))];
         }
+
+        // A collection or a Bloom filter has no value to compare, so `removed` and `added` describe it in words. An
+        // empty value of an unknown type may have been a collection.
         let (old, new) = values(change);
         let removed = match (self.old, old) {
             (Some(known), _) => parts(known),
@@ -195,6 +198,8 @@ impl Types {
             (None, _) => None,
         };
         let added = self.new.and_then(parts);
+
+        // Explain a missing value, unless such a description stands for it.
         let lacking = match (
             change.lacks_previous && removed.is_none(),
             change.lacks_value && added.is_none(),
@@ -204,6 +209,7 @@ impl Types {
             (false, true) => Some("the new value is not kept: it was purged, or is a sketch"),
             (false, false) => None,
         };
+
         let old = old.filter(|_| removed.is_none());
         let mut lines = Vec::from_iter(lacking.map(note));
         lines.extend(removed.map(|it| Line::new(diff::Kind::Removed, format!("({it})"))));
@@ -212,6 +218,7 @@ impl Types {
         }
         lines.extend(added.map(|it| Line::new(diff::Kind::Added, format!("({it})"))));
         lines.extend(self.remark().map(|it| note(&it)));
+
         lines
     }
 }

@@ -110,7 +110,8 @@ impl Sample {
         keys: &[Bytes],
         has_token: bool,
     ) -> Self {
-        // A forbidden request would alarm the readers of the audit log.
+        // Ask for the grants first, because a forbidden request would alarm the readers of the audit log. `None` means
+        // that no grants limit the reads.
         let grants = match has_token {
             true => match client.read(WhoAmI, Consistency::STALE).await {
                 Ok(sender) => sender.user.map(|_| sender.grants),
@@ -125,19 +126,24 @@ impl Sample {
             };
             grants.as_ref().is_none_or(|it| it.iter().any(covers))
         };
+
+        // Choose a readable prefix for each path. The form without the slash is preferred, because it also finds a
+        // value in the place of the folder.
         let texts = keys.iter().filter_map(|key| str::from_utf8(key).ok());
-        // Without the slash, the prefix also finds a value in the place of the folder.
         let prefix = |path: &str| {
             let forms = [path.to_owned(), format!("{path}/")];
             Some((path.to_owned(), forms.into_iter().find(may_read)?))
         };
         let prefixes = BTreeMap::from_iter(texts.flat_map(paths).filter_map(prefix));
+
+        // Read the first keys of each prefix. `top` adds the first keys of the whole namespace.
         let top = Some(String::new()).filter(may_read);
         let read = |prefix: String| {
             let list = first_keys(namespace, prefix.into(), SAMPLED_KEYS);
             client.list_typed(list, None, Consistency::STALE)
         };
         let pages = join_all(prefixes.values().cloned().chain(top).map(read)).await;
+
         let mut sample = Self {
             keys: BTreeMap::new(),
             prefixes,
@@ -173,6 +179,9 @@ impl Sample {
         if !self.is_imported(key) {
             return None;
         }
+
+        // A path is suspect if it may be a list, which has an element `0`. After a create, it is also suspect if a
+        // value and a folder share its name. After a delete, it is also suspect if no sampled key stays in it.
         let children = |path: &'a str| self.keys.keys().filter_map(move |it| below(it, path));
         let is_deleted = |other: &str| {
             all.iter()
@@ -182,21 +191,28 @@ impl Sample {
             let is_folder = *path != key;
             let mut names = children(path).chain(below(key, path));
             let is_list = is_folder && names.any(|it| is_within(it, "0"));
+
             let collides = match is_folder {
                 true => self.has(path),
                 false => children(path).next().is_some(),
             };
+
             let mut staying = self.keys.keys().filter(|it| {
                 below(it, path).is_some() && !is_deleted(it) && !is_names_key(it.as_bytes())
             });
+
             match touched.is_created {
                 true => is_list || collides,
                 false => is_list || (is_folder && staying.next().is_none()),
             }
         };
+
+        // Take the outermost suspect, because its comparison includes the paths below it.
         let sampled = || paths(key).filter(|it| self.prefixes.contains_key(*it));
         let suspect = sampled().find(is_suspect)?;
-        // The names of a folder further out may say that a slash is part of a name.
+
+        // The names key of a folder further out may say that a slash is part of a name. So compare the nearest such
+        // folder instead, if there is one.
         let has_names = |path: &&'a str| {
             children(path).any(|it| !it.contains('/') && is_names_key(it.as_bytes()))
         };
