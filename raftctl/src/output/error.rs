@@ -353,12 +353,14 @@ fn message(error: &Error) -> String {
                 "condition failed: key {key} in namespace {namespace:?} {found}; nothing was changed"
             )
         }
+
         Error::Rejected(Rejection::NotAnInteger { namespace, key }) => {
             let key = quote(key);
             format!(
                 "the value of key {key} in namespace {namespace:?} is not a 64-bit integer; nothing was changed"
             )
         }
+
         Error::TooStale { age, max_age } => {
             let age = match age {
                 Some(age) => format!("may be {} old", exact(*age)),
@@ -368,9 +370,11 @@ fn message(error: &Error) -> String {
             };
             format!("the data {age}; --max-age is {}", exact(*max_age))
         }
+
         Error::RevisionUnavailable { since_ms, .. } => {
             format!("{error}, since {}", since(*since_ms))
         }
+
         Error::ValueNotKept {
             namespace,
             key,
@@ -381,6 +385,7 @@ fn message(error: &Error) -> String {
                 "the value that revision {revision} gave to key {key} in namespace {namespace:?} is not kept: it was purged, or is a collection or a sketch"
             )
         }
+
         Error::UndoConflict {
             namespace,
             key,
@@ -392,6 +397,7 @@ fn message(error: &Error) -> String {
                 "revision {undone} cannot be undone, because revision {later} changed key {key} in namespace {namespace:?} again; nothing was changed"
             )
         }
+
         Error::PreviewOutdated {
             namespace,
             key,
@@ -402,6 +408,7 @@ fn message(error: &Error) -> String {
                 "revision {later} changed key {key} in namespace {namespace:?} after the preview; nothing was changed"
             )
         }
+
         error => error.to_string(),
     }
 }

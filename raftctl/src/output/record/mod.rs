@@ -264,6 +264,7 @@ impl Serialize for Record {
         if let Some(json) = &self.json {
             return json.serialize(serializer);
         }
+
         let mut map = serializer.serialize_map(None)?;
         let fields = self.fields.iter();
         for field in fields.filter(|field| field.in_json && field.visibility != Visibility::Table) {
@@ -271,6 +272,8 @@ impl Serialize for Record {
             match &field.value {
                 Value::None => {}
                 Value::Text(text) => map.serialize_entry(name, text)?,
+
+                // A JSON string cannot hold arbitrary bytes, so those get another name and base64.
                 Value::Bytes(bytes) => match std::str::from_utf8(bytes) {
                     Ok(text) => map.serialize_entry(name, text)?,
                     Err(_) => map.serialize_entry(&format!("{name}_b64"), &base64(bytes))?,
@@ -283,6 +286,8 @@ impl Serialize for Record {
                 Value::Millis(duration) => map.serialize_entry(name, &duration.as_millis())?,
                 Value::Micros(duration) => map.serialize_entry(name, &duration.as_micros())?,
                 Value::Records(records) => map.serialize_entry(name, records)?,
+
+                // The fields of a flattened object become fields of the record.
                 Value::Json(object) if name == FLATTENED => {
                     for (name, value) in object.as_object().into_iter().flatten() {
                         map.serialize_entry(name, value)?;
@@ -291,6 +296,7 @@ impl Serialize for Record {
                 Value::Json(value) => map.serialize_entry(name, value)?,
             }
         }
+
         map.end()
     }
 }

@@ -43,6 +43,9 @@ impl Table {
         let Some(first) = records.first() else {
             return String::new();
         };
+
+        // Choose the columns, as indexes of fields. A column appears when a record has text for it, and then stays. A
+        // streaming table has all columns from the start.
         let any = |index: usize, test: fn(&Field) -> bool| {
             let mut fields = records.iter().filter_map(|record| record.fields.get(index));
             fields.any(test)
@@ -57,6 +60,8 @@ impl Table {
             })
             .collect();
         wanted.sort_by_key(|index| first.fields[*index].last);
+
+        // Start a new layout if the choice has changed. `least` returns the minimum width of a streaming column.
         let is_new = wanted != self.wanted;
         if is_new {
             let least = |position: usize| self.widths.and_then(|widths| widths.get(position));
@@ -76,6 +81,8 @@ impl Table {
             self.columns = wanted.iter().enumerate().map(column).collect();
             self.wanted = wanted;
         }
+
+        // Widen the columns for these records, and then omit columns if the table is too wide.
         for column in &mut self.columns {
             let fields = records
                 .iter()
@@ -84,6 +91,8 @@ impl Table {
             column.width = column.width.max(widths.max().unwrap_or(0));
         }
         self.fit(style.width.unwrap_or(usize::MAX));
+
+        // Only a new layout needs a heading.
         let mut lines = String::new();
         if is_new {
             let titles = self.columns.iter().map(|column| column.title.clone());
@@ -93,6 +102,7 @@ impl Table {
                 style,
             );
         }
+
         for record in records {
             let fields = self
                 .columns
@@ -104,6 +114,7 @@ impl Table {
             });
             self.line(&mut lines, cells, style);
         }
+
         lines
     }
 
