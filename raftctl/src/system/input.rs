@@ -96,12 +96,15 @@ pub(crate) fn items(
 ) -> Result<Receiver<Result<Vec<Bytes>, Failure>>, Failure> {
     let (sender, parts) = mpsc::channel(2);
     let arguments = arguments.to_vec();
+
     if arguments.is_empty() && !is_offered() {
         return Err(Failure::usage(
             "there is nothing to add or look up",
             "name it on the command line, or use a pipe with one item in each line",
         ));
     }
+
+    // Read in another thread, because a pipe may block.
     task::spawn_blocking(move || {
         let mut given = arguments.into_iter().map(Ok).peekable();
         let mut lines = Lines::new(io::stdin(), is_raw).items();
@@ -109,21 +112,26 @@ pub(crate) fn items(
             Some(_) => &mut given,
             None => &mut lines,
         };
+
         let (mut part, mut bytes) = (Vec::new(), 0);
         for item in items {
             let item: Bytes = match item {
                 Ok(item) => item,
                 Err(failure) => return drop(sender.blocking_send(Err(failure))),
             };
+
+            // Send the current part first if the item does not fit into it.
             if part.len() == MAX_ITEMS || bytes + item.len() > PART_BYTES && !part.is_empty() {
                 if sender.blocking_send(Ok(std::mem::take(&mut part))).is_err() {
                     return;
                 }
                 bytes = 0;
             }
+
             bytes += item.len();
             part.push(item);
         }
+
         let _ = sender.blocking_send(Ok(part));
     });
     Ok(parts)

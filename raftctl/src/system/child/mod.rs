@@ -246,10 +246,13 @@ impl Child {
         loop {
             let has_exited = self.reap().is_some();
             let Some(stop) = &mut self.stop else { return };
+
             if self.status.and_then(|it| it.signal()) == Some(stop.signal.as_raw()) {
                 stop.note_death();
             }
-            // A search reads all processes of the machine, so it runs only after a known one has exited.
+
+            // Update `running`, and signal new orphans. A search reads all processes of the machine, so it runs only if
+            // the command or a known process has exited, or if none is known.
             if std::mem::replace(&mut had_exited, has_exited) != has_exited
                 || running.is_empty()
                 || !running.iter().all(|it| it.identity.is_running())
@@ -257,13 +260,17 @@ impl Child {
                 running = self.family.search();
                 stop.signal_orphans(&running, false);
             }
+
             if has_exited && running.is_empty() {
-                // One may have exited during the search, and others may look for its id.
+                // Reap again, because a process may have exited during the search. Its id exists until it is reaped,
+                // and other programs may look for that id.
                 self.reap();
                 return;
             }
+
+            // At the deadline, signal all remaining orphans, because their parents may have kept the signal from them.
+            // If one of them may drain now, wait for half the grace time more. Otherwise, kill everything.
             if self.deadline.is_some_and(|it| it <= Instant::now()) {
-                // Their parents may have kept the signal from them.
                 if !stop.signal_orphans(&running, true) {
                     output::warning(&format!(
                         "the command is killed, because it has not stopped within the grace time of {}",
@@ -273,6 +280,7 @@ impl Child {
                 }
                 self.deadline = Some(Instant::now() + grace / 2);
             }
+
             if has_exited {
                 self.limit(grace);
             }

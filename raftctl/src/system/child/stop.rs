@@ -112,13 +112,18 @@ impl Stop {
         let is_draining = running
             .iter()
             .any(|it| self.had_handler(it) && !self.shells.contains(&it.identity.id));
+
+        // Decide whether an orphan needs the signal now. `sender` is the process that may have forwarded it.
         let is_due = |orphan: &&Process| {
-            // The command may stop a daemon by its id.
+            // An orphan without a known parent may be a daemon, which the command may stop by its id. So leave it alone
+            // until the command has exited.
             let sender = match self.earlier_parent(orphan) {
                 None if !has_exited => return false,
                 parent => parent.or(self.before.get(&self.command)),
             };
+
             match self.had_handler(orphan) {
+                // A shell does not forward the signal to its foreground.
                 true if self
                     .foreground
                     .iter()
@@ -126,11 +131,16 @@ impl Stop {
                 {
                     true
                 }
+
+                // A sender without a handler cannot have forwarded the signal.
                 true => !sender.is_some_and(|it| it.handles(self.signal)),
-                // In `server | tee`, the server still needs its reader.
+                // An orphan without a handler dies at once, so spare it while another process drains, unless it has
+                // children. In `server | tee`, the server still needs its reader.
                 false => !is_draining || parents.contains(&Some(orphan.identity.id)),
             }
         };
+
+        // An orphan is a process whose parent is not among the running processes of the command.
         let orphans = running.iter().filter(|it| !ids.contains(&it.parent));
         let mut may_drain = false;
         for orphan in Vec::from_iter(orphans.filter(|it| all || is_due(it))) {

@@ -118,20 +118,31 @@ impl<'a> Supervisor<'a> {
     ) -> Exit {
         let grace = self.grace;
         let (mut hurry, mut overdue) = (pin!(hurry.fuse()), pin!(Fuse::terminated()));
+
+        // Without a request, raftctl begins the stop itself.
         if request.is_none() {
             child.terminate(grace);
         }
+
+        // Each round handles the signal in `next`, if there is one, and then waits for an event.
         let mut next = request;
         loop {
             match next.take() {
                 Some(caught) if !self.requests_stop(caught) => child.forward(caught),
+
+                // A request has arrived during a stop that raftctl began. Remember it, so that no further command
+                // starts.
                 Some(caught) if request.is_none() => {
                     self.late_request = Some(caught.signal);
-                    // The sender does not know that the command has SIGTERM already.
+
+                    // Do not forward SIGTERM: the command has it already, which the sender does not know.
                     if caught.signal != Signal::TERM {
                         child.forward(caught);
                     }
                 }
+
+                // A request starts the grace time only if the user has chosen one. Otherwise, `overdue` only reports a
+                // slow stop after SIGTERM.
                 Some(caught) => {
                     child.request_stop(caught);
                     if self.limits_requests {
@@ -142,6 +153,7 @@ impl<'a> Supervisor<'a> {
                 }
                 None => {}
             }
+
             tokio::select! {
                 biased;
                 caught = self.signals.next_any() => next = Some(caught),

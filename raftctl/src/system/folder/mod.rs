@@ -179,6 +179,10 @@ fn merge(
     let root = Item::at(&new.root, Path::new(""))?;
     let staged = new.items.iter();
     let staged: HashMap<&Path, &Item> = staged.map(|it| (it.path.as_path(), it)).collect();
+
+    // Remove the old items that are gone, or that change between file and folder. The reverse order empties a folder
+    // before it is removed. `folders` collects the folders that stay. `unchanged` collects the files whose staged
+    // version is a link to the old one.
     let mut folders = HashMap::from([(root.path.as_path(), &root)]);
     let mut unchanged = HashSet::new();
     for item in old.iter().rev() {
@@ -195,18 +199,22 @@ fn merge(
             None => item.remove(target)?,
         }
     }
+
+    // Move the new and changed items into the folders that stay.
     for path in new.items.iter().map(|item| item.path.as_path()) {
-        // A new folder moves with its contents.
+        // Skip the items inside a new folder, because that folder moves with its contents.
         let has_parent = path.parent().is_some_and(|it| folders.contains_key(it));
         if has_parent && !folders.contains_key(path) && !unchanged.contains(path) {
             fs::rename(new.root.join(path), target.join(path))?;
         }
     }
+
     for (path, next) in folders.iter().filter(|_| sets_modes) {
-        // The folder may belong to somebody else, as a volume does.
+        // Ignore a failure, because the folder may belong to somebody else, as a volume does.
         let _ = File::open(target.join(path))
             .and_then(|it| attributes::set_mode(&it, attributes::mode(&next.metadata)));
     }
+
     stage::sync(workspace, target, folders.into_keys().collect())
 }
 

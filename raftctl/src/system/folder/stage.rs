@@ -115,7 +115,8 @@ impl<'a> Builder<'a> {
         let (current, staged) = (self.target.join(path), self.root.join(path));
         let old = self.old.get(path).copied();
         let old = old.filter(|old| old.metadata.is_file());
-        // An unchanged file stays the same file, with its links and its time.
+
+        // Link an unchanged file, so that it stays the same file, with its links and its time.
         if let Some(old) = old
             && old.metadata.len() == content.len() as u64
             && (self.mode).is_none_or(|mode| mode == attributes::mode(&old.metadata))
@@ -124,16 +125,21 @@ impl<'a> Builder<'a> {
         {
             return Ok(());
         }
+
         let mut options = File::options();
         options.write(true).create_new(true).mode(0o600);
         let mut file = options.open(&staged)?;
         file.write_all(content)?;
         self.written.push(path);
+
         let Some(old) = old else {
-            // The user may not be in the group.
+            // A new file gets the group of its folder. Ignore a failure, because the user may not be in that group.
             let _ = fchown(&file, None, Some(group));
             return attributes::set_mode(&file, self.mode.unwrap_or(0o600));
         };
+
+        // The new file cannot stand for the old one if it lacks an attribute, or if the old one has other links. Then
+        // stage a link to the old file instead, if possible. `finish` overwrites its content.
         let is_kept = attributes::copy(&current, &old.metadata, &file, self.mode);
         if !(is_kept && old.metadata.nlink() == 1) && can_keep_in_place(&current, self.mode) {
             if self.link(old, &self.workspace.path, Path::new("link"))? {
@@ -142,6 +148,7 @@ impl<'a> Builder<'a> {
             }
             warn_of_loss(&current);
         }
+
         Ok(())
     }
 
