@@ -214,6 +214,8 @@ async fn replay(
         keys_only: true,
         resync: false,
     });
+
+    // If the start is compacted, report the gap, so that the caller can continue at the oldest revision.
     if let Err(error) = watch.reach().await {
         let Error::Compacted { oldest } = error else {
             return Err(error);
@@ -224,17 +226,24 @@ async fn replay(
             next: oldest,
         });
     }
+
     let items = std::iter::from_fn(|| watch.next_ready());
     let events = Vec::from_iter(items.filter_map(|item| match item {
         WatchItem::Event(event) => Some(event),
         _ => None,
     }));
+
+    // `seen` is above zero if the reply has ended within a revision. Skip the rest of that revision.
     let cursor = watch.cursor().unwrap_or(Cursor::at(from));
     let next = cursor.revision.saturating_add((cursor.seen > 0).into());
+
+    // An empty reply that does not cover the commit index comes from a member that lags. It does not prove that nothing
+    // has changed, so return an error.
     if events.is_empty() && next <= source.commit {
         let reason = "a member has not applied the latest changes".to_owned();
         return Err(Error::Unreachable { reason });
     }
+
     Ok(Replay {
         events,
         lost: None,

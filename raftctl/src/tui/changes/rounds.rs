@@ -161,6 +161,7 @@ impl Rounds {
         log: &[LogLine],
         commit: Revision,
     ) {
+        // Find the last log entry that names each namespace.
         let mut logged: BTreeMap<&str, Revision> = BTreeMap::new();
         for line in log {
             if let Some(name) = &line.namespace {
@@ -168,6 +169,9 @@ impl Rounds {
                 *last = line.index.max(*last);
             }
         }
+
+        // Compare the signs of each readable namespace with those of the last round. `known` is built again, so it
+        // loses the deleted namespaces.
         let writes = shared.monitor.all_writes();
         let mut before = std::mem::take(&mut self.known);
         let mut changed = Vec::new();
@@ -176,9 +180,13 @@ impl Rounds {
             if shared.rights.reads_nothing(Some(name)) {
                 continue;
             }
+
+            // Another id means that the namespace was created again, so its old signs do not apply.
             let known = before.remove(name).filter(|it| it.id == info.id);
             let known = known.unwrap_or_default();
-            // An entry that has left the end of the log is no change.
+
+            // Keep the earlier index if the visible end of the log no longer names the namespace. Otherwise, the loss
+            // of that entry would look like a change.
             let earlier = known.signs.map_or(0, |it| it.logged);
             let signs = Signs {
                 logged: logged.get(name).copied().unwrap_or(earlier),
@@ -189,6 +197,7 @@ impl Rounds {
             if known.signs != Some(signs) {
                 changed.push((signs, info));
             }
+
             let known = Known {
                 id: info.id,
                 signs: Some(signs),
@@ -196,6 +205,8 @@ impl Rounds {
             };
             self.known.insert(info.name.clone(), known);
         }
+
+        // Queue the namespaces with the latest changes. If some do not fit, note the revisions that have gaps.
         changed.sort_by_key(|(it, info)| Reverse((it.logged, it.writes > 0, info.create_revision)));
         let size = if self.has_read { ROUND } else { FIRST_ROUND };
         self.overflow = (changed.len() > size).then_some(self.commit..commit.saturating_add(1));
