@@ -84,6 +84,8 @@ impl Dashboard {
     /// Returns why an action of a screen is not offered, if that is so. Footer, help, palette and keys all ask here.
     pub(crate) fn refusal(&self, run: &Run, screen: Screen) -> Option<String> {
         let rights = &self.shared.rights;
+
+        // Find the namespace to check. Another tab has no selected one, so there a grant for any namespace is enough.
         let namespace = match screen {
             _ if screen.tab() != self.screen.tab() => None,
             Screen::Namespaces => self.namespaces.current.as_deref(),
@@ -92,6 +94,8 @@ impl Dashboard {
             }
             _ => None,
         };
+
+        // Each of these closures returns the name of a missing grant.
         let plain = |grant: &Grant| rights.lacks(grant).then(|| grant.to_string());
         let of_view = |need: &Need| match need {
             Need::Grant(grant) => plain(grant),
@@ -100,6 +104,7 @@ impl Dashboard {
         let scoped = |verb: &str, lacks: fn(&Rights, Option<&str>) -> bool, name: Option<&str>| {
             lacks(rights, name).then(|| format!("{verb}:{}", name.unwrap_or("NS")))
         };
+
         let need = &self.tables.kind.need;
         let missing = match run {
             Run::View(_) | Run::Show(Screen::Namespaces) => None,
@@ -113,13 +118,15 @@ impl Dashboard {
             Run::Show(Screen::Table) => of_view(need),
             Run::Open(view) => of_view(&view.need),
             Run::Read(_) => scoped("read", Rights::reads_nothing, namespace),
+
+            // All remaining actions change something.
             _ if self.shared.settings.read_only => {
                 return Some("--read-only disables all changes".to_owned());
             }
             _ if rights.rejection().is_some() => {
                 return Some("the token is not accepted".to_owned());
             }
-            // These views list the user's leases, and only a writer gets one.
+            // These views list the user's leases. Only a writer gets a lease, so require a grant to write.
             Run::Change(_) if *need == Need::Token => scoped("write", Rights::writes_nothing, None),
             Run::Change(_) => of_view(need),
             Run::Write(_) => scoped("write", Rights::writes_nothing, namespace),
@@ -127,6 +134,7 @@ impl Dashboard {
             Run::Create(_) => scoped("manage", Rights::manages_nothing, None),
             Run::Operate(_) => plain(&Grant::Operate),
         };
+
         missing.map(|grant| format!("this needs the grant {grant}"))
     }
 

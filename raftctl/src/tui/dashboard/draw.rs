@@ -15,7 +15,9 @@ impl Dashboard {
     pub(crate) fn draw(&mut self, frame: &mut Frame) {
         let area = frame.area();
         let buffer = frame.buffer_mut();
-        // On a small terminal, the names of the screens go first, then the footer.
+
+        // `top` and `bottom` are the rows of the header and the footer. A small terminal loses the names of the screens
+        // first, and then the footer.
         let top = area.height.min(if area.height < 8 { 1 } else { 2 });
         let bottom = u16::from(area.height >= 4);
         let mut rows = area.rows();
@@ -26,6 +28,7 @@ impl Dashboard {
             Some(row) => header::tabs(buffer, row, self.screen.tab()),
             None => Vec::new(),
         };
+
         let body = Rect {
             y: area.y + top,
             height: area.height - top - bottom,
@@ -34,9 +37,13 @@ impl Dashboard {
         if self.screen == Screen::Overview {
             self.overview.rank(&self.namespaces, self.shared.shown());
         }
+
+        // Each notice takes its rows from the body, and returns the rest.
         let body = trouble::draw_banner(buffer, body, &self.shared);
         let body = alarms::draw(buffer, body, &self.shared.monitor);
         let body = self.shared.progress.draw(buffer, body);
+
+        // Draw the screen, or why it cannot be shown. In three rows or less, the overview replaces any screen.
         if let Some((text, details)) = self.obstacle() {
             message(buffer, body, &text, &details);
         } else if body.height > 3 {
@@ -45,6 +52,7 @@ impl Dashboard {
         } else if body.height > 0 {
             self.overview.draw(buffer, body, &self.shared);
         }
+
         if let Some(row) = area.rows().next_back().filter(|_| bottom > 0) {
             self.draw_footer(buffer, row);
         }

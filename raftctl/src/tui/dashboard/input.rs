@@ -46,7 +46,7 @@ impl Dashboard {
         }
     }
 
-    /// Applies a key to the overlay, which stays open unless this returns early.
+    /// Applies a key to the overlay. The caller has taken it out of `self`, so an early return closes it.
     fn overlay_key(&mut self, mut overlay: Overlay, event: &KeyEvent, name: &str) {
         match &mut overlay {
             Overlay::Help(pane) => match name {
@@ -57,6 +57,7 @@ impl Dashboard {
                 "Esc" | "Enter" | "q" | "?" => return,
                 _ => {}
             },
+
             Overlay::Palette(palette) => {
                 let suggestions = self.suggestions(palette.input.text());
                 match palette.key(event, &suggestions) {
@@ -65,6 +66,7 @@ impl Dashboard {
                     palette::Outcome::Run(line) => return self.run_command(&line),
                 }
             }
+
             Overlay::Filter(input, before) => match event.code {
                 KeyCode::Enter => return,
                 KeyCode::Esc => return self.view().0.set_filter(before),
@@ -75,16 +77,19 @@ impl Dashboard {
                     self.view().0.set_filter(input.text());
                 }
             },
+
             Overlay::Question(question) => {
                 if let Some(decision) = question.dialog.key(event) {
                     return self.decide(overlay, decision);
                 }
             }
         }
+
         self.overlay = Some(overlay);
     }
 
     fn on_mouse(&mut self, event: MouseEvent) {
+        // `wheel` is the number of rows to scroll, or 0 for a click.
         let position = Position::new(event.column, event.row);
         let wheel = match event.kind {
             MouseEventKind::ScrollDown => WHEEL,
@@ -92,6 +97,8 @@ impl Dashboard {
             MouseEventKind::Down(MouseButton::Left) => 0,
             _ => return,
         };
+
+        // An open overlay takes all mouse input.
         if let Some(mut overlay) = self.overlay.take() {
             match &mut overlay {
                 Overlay::Help(pane) => pane.step(wheel),
@@ -105,10 +112,13 @@ impl Dashboard {
             self.overlay = Some(overlay);
             return;
         }
+
         let tab = self.tabs.iter().find(|(area, _)| area.contains(position));
         if let Some((_, screen)) = tab.filter(|_| wheel == 0) {
             return self.show_screen(*screen);
         }
+
+        // A click in the pane gives it the focus, and a click elsewhere takes the focus away.
         let (view, shared) = self.view();
         let rows = view.rows(shared);
         if let Some(pane) = view.pane().filter(|pane| pane.contains(position)) {
@@ -118,10 +128,11 @@ impl Dashboard {
         if let Some(pane) = view.pane().filter(|_| wheel == 0) {
             pane.focused = false;
         }
+
         let table = view.table();
         match table.row_at(position).filter(|row| *row < rows.len()) {
             Some(_) if wheel != 0 => table.step(&rows, wheel),
-            // A click on the selected row opens it.
+            // A click on the selected row opens it. The first key of each screen has that action.
             Some(row) if table.position(&rows) == row => {
                 self.screen.keys(self.tables.kind).1[0].run(self)
             }

@@ -148,6 +148,9 @@ impl Dashboard {
         let shared = &mut self.shared;
         shared.monitor.tick(now, clock);
         shared.message.take_if(|it| now - it.2 >= MESSAGE_TIME);
+
+        // Decide what the polls must include. Only the overview and the Raft screen read changes, and only while they
+        // are not frozen.
         let thawed = shared.frozen.is_none();
         let reads_changes = match self.screen.tab() {
             Screen::Overview => thawed && !shared.rights.reads_nothing(None),
@@ -160,6 +163,8 @@ impl Dashboard {
                 || matches!(self.screen, Screen::Overview | Screen::Namespaces),
             log: log.flatten(),
         };
+
+        // Poll no member until requests may be sent, nor if the user lacks the grant `monitor`.
         if shared.rights.should_ask(now) {
             shared.requests.who_am_i();
         }
@@ -168,15 +173,20 @@ impl Dashboard {
         routes.retain(|_| is_ready && !shared.rights.lacks(&Grant::Monitor));
         shared.requests.poll(&routes, polling);
         shared.send_canary();
+
+        // Read the list of namespaces once, and again while something needs it. The overview ranks the namespaces, and
+        // the palette completes their names.
         let ranks = self.screen == Screen::Overview && thawed;
-        // The palette completes the names of namespaces.
         let completes = matches!(self.overlay, Some(Overlay::Palette(_)));
         if is_ready && (self.namespaces.listed.is_none() || completes || ranks || reads_changes) {
             self.namespaces.read_list(shared);
         }
+
         if is_ready && thawed {
             self.read_progress();
         }
+
+        // Let the screen send its requests, or end them if it may not send any.
         if !self.may_request() {
             self.view().0.leave();
         } else if thawed {
