@@ -132,6 +132,8 @@ impl Step {
 fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) -> Sent {
     selection.check_counted()?;
     let steps = steps(selection, &selection.guards(question.accepts_newer));
+
+    // Describe the delete for its result and for a later undo.
     let is_search = !selection.matched.is_empty();
     let client = selection.client.clone();
     let title = selection.title();
@@ -140,6 +142,9 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
     let action =
         Action::new(format!("delete of {title}"), namespace, target).of(&selection.targets);
     it.undoable.begin(namespace);
+
+    // Run the steps in order, and stop at the first failure. `done` has the number of keys and the revision of each
+    // step that has deleted something. The lookout reports changes of shape around `keys`.
     let named = |target: &WatchTarget| match target {
         WatchTarget::Key(key) => Some(key.clone()),
         WatchTarget::Prefix(prefix) => Change::folder(prefix),
@@ -148,6 +153,7 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
     let namespace = namespace.clone();
     let delete = async move {
         let lookout = look_out(&client, &namespace, &keys).await;
+
         let mut done: Vec<(u64, Revision)> = Vec::new();
         for step in steps {
             match step.run(&client).await {
@@ -156,20 +162,26 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
                 Err(stop) => return (done, Vec::new(), Some(stop)),
             }
         }
+
         let changes = Change::deletes(&keys, done.iter().map(|it| it.0).sum());
         let revision = done.last().map_or(0, |it| it.1);
         let notices = lookout.notices(revision, &changes).await;
         (done, notices, None)
     };
+
     let requests = &mut it.shared.requests;
     Ok(Some(requests.run_with_id(
         delete,
         move |it, id, (done, notices, stop)| {
+            // Each step has its own revision, so each is a separate action to undo.
             let mut deleted = 0;
             for &(keys, revision) in &done {
                 deleted += keys;
                 it.undoable.push(action.clone().at(revision));
             }
+
+            // If a key is newer, the dialog asks again. It does so only if nothing was deleted, and if no search in
+            // values has chosen the keys.
             let invalid = |message: &str| Error::Invalid {
                 message: message.to_owned(),
             };
@@ -192,6 +204,7 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
                     counted(deleted, "key")
                 )),
             };
+
             on_deleted(it, id, result);
             show_notices(it, &notices);
         },

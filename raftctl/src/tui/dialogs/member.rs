@@ -24,6 +24,7 @@ pub(crate) fn add_member(it: &mut Dashboard) {
         field("address", "HOST:PORT of a node started with --wait"),
         field("learner", "yes: it never votes"),
     ];
+
     let effect = |it: &Dashboard, dialog: &Dialog, _: &()| {
         let learner = learner(dialog.text(1)).unwrap_or(false);
         let then = match learner {
@@ -36,6 +37,7 @@ pub(crate) fn add_member(it: &mut Dashboard) {
             membership(first, Change::Add { learner }, survey)
         })
     };
+
     let dialog = Dialog::new("Add a member".to_owned(), "Add", fields);
     open(it, dialog, (), effect, |it, dialog, ()| {
         let address = parse_endpoint(dialog.text(0))?;
@@ -125,6 +127,7 @@ pub(crate) fn promote_member(it: &mut Dashboard) {
 
 /// Transfers leadership to the selected member, if it can lead.
 pub(crate) fn transfer(it: &mut Dashboard) {
+    // Fill in the selected member, if it can take over.
     let mut to = field("to", "name or id:2; empty: the most up-to-date voter");
     let seen = selected_member(it);
     let survey = it.shared.monitor.survey.as_ref();
@@ -132,6 +135,7 @@ pub(crate) fn transfer(it: &mut Dashboard) {
     if let Some((seen, survey)) = seen.zip(survey) {
         to.input.insert(&survey.reference(&seen.member));
     }
+
     let effect = |it: &Dashboard, dialog: &Dialog, _: &()| {
         let survey = it.shared.monitor.survey.as_ref();
         let Some((leader, survey)) = survey.and_then(|it| Some((it.leader.as_ref()?, it))) else {
@@ -148,6 +152,7 @@ pub(crate) fn transfer(it: &mut Dashboard) {
             Err(reason) => (from, reason),
         }
     };
+
     let dialog = Dialog::new("Transfer leadership".to_owned(), "Transfer", vec![to]);
     open(it, dialog, (), effect, |it, dialog, ()| {
         let survey = it.shared.monitor.survey.as_ref();

@@ -265,8 +265,11 @@ impl Dashboard {
 
     /// Shows the result of a change.
     pub(crate) fn on_changed(&mut self, id: u64, result: Result<String, Error>) {
+        // Take the dialog that waits for this reply. It stays closed unless the end of this function puts it back.
         let is_awaited = self.awaits(id);
         let question = self.overlay.take_if(|_| is_awaited);
+
+        // `is_written` tells whether this request has sent the draft of an edit.
         let is_written = |draft: &mut (Edit, Option<u64>)| draft.1 == Some(id);
         let error = match result {
             Ok(text) => {
@@ -275,17 +278,21 @@ impl Dashboard {
                 self.tables.reload();
                 return self.shared.show_message(text);
             }
-            // The same undo would fail again.
+            // Replace the dialog with a refusal, because the same undo would fail again.
             Err(error @ Error::PreviewOutdated { .. }) if is_awaited => {
                 return undo::refuse(self, error);
             }
             Err(error) => error,
         };
+
+        // Without a dialog, the footer shows the error.
         let is_conflict = matches!(error, Error::Rejected(Rejection::ConditionFailed { .. }));
         let reason = Failure::Api(error).in_full();
         let Some(Overlay::Question(mut question)) = question else {
             return self.shared.show_error(reason);
         };
+
+        // After a conflict, offer to edit the text again, so that it is not lost.
         if let Some(draft) = self
             .browser
             .draft
@@ -293,6 +300,8 @@ impl Dashboard {
         {
             return value::edit_again(self, draft.0);
         }
+
+        // Show the error in the dialog, so that the user can try again.
         (question.dialog.working, question.request) = (false, None);
         question.dialog.error = Some(reason);
         self.overlay = Some(Overlay::Question(question));

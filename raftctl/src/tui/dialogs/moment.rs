@@ -54,6 +54,7 @@ fn ask(
     mut text: String,
     then: impl Fn(&mut Dashboard, Moment) + 'static,
 ) {
+    // Choose the moment that an empty field stands for, and name it in the text.
     let selected = it.selected_change().and_then(|(_, revision)| revision);
     let default = match (it.scope(), selected) {
         (Some(Scope::Since(moment)), _) => {
@@ -66,6 +67,7 @@ fn ask(
         }
         (_, None) => None,
     };
+
     let fields = vec![field("moment", "10m, a date in UTC, or a revision")];
     open(
         it,
@@ -73,6 +75,7 @@ fn ask(
         (text, default, then),
         |_, _, (text, ..)| (text.clone(), String::new()),
         |it, dialog, (_, default, then)| {
+            // A plain number is a revision. Anything else must be a duration or a date.
             let moment = match (dialog.text(0).trim(), default) {
                 ("", Some(moment)) => *moment,
                 (typed, _) => typed
@@ -84,6 +87,8 @@ fn ask(
             Ok(None)
         },
     );
+
+    // A prompt closes on confirmation, because it has no reply to wait for.
     if let Some(question) = it.question() {
         question.is_prompt = true;
     }

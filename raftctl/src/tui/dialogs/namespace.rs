@@ -86,6 +86,7 @@ fn texts(settings: &NamespaceSettings) -> [Option<String>; 4] {
 pub(crate) fn create_namespace(it: &mut Dashboard) {
     let mut fields = vec![field("name", "letters, digits . _ -")];
     fields.extend(setting_fields());
+
     let effect = |it: &Dashboard, dialog: &Dialog, _: &()| {
         let warning = match it.namespaces.find(dialog.text(0).trim()) {
             Some(_) => "This namespace exists already.",
@@ -98,12 +99,15 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
         let effect = "On screen 4, e changes the settings later.";
         (effect.to_owned(), warning.to_owned())
     };
+
     let dialog = Dialog::new("Create a namespace".to_owned(), "Create", fields);
     open(it, dialog, (), effect, |it, dialog, ()| {
         let name = dialog.text(0).trim().to_owned();
         if name.is_empty() {
             return Err("the name is missing".to_owned());
         }
+
+        // A new namespace starts from the default settings, so send only the differences from those.
         let create = Configure {
             recipient: Recipient::New,
             ..difference(
@@ -112,6 +116,7 @@ pub(crate) fn create_namespace(it: &mut Dashboard) {
                 &typed_settings(dialog, 1)?,
             )
         };
+
         Ok(Some(it.shared.requests.change(|client| async move {
             let created = client
                 .configure(&create)
@@ -135,6 +140,8 @@ pub(crate) fn delete_namespace(it: &mut Dashboard) {
     let Some(name) = it.namespaces.selected(&it.shared).map(|row| row.name) else {
         return it.shared.show_error("no namespace is selected");
     };
+
+    // Look for backups in the background. The dialog shows the result when it arrives in `cover`.
     let cover = Arc::new(OnceLock::new());
     if let Some(info) = it.namespaces.find(&name) {
         let (client, place) = (it.shared.requests.client.clone(), cover.clone());
@@ -144,6 +151,7 @@ pub(crate) fn delete_namespace(it: &mut Dashboard) {
             place.get_or_init(|| found);
         });
     }
+
     let effect = |it: &Dashboard, _: &Dialog, Doomed { name, cover }: &Doomed| {
         let effect = match it.namespaces.find(name) {
             Some(it) => format!("Deletes {} ({}).", counted(it.keys, "key"), size(it.bytes)),
@@ -154,6 +162,7 @@ pub(crate) fn delete_namespace(it: &mut Dashboard) {
         let effect = format!("{effect}\nBackups: {backups}.");
         (effect, "This cannot be undone.".to_owned())
     };
+
     let title = format!("Delete namespace {name}");
     let dialog = Dialog::new(title, "Delete", vec![name_field(&name)]);
     let doomed = Doomed { name, cover };
@@ -236,6 +245,8 @@ fn effect_of_settings(it: &Dashboard, dialog: &Dialog, edited: &Edited) -> Previ
         Ok(new) => new,
         Err(reason) => return (effect, reason),
     };
+
+    // List the settings that change.
     let pairs = texts(&before.settings).into_iter().zip(texts(&new));
     for (field, (old, new)) in dialog.fields.iter().zip(pairs) {
         if old != new {
@@ -246,6 +257,8 @@ fn effect_of_settings(it: &Dashboard, dialog: &Dialog, edited: &Edited) -> Previ
     if new.default_ttl != before.settings.default_ttl {
         effect += "\nExisting keys keep their TTL.";
     }
+
+    // Warn if the namespace already exceeds a new limit. A dry run tells whether it is a cache, and what it loses.
     let keys = new.max_keys.filter(|max| *max < now.keys).map(grouped);
     let bytes = new.max_bytes.filter(|max| *max < now.bytes).map(size);
     let warning = keys.or(bytes).map(|limit| {
@@ -256,11 +269,12 @@ fn effect_of_settings(it: &Dashboard, dialog: &Dialog, edited: &Edited) -> Previ
         {
             Some((None, _)) => "Its keys stay, but it cannot grow".to_owned(),
             Some((_, Some(lost))) => format!("This {lost}"),
-            // The reply is on its way, or the cluster is too old for a dry run.
+            // Cover both cases. The reply may be on its way, or the cluster may be too old for a dry run.
             _ => "If it is a cache, this evicts keys at once".to_owned(),
         };
         format!("! It exceeds the limit of {limit}.\n{outcome}.")
     });
+
     (effect, warning.unwrap_or_default())
 }
 

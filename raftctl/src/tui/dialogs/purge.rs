@@ -44,6 +44,9 @@ fn send(it: &mut Dashboard, _: &Dialog, subject: &Subject) -> Sent {
     let (namespace, key) = subject.clone();
     let requests = &mut it.shared.requests;
     let space = requests.client.namespace(&namespace);
+
+    // The purge removes the values from the history, and the scrub removes them from the files. The scrub has its own
+    // result, because it can fail after the purge has succeeded.
     let purge = async move {
         let revision = match key {
             Some(key) => space.purge_key_history(key).await?,
@@ -51,6 +54,7 @@ fn send(it: &mut Dashboard, _: &Dialog, subject: &Subject) -> Sent {
         };
         Ok((revision, space.scrub(|_| {}).await))
     };
+
     Ok(Some(requests.run_with_id(
         purge,
         move |it, id, result| match result {
@@ -61,7 +65,8 @@ fn send(it: &mut Dashboard, _: &Dialog, subject: &Subject) -> Sent {
                     "erased from the files of all members  revision {revision}"
                 )),
             ),
-            // The dialog must not offer the purge again, which would also erase later changes.
+            // Report the purge as done, and the failed scrub separately. The dialog must not offer the purge again,
+            // which would also erase later changes.
             Ok((revision, Err(error))) => {
                 let text =
                     format!("purged, but the values may remain in files  revision {revision}");

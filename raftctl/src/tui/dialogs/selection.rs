@@ -291,7 +291,8 @@ impl Selection {
     /// Returns lines with the namespace, the first names and the number of keys.
     pub(super) fn summary(&self) -> String {
         let mut lines = vec![format!("In namespace {}:", self.namespace)];
-        // Folders come first, because they matter most.
+
+        // Name the first rows. Folders come first, because they matter most.
         let mut named: Vec<&WatchTarget> = self.targets.iter().collect();
         named.sort_by_key(|target| !is_folder(target));
         let names: Vec<String> = named
@@ -314,6 +315,8 @@ impl Selection {
                 grouped((named.len() - NAMED) as u64)
             ));
         }
+
+        // Describe a single key in detail, and anything else by its number of keys.
         lines.push(match self.census.get() {
             None => "Counting the keys…".to_owned(),
             Some(Err(error)) => format!("The keys could not be counted: {}", reason(error)),
@@ -328,9 +331,11 @@ impl Selection {
                 _ => format!("{} in total.", counted(census.keys, "key")),
             },
         });
+
         if self.done.get() > 0 {
             lines.push(format!("{} done.", counted(self.done.get(), "key")));
         }
+
         lines.join("\n")
     }
 }

@@ -68,20 +68,29 @@ fn effect(_: &Dashboard, dialog: &Dialog, selection: &Selection) -> Preview {
 fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) -> Sent {
     let (ttl, selection) = (typed(&question.dialog)?, selection.clone());
     selection.check_counted()?;
+
+    // A change of a TTL cannot be undone. Record it without a revision, so that `u` says so and does not revert an
+    // earlier change instead.
     let name = format!("change of the TTL of {}", selection.title());
     it.undoable
         .push(Action::new(name, &selection.namespace, selection.cover()));
+
+    // The change runs as the work of the dialog, so closing the dialog stops it.
     question.dialog.cancelled = "stopped: some keys may have the new TTL";
     let guards = selection.guards(question.accepts_newer);
     question.work = Some(Box::pin(async move {
         let lifetime = ttl.map_or(Lifetime::Forever, Lifetime::Ttl);
         let result = touch_all(&selection, &guards, lifetime).await;
+
         let touched = selection.done.take();
         let keys = counted(touched, "key");
         let done = match ttl {
             Some(ttl) => format!("set the TTL of {keys} to {}", exact(ttl)),
             None => format!("removed the TTL of {keys}"),
         };
+
+        // `Ok(None)` means that a key was newer than its guard. The dialog then asks again, but only if no key was
+        // changed, and if no search in values has chosen the keys.
         Some(match result {
             Ok(None) if touched > 0 => Err(Refusal::Other(format!(
                 "stopped after {keys}: a key has changed since it was shown"

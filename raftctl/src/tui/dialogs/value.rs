@@ -94,6 +94,8 @@ fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
     if let Err(reason) = it.may_write(namespace, &key) {
         return (String::new(), format!("! {reason}"));
     }
+
+    // `(None, true)` means that the key does not exist, and `(None, false)` that the browser cannot tell.
     let entry = match it.browser.find(&key) {
         (Some(it), _) => format!(
             "Overwrites {}, version {}, revision {}.",
@@ -104,11 +106,14 @@ fn effect_of_put(it: &Dashboard, dialog: &Dialog, namespace: &str) -> Preview {
         (None, true) => "Creates the key.".to_owned(),
         (None, false) => "Creates the key or overwrites its value.".to_owned(),
     };
+
     match optional_ttl(dialog.text(2)) {
         Ok(ttl) => {
             let written = size(dialog.text(1).len() as u64);
             let expires = ttl.map(|ttl| format!(" that expires after {}", exact(ttl)));
             let expires = expires.unwrap_or_default();
+
+            // Without a typed TTL, the user may expect the key to keep its lease or TTL. A put does not, so warn.
             let old = it.browser.find(&key).0.filter(|_| ttl.is_none());
             let warning = match old.map(|old| (old.lease, old.ttl)) {
                 Some((Some(_), _)) => "! The key loses its lease. An edit with e keeps it.",
@@ -139,6 +144,8 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
     };
     let action = Action::new(title, &put.namespace, target);
     it.undoable.begin(&put.namespace);
+
+    // The lookout starts before the put, so that it can report changes of types, shapes and TTLs.
     let client = it.shared.requests.client.clone();
     let request = async move {
         let lookout = look_out(&client, &put.namespace, slice::from_ref(&put.key)).await;
@@ -146,12 +153,13 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
         let reply = client.put_typed(typed.clone()).await?;
         let change = match verb {
             Verb::Put => Some(Change::put(typed, reply.version)),
-            // Its dialog has warned of a change of the type.
+            // The dialog of an edit has already warned of a change of the type, so report only a new key.
             Verb::Edit => Change::if_created(&typed.put.key, reply.version),
         };
         let notices = lookout.notices(reply.revision, change.as_slice()).await;
         Ok((reply, notices))
     };
+
     it.shared
         .requests
         .run_with_id(request, move |it, id, result| match result {
@@ -162,7 +170,8 @@ fn send_put(it: &mut Dashboard, verb: Verb, put: Put, value_type: Option<ValueTy
                 it.on_changed(id, Ok(text));
                 show_notices(it, &notices);
             }
-            // An edit has its own dialog for a conflict, which keeps the text.
+            // After a conflict, a put asks again. An edit takes the next arm, and gets its own dialog, which keeps the
+            // text.
             Err(Error::Rejected(Rejection::ConditionFailed { .. })) if verb == Verb::Put => {
                 it.on_newer_value(id)
             }
@@ -217,7 +226,10 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
     dialog.cancelled = KEPT;
     let old = (edit.base > 0).then_some(&edit.original[..]);
     dialog.diff = differences(old, edit.text.as_deref().unwrap_or_default());
+
+    // Keep the text as a draft, so that it survives a cancelled dialog or a failed write.
     it.browser.draft = Some((edit.clone(), None));
+
     let effect = |it: &Dashboard, _: &Dialog, edit: &Edit| {
         let after = size(edit.text.as_ref().map_or(0, |text| text.len() as u64));
         let entry = it.browser.find(&edit.key).0;
@@ -236,7 +248,9 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
         };
         (effect, warning)
     };
+
     open(it, dialog, edit, effect, |it, _, edit| {
+        // Write only if the key is still as the editor got it. A `base` of 0 means that the key did not exist.
         let (condition, lifetime) = match edit.base {
             0 => (Condition::Absent, Lifetime::Default),
             base => (Condition::Revision(base), Lifetime::Keep),
@@ -247,6 +261,8 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
             lifetime,
             ..Put::new(&edit.namespace, edit.key.clone(), text)
         };
+
+        // Note the request in the draft, so that its success discards the draft.
         let request = Some(send_put(it, Verb::Edit, put, edited(edit).value_type));
         it.browser.draft = Some((edit.clone(), request));
         Ok(request)

@@ -126,16 +126,21 @@ pub(crate) fn on_plan(
     if !it.awaits(id) {
         return;
     }
+
+    // Forget the user's own action if it can never be undone, so that the next `u` reaches the one before.
     let is_futile = result
         .as_ref()
         .map_or_else(|error| !error.is_retryable(), Plan::is_empty);
     if let Some(action) = own.as_ref().filter(|_| is_futile) {
         it.undoable.forget(action);
     }
+
     let plan = match result {
         Ok(plan) => plan,
         Err(error) => return refuse(it, error),
     };
+
+    // Warn if the browser suggests fewer keys than the undo covers.
     let mut preview = wording::effect(&plan, it.shared.monitor.clock());
     if matches!(plan.subject.target, WatchTarget::Prefix(_))
         && own.is_none()
@@ -147,13 +152,15 @@ pub(crate) fn on_plan(
             "! The selected row, marks and searches do not limit this undo.\n",
         );
     }
+
     if plan.is_empty() {
         return inform(it, "Nothing to undo", preview);
     }
+
     let revision = plan.preview.effects.undone;
     let (title, confirm) = match (plan.changes, &own) {
         (_, Some(action)) => (format!("Undo your {}", action.name), "Undo"),
-        // A small terminal hides the first lines, but not the title.
+        // Name the keys in the title, because a small terminal hides the first lines, but not the title.
         (Changes::After(_), _) => (
             format!("Return {} to revision {revision}", plan.subject),
             "Roll back",

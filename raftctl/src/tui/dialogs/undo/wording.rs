@@ -54,6 +54,8 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
         .notes
         .iter()
         .any(|note| matches!(note, UndoNote::MovesBack { .. }));
+
+    // Say which changes the undo reverts, and warn of effects that the user may not expect.
     match plan.changes {
         Changes::After(_) if changed == 0 && effects.skipped == 0 => {
             let text = format!(
@@ -71,6 +73,8 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
             let user = effects.user.as_ref();
             let user = user.map_or_else(String::new, |user| format!(" by {}", escape(user)));
             lines.push(format!("Revision {revision} was made at {time} UTC{user}."));
+
+            // An undo that moves a key back also deletes a name, but the value stays. So it gets no warning.
             if effects.deleted > 0
                 && !has_moves
                 && matches!(plan.subject.target, WatchTarget::Key(_))
@@ -78,6 +82,7 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
                 warnings
                     .push("! This revision created the key, so the undo deletes it.".to_owned());
             }
+
             if preview.changes > 1
                 && matches!(
                     (plan.changes, &plan.subject.target),
@@ -90,9 +95,12 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
             }
         }
     }
+
+    // List the first changed keys, and then the first skipped ones.
     lines.extend([format!("The undo covers {}.", plan.subject), String::new()]);
     lines.extend(keys(plan, false, CHANGED, changed));
     lines.extend(keys(plan, true, SKIPPED, effects.skipped));
+
     let [restored, deleted, skipped] =
         [effects.restored, effects.deleted, effects.skipped].map(|count| counted(count, "key"));
     lines.push(String::new());
@@ -102,11 +110,13 @@ pub(super) fn effect(plan: &Plan, now: u64) -> Preview {
         (0, _) => format!("Deletes {deleted}."),
         _ => format!("Restores {restored} and deletes {deleted}."),
     });
+
     warnings.extend((effects.skipped > 0).then(|| format!("! Skips {skipped}.")));
     if preview.is_at_risk {
         warnings
             .push("! Space is low: the history may drop these changes at any moment.".to_owned());
     }
+
     (lines.join("\n"), warnings.join("\n"))
 }
 
