@@ -84,6 +84,9 @@ impl View for Members {
             let inner = panel(&self.table).draw(buffer, area);
             return draw_absence(buffer, inner, monitor);
         }
+
+        // The list is hidden while the details are zoomed. It is beside them on a wide terminal, and above them on a
+        // narrow one.
         let rows = self.rows(shared);
         let count = u16::try_from(rows.len()).unwrap_or(u16::MAX).clamp(1, 50);
         let layout = if self.details.is_zoomed() {
@@ -96,9 +99,11 @@ impl View for Members {
             Layout::vertical([Constraint::Length(height), Constraint::Fill(1)])
         };
         let [list, details] = layout.areas(area);
+
         let list = panel(&self.table).draw(buffer, list);
         let focused = !self.details.focused;
         table(&mut self.table, buffer, list, monitor, focused);
+
         let selected = self.table.selected(&rows).map(|row| row.item);
         let (Some(survey), Some(selected)) = (&monitor.survey, selected) else {
             Panel::new("Member").draw(buffer, details);
@@ -108,6 +113,8 @@ impl View for Members {
         let panel =
             Panel::new(monitor.shorten(label(&seen.member), usize::from(details.width / 2)))
                 .about(role(monitor, survey, seen).0);
+
+        // The details take two columns if there is room.
         let cells = usize::from(details.width).saturating_sub(4);
         let lines = match cells {
             78.. => {
@@ -126,6 +133,9 @@ pub(super) fn rows(table: &Table, monitor: &Monitor) -> Vec<Row> {
     table.arrange(members.enumerate().map(|(item, seen)| {
         let status = monitor.status(seen);
         let probe = monitor.probe(seen.member.id);
+
+        // `order` is the value by which the chosen column sorts. The cases are indexes into `columns`. An unknown value
+        // counts as the largest.
         let number = |number: &dyn Fn(&MemberStatus) -> u64| status.map_or(u64::MAX, number);
         let micros =
             |time: std::time::Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
@@ -148,9 +158,11 @@ pub(super) fn rows(table: &Table, monitor: &Monitor) -> Vec<Row> {
             11 => number(&|status| status.uptime.as_secs()),
             _ => 0,
         };
+
         let role = status.map_or("down", |status| status.role.as_str());
         Row {
             item,
+            // Several nodes may have the id 0, so the address identifies their rows.
             id: match seen.member.id {
                 0 => Bytes::copy_from_slice(seen.member.client_address.as_bytes()),
                 id => Bytes::copy_from_slice(&id.to_be_bytes()),
@@ -208,7 +220,9 @@ pub(super) fn draw_absence(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
 
 fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport, name: &str) -> Vec<Cell> {
     let down = seen.health == Health::Unreachable;
-    // The last values of a member that is down stay, dimmed.
+
+    // The last values of a member that is down stay, dimmed. `cell` shows such a value, and `live` shows one that only
+    // makes sense while the member is up.
     let plain = theme::dim_if(down);
     let status = monitor.status(seen);
     let cell = |text: &dyn Fn(&MemberStatus) -> String| match status {
@@ -219,6 +233,7 @@ fn cells(monitor: &Monitor, survey: &Survey, seen: &MemberReport, name: &str) ->
         Some(status) if plain == theme::PLAIN => (text(status), plain),
         _ => ("-".to_owned(), theme::DIM),
     };
+
     let (mark, style) = mark(seen);
     let (word, word_style) = role(monitor, survey, seen);
     let trip = monitor
@@ -325,7 +340,7 @@ fn details(
     seen: &MemberReport,
     cells: usize,
 ) -> Vec<Vec<Line<'static>>> {
-    // The style of a whole line would also cover the block beside it.
+    // Style the spans, because the style of a whole line would also cover the block beside it.
     let wrap = |text: &str, style: Style| {
         let lines = text.lines().flat_map(|line| text::wrap(line, cells));
         lines
@@ -336,7 +351,10 @@ fn details(
         let title = Line::from(Span::styled(title.to_owned(), theme::BOLD));
         [vec![title], lines, vec![Line::default()]].concat()
     };
+
     let mut blocks = Vec::new();
+
+    // The first block has the problems and notices of the member, and the state of an upgrade.
     let mut attention = Vec::new();
     let findings = survey.findings().into_iter();
     let own = findings.filter(|it| it.member == Some(seen.member.id));
@@ -356,6 +374,9 @@ fn details(
     if !attention.is_empty() {
         blocks.push(block("Attention", attention));
     }
+
+    // The second block has the fields of the member. `last` is its report with the last known status, so that a member
+    // that is down still has them.
     let probe = monitor.probe(seen.member.id);
     let status = monitor.status(seen);
     let last = MemberReport {
@@ -378,6 +399,7 @@ fn details(
     });
     let is_down = seen.health == Health::Unreachable;
     let replied = probe.and_then(|probe| probe.replied).filter(|_| is_down);
+
     let mut record = last
         .record(output::Style::PLAIN)
         .table(
@@ -400,6 +422,7 @@ fn details(
             "quorum heard",
             latency(status.and_then(|status| status.since_quorum)),
         );
+
     for transfer in status.iter().flat_map(|status| &status.transfers) {
         let way = match transfer.direction {
             TransferDirection::Sending => "snapshot to",
@@ -409,9 +432,12 @@ fn details(
         let (peer, sent) = (monitor.name(transfer.peer), size(transfer.bytes));
         record = record.table(way, format!("{peer} {sent}{}", total.unwrap_or_default()));
     }
+
     let fields = record.lines(output::Style::PLAIN);
     let fields = fields.lines().flat_map(|field| wrap_value(field, cells));
     blocks.push(block("Member", fields.collect()));
+
+    // The third block has the rate and the latency of each kind of operation.
     let operations = probe.iter().flat_map(|probe| &probe.rates.operations);
     let operations = operations.map(|(kind, rate, done)| {
         let rate = format!("{}/s", text::rate(*rate));
@@ -420,5 +446,6 @@ fn details(
     });
     let title = format!("{:12}{:>9}{:>9}{:>9}", "Operations", "rate", "p50", "p99");
     blocks.push(block(&title, operations.collect()));
+
     blocks
 }

@@ -103,20 +103,25 @@ impl Detail {
         listed: Revision,
         shared: &Shared,
     ) {
+        // A folder has no revision, so `row` uses that of its page. Only one read runs at a time, and a failed one is
+        // repeated after a pause.
         let (now, name) = (shared.monitor.now, item.name().clone());
         let row = (name.clone(), item.entry().map_or(listed, |it| it.revision));
         let is_loaded = |it: &Loaded| it.row == row && (it.result.is_ok() || now < it.at + RETRY);
         if self.requested.is_some() || self.loaded.as_ref().is_some_and(is_loaded) {
             return;
         }
-        // The list has all of a small value.
+
+        // A small value needs no request, because the list has all of it.
         if let BrowseItem::Key { entry, head, .. } = item
             && head.len() as u64 == entry.size
         {
             return self.show(row, head, now);
         }
+
+        // Read the value of a key, or the first rows of a folder.
         match item.entry() {
-            // A Bloom filter has no value, and the list describes it.
+            // A Bloom filter has no value to read, and its entry in the list describes it.
             Some(entry) if entry.bloom.is_some() => return,
             Some(_) => shared
                 .requests
@@ -194,10 +199,13 @@ impl Detail {
             Panel::new("Value").draw(buffer, area);
             return;
         };
+
         let item = key.item;
         let name = escape(item.name());
         let width = usize::from(area.width.saturating_sub(4));
         let title = text::distinct(&name, &[], width.saturating_sub(24).max(width / 2));
+
+        // `top` has the lines above the content. If the title is shortened, a focused pane starts with the whole name.
         let mut top = Vec::new();
         if title != name && self.pane.focused {
             top.extend(
@@ -207,6 +215,8 @@ impl Detail {
             );
         }
         let panel = self.panel(title);
+
+        // A collection or a Bloom filter has no value, so its description is all that the pane shows.
         if let Some(entry) = item.entry() {
             top.extend(facts(entry, key.ttl, width));
             let elements = entry
@@ -217,6 +227,8 @@ impl Detail {
                 return self.pane.draw(buffer, area, panel, &top);
             }
         }
+
+        // Show a placeholder until the content of this row has arrived. It also hides an error while the key is locked.
         let is_shown =
             |it: &Loaded| it.row.0 == item.name() && (it.result.is_ok() || !key.is_locked);
         if !self.loaded.as_ref().is_some_and(is_shown) {
@@ -224,6 +236,7 @@ impl Detail {
             top.push(Line::styled(text, theme::DIM));
             return self.pane.draw(buffer, area, panel, &top);
         }
+
         self.draw_content(buffer, area, panel, top, pattern);
     }
 

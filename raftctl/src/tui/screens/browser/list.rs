@@ -73,9 +73,12 @@ impl Browser {
             let help = "Press 4 and open a namespace with Enter, or type : and its name.";
             return message(buffer, inner, "No namespace is open.", help);
         };
+
         let rows = self.list();
         let at = self.table.position(&rows);
         let is_locked = shared.progress.locks(&namespace, &self.listing.prefix);
+
+        // The corner of the panel shows whether the list is current, or why it is not.
         let error = self
             .search
             .as_ref()
@@ -93,6 +96,8 @@ impl Browser {
             .panel(&namespace, at, half)
             .right(text::cut(state, half), style);
         let inner = panel.draw(buffer, area);
+
+        // Explain an empty list.
         if rows.is_empty() {
             let may_put = !shared.settings.read_only
                 && !shared.rights.cannot_write(&namespace, &self.listing.prefix);
@@ -117,14 +122,17 @@ impl Browser {
             };
             return message(buffer, inner, text, details);
         }
+
         let now = shared.shown().now;
         let since = self.pages.highlighted_after(now);
-        // The cells borrow all of the browser.
+
+        // Take the table out while it is drawn, because the cells borrow all of the browser.
         let mut table = std::mem::take(&mut self.table);
         let cells = |row: &Row| self.cells(row, since, now);
         let focused = !self.detail.pane.focused;
         table.draw(buffer, inner, COLUMNS, &rows, focused, cells);
-        // The columns of the keys and of the values.
+
+        // Highlight the matches. Column 0 has the keys, and column 2 has the values.
         for (column, pattern) in [0, 2].into_iter().zip(&self.patterns) {
             if let Some(pattern) = pattern {
                 table.highlight(buffer, column, pattern);
@@ -147,6 +155,9 @@ impl Browser {
                 panel = panel.about(format!("{label} \"{}\"", text::distinct(text, &[], cells)));
             }
         }
+
+        // `above` and `below` tell whether there are rows beyond the loaded ones. If there are more below, the number
+        // of keys stands for the number of rows, but only if no loaded row is a folder.
         let (items, (above, below)) = (self.pages.items(), self.pages.more());
         let (row, listed) = (at as u64 + 1, items.len() as u64);
         let only_keys = items.iter().all(|it| it.entry().is_some());
@@ -155,6 +166,9 @@ impl Browser {
         } else {
             Some(listed)
         };
+
+        // The left corner shows the marks, the matches or the position. The position is known only if the first row is
+        // loaded.
         let left = match (self.table.marked.len(), &self.search, rows) {
             (marked @ 1.., ..) => format!("{} marked", grouped(marked as u64)),
             (_, Some(search), _) => search.summary(listed),
@@ -163,6 +177,8 @@ impl Browser {
             }
             _ => String::new(),
         };
+
+        // The right corner shows the progress of a search, or a hint.
         let right = match &self.search {
             Some(search) => search.progress(total).filter(|_| search.error().is_none()),
             None if below => Some("↓ more".to_owned()),
@@ -187,19 +203,24 @@ impl Browser {
         let item = &self.pages.items()[row.item];
         let (name, (kind, value)) = (self.short_name(item.name()), summary(item));
         let kind = (kind.to_owned(), theme::DIM);
+
+        // A folder has only a name, a type and a number of keys.
         let Some(entry) = item.entry() else {
             let name = (name, theme::CHART.patch(theme::BOLD));
             let mut cells = vec![name, kind, (folder_size(self.keys_in(item)), theme::DIM)];
             cells.resize(COLUMNS.len(), Cell::default());
             return cells;
         };
+
+        // Mark a recent change: `+` for a new key, and `~` for a new value.
         let (sign, style) = match entry.version {
             _ if entry.revision <= since => ("", theme::PLAIN),
             1 => ("+ ", theme::GOOD),
             _ => ("~ ", theme::WARNING),
         };
+
+        // Seconds matter only near the end, so round a TTL of five minutes or more down to minutes.
         let ttl = match self.pages.ttl(entry, now).map(|ttl| ttl.as_secs()) {
-            // Seconds matter only near the end.
             Some(left) => {
                 let unit = if left < 300 { 1 } else { 60 };
                 (
@@ -209,6 +230,7 @@ impl Browser {
             }
             None => ("-".to_owned(), theme::DIM),
         };
+
         vec![
             (name, style),
             kind,

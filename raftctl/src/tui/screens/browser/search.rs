@@ -259,9 +259,11 @@ impl Pass {
         self.best.truncate(RESULTS);
     }
 
+    /// Reads all pages, and sends reports of the results so far.
     async fn run(mut self, client: Client, id: u64, replies: Sender<Reply>) {
         let began = Instant::now();
         let (mut next_report, mut is_stale) = (began, false);
+
         while !self.report.is_complete {
             let asked = Instant::now();
             let list = self.list.clone();
@@ -269,11 +271,14 @@ impl Pass {
                 let list = list.clone();
                 async move { client.list_typed(list, None, consistency).await }
             };
-            // Without a leader, each page would wait for one.
+
+            // After a stale page, ask any member at once. Without a leader, each page would otherwise wait for one.
             let page = match is_stale {
                 true => read(client.clone(), Consistency::STALE).await,
                 false => read_anywhere(client.clone(), read).await,
             };
+
+            // Add the page, and choose the pause before the next request.
             self.report.error = page.as_ref().err().map(reason);
             let pause = match page {
                 Ok(typed) => {
@@ -285,12 +290,14 @@ impl Pass {
                     REPORT.min(PAGE_REST * asked.elapsed())
                 }
                 Err(error) if error.is_retryable() => RETRY,
-                // The next pass follows when a key changes.
+                // A retry would fail again, so end this pass. The next one follows when a key changes.
                 Err(_) => {
                     self.report.is_complete = true;
                     Duration::ZERO
                 }
             };
+
+            // Report at intervals, and at the end.
             if self.report.is_complete || next_report <= Instant::now() {
                 next_report = Instant::now() + REPORT;
                 let items = self.best.iter().map(|(_, item)| item.clone()).collect();
@@ -300,9 +307,11 @@ impl Pass {
                 };
                 let reply: Reply =
                     Box::new(move |it| it.browser.on_found(id, report, it.shared.monitor.now));
-                // An error means that the dashboard has ended, which also ends this task.
+
+                // Ignore an error. It means that the dashboard has ended, which also ends this task.
                 replies.send(reply).await.ok();
             }
+
             sleep(pause).await;
         }
     }

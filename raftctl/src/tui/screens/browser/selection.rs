@@ -102,6 +102,8 @@ impl Browser {
         } else {
             selected.as_slice()
         };
+
+        // `new` is the number of rows that have no mark yet.
         let marked = &mut self.table.marked;
         let new = items
             .iter()
@@ -113,6 +115,8 @@ impl Browser {
                 "at most {most} rows can be marked; a folder counts as one"
             ));
         }
+
+        // Mark all of the rows if any is new. Otherwise, remove their marks.
         for item in items {
             marked.remove(item.name());
             self.marked_folders.remove(item.name());
@@ -123,6 +127,8 @@ impl Browser {
                 }
             }
         }
+
+        // After a single row, move to the next one. After all rows, say so if some are not loaded.
         let is_partial = self.pages.more() != (false, false)
             || self.search.as_ref().is_some_and(Search::is_partial);
         if !all {

@@ -46,6 +46,7 @@ impl History {
     pub(super) fn draw_list(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let rows = self.list();
         let now = shared.shown().clock();
+
         let title = match &self.scope {
             Scope::Key(key) => format!("History of {}", text::key(key, 40)),
             Scope::Changes => "Changes".to_owned(),
@@ -60,6 +61,8 @@ impl History {
         if !is_key && !self.prefix().is_empty() {
             panel = panel.about(format!("prefix \"{}\"", self.prefix()));
         }
+
+        // The corner of the panel shows whether the list is current. An empty list explains its state in the middle.
         let follows = self.follows();
         let (state, style) = match &self.error {
             _ if shared.frozen.is_some() => ("frozen".to_owned(), theme::WARNING),
@@ -70,11 +73,14 @@ impl History {
             None => ("paused".to_owned(), theme::DIM),
         };
         panel = panel.right(text::cut(&state, usize::from(area.width / 2)), style);
+
         if rows.is_empty() {
             let (text, details) = self.explain(now);
             let inner = panel.bottom("Esc back", "").draw(buffer, area);
             return message(buffer, inner, text, &details);
         }
+
+        // The bottom shows the position, and either that more pages follow or how far back the history reaches.
         let place = grouped(self.table.position(&rows) as u64 + 1);
         let place = format!("{place} of {}", grouped(rows.len() as u64));
         let Some(listed) = &self.listed else {
@@ -86,6 +92,7 @@ impl History {
             None => panel.bottom(place, since(listed.since_ms, now)),
         };
         let inner = panel.draw(buffer, area);
+
         let cells = |row: &Row| -> Vec<Cell> {
             let PastChange {
                 event, user, moved, ..
@@ -93,6 +100,7 @@ impl History {
             let none = || ("-".to_owned(), theme::DIM);
             let age = Duration::from_secs(now.saturating_sub(event.at_ms) / 1000);
             vec![
+                // The first column has the key. The history of a single key has the size there instead.
                 match event.kind {
                     _ if !is_key => (text::escape(&event.key), theme::PLAIN),
                     EventKind::Put | EventKind::Change => (size(event.size), theme::PLAIN),
@@ -109,6 +117,7 @@ impl History {
                     .map_or_else(none, |user| (escape(user), theme::PLAIN)),
             ]
         };
+
         let columns = if is_key { OF_KEY } else { OF_PREFIX };
         self.table
             .draw(buffer, inner, columns, &rows, !self.pane.focused, cells);

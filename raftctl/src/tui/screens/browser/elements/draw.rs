@@ -114,6 +114,7 @@ impl Elements {
         let (rows, half) = (self.list(), usize::from(area.width / 2));
         let (at, count) = (self.table.position(&rows) as u64, rows.len() as u64);
         let (search, pattern) = &self.search;
+
         let mut panel = Panel::new(text::distinct(&escape(&self.key), &[], half));
         panel = panel.about(
             self.page()
@@ -124,6 +125,7 @@ impl Elements {
         if !search.is_empty() {
             panel = panel.about(format!("has \"{}\"", text::distinct(search, &[], half)));
         }
+
         let (state, style) = match self.page() {
             _ if shared.frozen.is_some() => ("frozen", theme::WARNING),
             Some(_) => trouble::liveness(shared, "live"),
@@ -136,6 +138,8 @@ impl Elements {
         };
         let panel = panel.right(state, style).bottom(place, self.paging());
         let inner = panel.draw(buffer, area);
+
+        // Explain an empty list. `wrong` is the reason why the search does not compile.
         if rows.is_empty() {
             const CANCEL: &str = "Esc ends the search.";
             let wrong = pattern
@@ -152,6 +156,7 @@ impl Elements {
             };
             return message(buffer, inner, text, details);
         }
+
         let (columns, is_numbered) = (self.columns(), self.is_numbered());
         let label = if is_numbered {
             theme::DIM
@@ -162,6 +167,8 @@ impl Elements {
         let focused = !self.detail.pane.focused;
         self.table
             .draw(buffer, inner, columns, &rows, focused, cells);
+
+        // Highlight the matches. A search does not look at the numbers of the rows, so skip their column.
         if let Some(pattern) = pattern {
             for column in usize::from(is_numbered)..columns.len() {
                 self.table.highlight(buffer, column, pattern);

@@ -107,6 +107,7 @@ fn texts(number: u64, element: &Element, pattern: Option<&Regex>) -> (String, St
         Element::Scored(member, score) => (score.to_string(), excerpt(member, pattern)),
         Element::Field(field, value) => (name(field), excerpt(value, pattern)),
         Element::Item(id, pairs) => {
+            // An item of a stream shows its fields as `name=value`, separated by spaces.
             let pair = |(name, value): &(Bytes, Bytes)| [&name[..], &value[..]].join(&b'=');
             let line = Vec::from_iter(pairs.iter().map(pair)).join(&b' ');
             (id.to_string(), excerpt(&line, pattern))

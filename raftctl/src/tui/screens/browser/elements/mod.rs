@@ -95,6 +95,8 @@ impl Elements {
     /// Reads the page if it is missing or outdated. Without the `revision` of the key, it always counts as outdated.
     pub(super) fn read(&mut self, revision: Option<Revision>, shared: &mut Shared) {
         let now = shared.monitor.now;
+
+        // A new search starts at the first page.
         if self.search.0 != self.table.filter {
             self.search = (
                 self.table.filter.clone(),
@@ -103,6 +105,9 @@ impl Elements {
             self.starts.clear();
             self.restart();
         }
+
+        // Read if there is no page, or if its pause is over and it is outdated or has failed. `is_wrong` means that the
+        // search does not compile.
         let is_outdated = revision.is_none() || revision != self.revision;
         let is_due = |it: &Loaded| it.due <= now && (is_outdated || it.page.is_err());
         let is_wrong = self.search.1.is_none() && !self.search.0.is_empty();
@@ -113,13 +118,15 @@ impl Elements {
         {
             return;
         }
+
         let page = read::page(
             shared.requests.client.clone(),
             ReadElements::new(&self.namespace, self.key.clone()),
             self.starts.last().cloned().unwrap_or_default(),
             self.search.1.clone(),
         );
-        // The next letter of a search ends this task.
+
+        // Use a task that ends when it is dropped, so that the next letter of a search cancels this read.
         let task = shared.requests.task(|id, replies| async move {
             let page = page.await;
             let reply: Reply = Box::new(move |it| {

@@ -49,6 +49,7 @@ pub(crate) struct Page {
     pub(crate) revision: Option<Revision>,
 }
 
+/// Reads the page at `start`. Without a pattern, that takes one read. A search reads on until it has enough matches.
 pub(super) async fn page(
     client: Client,
     mut read: ReadElements,
@@ -58,12 +59,15 @@ pub(super) async fn page(
     read.limit = if pattern.is_some() { SEARCHED } else { PAGE };
     let (mut found, mut bytes) = (Vec::new(), 0);
     let mut revision = None;
+
     loop {
         read.page = start.token.take();
         let (asked, with_groups) = (Instant::now(), pattern.is_none());
         let request = |client, consistency| request(client, read.clone(), with_groups, consistency);
         let reply = read_anywhere(client.clone(), request).await?;
         revision = revision.or(reply.entry.as_ref().map(|entry| entry.revision));
+
+        // Keep the matches, each with its position among all elements.
         for element in reply.elements {
             if pattern
                 .as_ref()
@@ -75,6 +79,7 @@ pub(super) async fn page(
             start.before += 1;
         }
         start.token = reply.next;
+
         let is_full = pattern.is_none() || found.len() >= PAGE as usize || bytes >= FOUND_BYTES;
         if is_full || start.token.is_none() {
             return Ok(Page {
@@ -84,6 +89,8 @@ pub(super) async fn page(
                 revision,
             });
         }
+
+        // Pause for twice the time of the request, up to a limit, so that other clients stay fast.
         tokio::time::sleep(PAUSE.min(2 * asked.elapsed())).await;
     }
 }
