@@ -225,6 +225,8 @@ pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)>
         .iter()
         .copied()
         .filter(|other| *other != screen && *other != Screen::Table);
+
+    // A section lists the keys that its screen offers. Of the commands without a key, it lists only the views.
     let section = |screen: Screen, (title, keys): (&'static str, &'static [Binding])| {
         let named = keys
             .iter()
@@ -232,17 +234,21 @@ pub(crate) fn help(it: &Dashboard) -> Vec<(&'static str, Vec<&'static Binding>)>
         let offered = named.filter(|key| it.refusal(&key.run, screen).is_none());
         (title, offered.collect::<Vec<_>>())
     };
+
+    // `own` returns the section of a screen, unless the user may not open that screen.
     let own = |screen: Screen| {
         let is_allowed = it.refusal(&Show(screen), screen).is_none();
         is_allowed.then(|| section(screen, screen.keys(it.tables.kind)))
     };
+
     let mut sections = Vec::from_iter(own(screen));
     let (_, taken) = screen.keys(it.tables.kind);
     for (title, mut keys) in general.map(|keys| section(screen, keys)) {
-        // A key of the screen takes the place of the general one.
+        // Omit a general key if the screen has the same key, which takes its place.
         keys.retain(|key| key.keys.is_empty() || taken.iter().all(|it| it.keys != key.keys));
         sections.push((title, keys));
     }
+
     sections.extend(others.filter_map(own));
     sections
 }

@@ -42,7 +42,9 @@ pub(crate) async fn run(
     let mut terminal = Terminal::open(dashboard.mouse).map_err(Failure::Output)?;
     let unread = |error| Failure::io("cannot read the terminal", &error);
     let mut ticks = interval(TICK);
+
     while !dashboard.quit {
+        // A switch to another cluster replaces the whole dashboard. Only the settings and the mouse mode stay.
         if let Some(target) = dashboard.next.take() {
             let settings = Settings {
                 cluster: target.name,
@@ -54,10 +56,12 @@ pub(crate) async fn run(
             (dashboard, replies) = open(settings, config.clone());
             dashboard.mouse = mouse;
         }
+
         dashboard.update(Instant::now(), SystemTime::now());
         terminal
             .draw(|frame| dashboard.draw(frame))
             .map_err(Failure::Output)?;
+
         tokio::select! {
             caught = signals.next() => return Err(caught.into()),
             event = terminal.event() => dashboard.event(event.map_err(unread)?),
@@ -65,8 +69,9 @@ pub(crate) async fn run(
             () = dashboard.work() => {}
             _ = ticks.tick() => {}
         }
-        // Events that arrived together share the next frame.
-        // Keys after a switch are meant for the next cluster.
+
+        // Apply the other events that have arrived, so that they share the next frame. Stop reading keys after a
+        // switch, because they are meant for the next cluster.
         while dashboard.next.is_none()
             && let Some(event) = terminal.ready().await.map_err(unread)?
         {
@@ -75,6 +80,8 @@ pub(crate) async fn run(
         while let Ok(reply) = replies.try_recv() {
             reply(&mut dashboard);
         }
+
+        // Run the actions that need the terminal, which the dashboard cannot reach.
         for action in std::mem::take(&mut dashboard.shared.actions) {
             let done = match action {
                 TerminalAction::Copy(bytes) => terminal.copy(&bytes),
@@ -87,7 +94,9 @@ pub(crate) async fn run(
                 }
             };
             done.map_err(Failure::Output)?;
-            // Ctrl-C in an editor was meant for the editor.
+
+            // Discard a pending SIGINT, because Ctrl-C in an editor was meant for the editor. Any other signal ends the
+            // dashboard.
             while let Poll::Ready(caught) = futures::poll!(std::pin::pin!(signals.next())) {
                 if caught != rustix::process::Signal::INT {
                     return Err(caught.into());
@@ -95,6 +104,7 @@ pub(crate) async fn run(
             }
         }
     }
+
     Ok(())
 }
 

@@ -33,12 +33,18 @@ pub(crate) fn of_member(
     } else {
         &after.name
     };
+
+    // Find out whether this is still the same member, and the same process.
     let is_new = before.is_some_and(|before| before.id != 0 && before.id != after.id);
     let before = before.filter(|before| before.id == after.id);
-    // A node that starts alone without its data gets the id 1.
+
+    // A node that starts alone without its data gets the id 1. So an equal id may belong to another cluster.
     let has_moved = before.is_some_and(|before| before.cluster_id != after.cluster_id);
-    // The process before may have run for less time than this one took to start.
+
+    // A lower uptime shows a restart. But the previous process may have run for less time than this one took to start,
+    // so an uptime below the time away also counts.
     let restarted = before.is_some_and(|it| after.uptime < it.uptime.max(away.unwrap_or_default()));
+
     let mut events = Vec::from_iter(match (away.map(rounded), restarted) {
         _ if is_new => Some((theme::WARNING, format!("{name} started as a new node"))),
         _ if has_moved => Some((theme::WARNING, format!("{name} started in another cluster"))),
@@ -48,10 +54,12 @@ pub(crate) fn of_member(
         (None, true) => Some((theme::WARNING, format!("{name} restarted"))),
         (None, false) => None,
     });
-    // The first status is no change: every screen shows its alarms.
+
+    // The first status has nothing to be compared with. Its alarms need no event, because every screen shows them.
     let Some(before) = before else {
         return events;
     };
+
     if !restarted && after.snapshot > before.snapshot {
         let receives = |it: &MemberStatus| {
             it.transfers
@@ -69,12 +77,14 @@ pub(crate) fn of_member(
             format!("{name} {verb} a snapshot up to index {index}"),
         ));
     }
+
     for alarm in new(&after.alarms, &before.alarms) {
         events.push((theme::WARNING, format!("{name}: {alarm}")));
     }
     for alarm in new(&before.alarms, &after.alarms) {
         events.push((theme::GOOD, format!("{name}, resolved: {alarm}")));
     }
+
     match (&before.read_only, &after.read_only) {
         (None, Some(reason)) => {
             events.push((theme::BAD, format!("{name} rejects writes: {reason}")))
@@ -82,6 +92,7 @@ pub(crate) fn of_member(
         (Some(_), None) => events.push((theme::GOOD, format!("{name} accepts writes again"))),
         _ => {}
     }
+
     events
 }
 

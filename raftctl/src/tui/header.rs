@@ -79,6 +79,7 @@ fn joined(facts: &[HeaderPart], long: bool, spare: u8) -> Line<'static> {
     line
 }
 
+/// Returns the parts of the header, from left to right.
 fn facts(shared: &Shared) -> Vec<HeaderPart> {
     let monitor = &shared.monitor;
     let name = escape(shared.cluster_name());
@@ -87,6 +88,8 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
         facts.extend(access);
         return facts;
     }
+
+    // Before the first reply, only the endpoints are known. Omit the name of the cluster if it repeats one of them.
     let silent = monitor.silent.is_some();
     let Some(survey) = &monitor.survey else {
         let endpoints = monitor.endpoints.join(", ");
@@ -100,6 +103,7 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
         facts.push(fact(0, theme::PLAIN, &*text, &*text));
         return facts;
     };
+
     let cluster = survey.cluster_id.get(..8).unwrap_or("forming");
     facts.push(fact(9, theme::DIM, cluster, ""));
     if silent {
@@ -110,16 +114,21 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
         let text = format!("{up} of {members} up");
         facts.push(fact(8, theme::warn_if(up < members), text, ""));
     }
+
+    // While no member replies, the term and the commit index are old, so dim them.
     let old = |style| if silent { theme::DIM } else { style };
     facts.push(leader(shared, survey));
     let mut index = |name: &str, index: u64| {
         let text = format!("{name} {index}");
         facts.push(fact(0, old(theme::PLAIN), &*text, &*text));
     };
+    // During an election, the part for the leader already has the term.
     if monitor.electing.is_none() {
         index("term", survey.term);
     }
     index("commit", survey.commit);
+
+    // Show the health of the cluster only while it is current.
     if !silent {
         let (up, voters) = (survey.voters_up, survey.voters);
         let style = match survey.has_quorum() {
@@ -135,6 +144,7 @@ fn facts(shared: &Shared) -> Vec<HeaderPart> {
             facts.push(fact(4, theme::WARNING, long, "upgrading"));
         }
     }
+
     facts
 }
 
@@ -226,6 +236,7 @@ fn state(shared: &Shared) -> Vec<Span<'static>> {
 
 /// Draws the names of the screens. Returns where they are.
 pub(super) fn tabs(buffer: &mut Buffer, row: Rect, current: Screen) -> Vec<(Rect, Screen)> {
+    // If the names do not all fit, only the current screen keeps its name. The others show their number.
     let label = |screen: Screen, named: bool| match named || screen == current {
         true => format!(" {} {} ", screen as u8 + 1, <&str>::from(screen)),
         false => format!(" {} ", screen as u8 + 1),
@@ -235,6 +246,7 @@ pub(super) fn tabs(buffer: &mut Buffer, row: Rect, current: Screen) -> Vec<(Rect
         labels.map(|label| label.len() + 1).sum()
     };
     let named = wide(true) <= usize::from(row.width);
+
     let mut rest = row;
     let mut tabs = Vec::new();
     for &screen in Screen::ALL {
@@ -250,13 +262,16 @@ pub(super) fn tabs(buffer: &mut Buffer, row: Rect, current: Screen) -> Vec<(Rect
         };
         put(buffer, place, 0, Span::styled(label, style));
         tabs.push((place, screen));
+
         let taken = (cells + 1).min(rest.width);
         (rest.x, rest.width) = (rest.x + taken, rest.width - taken);
     }
+
     if rest.width > 8 {
         let help = format!("{:>1$}", "? help", usize::from(rest.width) - 1);
         put(buffer, rest, 0, Span::styled(help, theme::DIM));
     }
+
     tabs
 }
 

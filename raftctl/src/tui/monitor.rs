@@ -349,14 +349,16 @@ impl Monitor {
         all
     }
 
+    /// Adds a sample of the load of the whole cluster.
     fn sample(&mut self) {
+        // Compute the rates of each member from its counters now and at the last sample.
         for probe in self.probes.values_mut() {
             let Some(replied) = probe.replied else {
                 continue;
             };
             match &probe.sampled {
                 _ if probe.error.is_some() => probe.rates = Rates::default(),
-                // The member was not polled since.
+                // The member has not replied since the last sample, so keep its rates.
                 Some((at, _)) if *at == replied => continue,
                 Some((at, before)) => {
                     probe.rates = Rates::between(before, &probe.activity, replied - *at);
@@ -365,6 +367,8 @@ impl Monitor {
             }
             probe.sampled = Some((replied, probe.activity.clone()));
         }
+
+        // Add up the rates and latencies of all members.
         let mut sample = Sample::default();
         let mut latencies: BTreeMap<OperationKind, Latencies> = BTreeMap::new();
         for (_, probe, status) in self.members() {
@@ -381,15 +385,18 @@ impl Monitor {
                 *sum = sum.and(done);
             }
         }
+
         let quantiles = |all: Latencies| [0.5, 0.99].map(|part| all.quantile(part));
         let latencies = latencies.into_iter();
         sample.latencies = latencies
             .map(|(kind, all)| (kind, quantiles(all)))
             .collect();
+
         if let Some(before) = self.samples.back() {
-            // A new leader may cut entries off.
+            // The difference saturates, because a new leader may cut entries off.
             sample.entries = sample.last_log.saturating_sub(before.last_log) as f64;
         }
+
         self.samples.push_back(sample);
         self.samples
             .drain(..self.samples.len().saturating_sub(SAMPLES));
@@ -410,22 +417,27 @@ impl Monitor {
         result: Result<(MemberStatus, Activity), String>,
     ) {
         let now = self.now;
-        // The member may have been removed.
+
+        // Ignore an address that is no longer polled. Its member may have been removed.
         let Some(probe) = self.probes.get_mut(address) else {
             return;
         };
+
         let down_since = probe.down_since;
         match result {
             Ok((status, activity)) => {
                 probe.status = Some(status);
-                // One slow reply does not make a slow member.
+
+                // Use a moving average, so that one slow reply does not make a member look slow.
                 let average = |known: Duration| (known * 3 + took) / 4;
                 probe.round_trip = Some(probe.round_trip.map_or(took, average));
                 (probe.error, probe.down_since, probe.replied) = (None, None, Some(now));
                 self.heard = Some(now);
+
                 for election in &activity.elections {
                     self.elect(election);
                 }
+
                 let probe = self.probes.entry(address.to_owned()).or_default();
                 probe.activity = activity;
                 self.report_status(address);
@@ -433,6 +445,8 @@ impl Monitor {
             Err(reason) => {
                 probe.down_since = down_since.or(Some(now));
                 probe.away_since.get_or_insert(now);
+
+                // Only the first failure of a member that was up is an event.
                 let was_up = down_since.is_none() && probe.status.is_some();
                 let text = format!("{} is down ({reason})", self.name_at(address));
                 if let Some(probe) = self.probes.get_mut(address) {
@@ -443,6 +457,7 @@ impl Monitor {
                 }
             }
         }
+
         self.assemble();
     }
 
@@ -509,6 +524,7 @@ impl Monitor {
 
     /// Assembles the last replies.
     fn assemble(&mut self) {
+        // Collect the last result of each address, the endpoints first. An address without a result yet is omitted.
         let reply = |address: &String| {
             let probe = self.probes.get(address)?;
             let reply = match (&probe.error, &probe.status) {
@@ -526,6 +542,7 @@ impl Monitor {
             .chain(others)
             .filter_map(reply)
             .collect();
+
         let reports = self
             .probes
             .values()
@@ -543,6 +560,8 @@ impl Monitor {
             }
             Err(error) => self.on_silence(error),
         }
+
+        // The members may have changed, so keep a probe for exactly the addresses that are polled now.
         let routes = self.routes();
         let wanted: BTreeSet<&str> = routes.iter().map(Route::address).collect();
         self.probes.retain(|address, _| wanted.contains(&**address));
@@ -568,23 +587,30 @@ impl Monitor {
         }
     }
 
+    /// Replaces the survey, and records what has changed since the last one.
     fn update(&mut self, survey: Survey) {
         let known = self.survey.as_ref().map_or("", |it| &it.cluster_id);
         if !known.is_empty() && !survey.cluster_id.is_empty() && known != survey.cluster_id {
             self.start_over(&survey.cluster_id);
         }
+
+        // An election runs while a majority is up but has no leader.
         let majority = survey.voters > 0 && survey.voters_up >= survey.quorum();
         self.electing = match survey.leader {
             None if majority => self.electing.or(Some(self.now)),
             _ => None,
         };
-        // A member whose first poll is still under way is not down.
+
+        // An outage begins only after every address has a result, because a member whose first poll is still under way
+        // is not down.
         let is_polled = |it: &Probe| it.replied.is_some() || it.error.is_some();
         let is_complete = self.survey.is_some() && self.probes.values().all(is_polled);
         self.failing = match survey.worst() {
             Severity::Outage => self.failing.or(is_complete.then_some(self.now)),
             _ => None,
         };
+
+        // Report changes of the membership, as the leader sees it.
         let members = |survey: &Survey| Some(survey.leader_status()?.members.clone());
         let before = self.survey.as_ref().and_then(members);
         if let (Some(before), Some(after)) = (before, members(&survey)) {
@@ -592,14 +618,18 @@ impl Monitor {
                 self.add_event(style, text);
             }
         }
+
         for seen in survey.membership() {
             self.names
                 .insert(seen.member.id, label(&seen.member).to_owned());
-            // The last status of a leader that has just died would look like that of a slow follower.
+
+            // Skip a status from an earlier term. The last status of a leader that has just died would look like that
+            // of a slow follower.
             if seen.status().is_none_or(|it| it.term >= survey.term) {
                 self.follow(seen);
             }
         }
+
         self.survey = Some(survey);
     }
 

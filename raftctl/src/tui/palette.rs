@@ -66,6 +66,8 @@ impl Palette {
     /// Draws the command in the last row and the suggestions above it.
     pub(crate) fn draw(&self, buffer: &mut Buffer, area: Rect, suggestions: &[Suggestion]) {
         self.input.draw_prompt(buffer, area, " :");
+
+        // Place the panel directly above the prompt. Its border takes two rows.
         let wanted = u16::try_from(suggestions.len()).unwrap_or(LINES);
         let height = (wanted.clamp(1, LINES) + 2).min(area.height.saturating_sub(3));
         let place = Rect {
@@ -75,6 +77,7 @@ impl Palette {
             ..area
         };
         Clear.render(place, buffer);
+
         let keys = "Enter run   Tab complete   Esc close";
         let position = match suggestions.len() {
             0 => "no match".to_owned(),
@@ -83,6 +86,9 @@ impl Palette {
         let inner = Panel::new("Commands")
             .bottom(keys, position)
             .draw(buffer, place);
+
+        // Scroll so that the selection is visible. `hidden` is the number of suggestions above the panel, and `cells`
+        // is the width of the names.
         let lines = usize::from(inner.height);
         let hidden = (self.selected + 1).saturating_sub(lines);
         let shown = suggestions.iter().skip(hidden).take(lines);
@@ -90,6 +96,7 @@ impl Palette {
         let cells = widest(names.iter().copied())
             .max(20)
             .min(usize::from(inner.width) * 3 / 5);
+
         for (line, (name, about)) in shown.enumerate() {
             let at = hidden + line;
             let name = Span::styled(pad(&distinct(name, &names, cells), cells), theme::BOLD);
@@ -109,6 +116,7 @@ pub(crate) type Suggestion = (String, &'static str);
 impl Dashboard {
     /// Returns the commands that match the typed text, the best first.
     pub(crate) fn suggestions(&self, typed: &str) -> Vec<Suggestion> {
+        // After `ns ` or `watch `, complete the name of a namespace.
         if let Some((verb @ ("ns" | "watch"), rest)) = typed.trim_start().split_once(' ') {
             let about = match verb {
                 "ns" => "open the namespace in the browser",
@@ -118,13 +126,16 @@ impl Dashboard {
             let listed = self.namespaces.listed.iter().flatten();
             let names = listed.map(|namespace| (namespace.name.clone(), about));
             let mut names = ranked(names, rest);
-            // A namespace may exist although it is not listed yet.
+
+            // Also offer the typed name, because a namespace may exist although it is not listed yet.
             if !rest.is_empty() && names.iter().all(|(name, _)| name != rest) {
                 names.push((rest.to_owned(), about));
             }
+
             let line = |(name, about)| (format!("{verb} {name}"), about);
             return names.into_iter().map(line).collect();
         }
+
         let typed = typed.trim();
         let keys = bindings::all(self).filter(|key| !key.command.is_empty());
         let (offered, withheld): (Vec<_>, Vec<_>) = keys.partition(|key| key.is_offered(self));
@@ -137,14 +148,18 @@ impl Dashboard {
             ("ns ", "open a namespace in the browser"),
             ("watch ", "watch a namespace"),
         ];
+
+        // Suggestions of equal rank keep this order: screens and views, namespaces, actions.
         let mut all: Vec<Suggestion> = places.into_iter().map(command).collect();
         all.extend(readable.map(|it| (format!("ns {}", it.name), "open the namespace")));
         all.extend(actions.into_iter().map(command));
         all.extend(more.map(|(name, about)| (name.to_owned(), about)));
-        // The full name of a withheld command must not run a similar one.
+
+        // The full name of a withheld command must not run a similar one. So keep only a namespace with that name.
         if withheld.iter().any(|key| key.command == typed) {
             all.retain(|(line, _)| line.strip_prefix("ns ") == Some(typed));
         }
+
         ranked(all.into_iter(), typed)
     }
 

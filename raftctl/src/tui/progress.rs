@@ -77,6 +77,8 @@ impl Progress {
 impl Dashboard {
     /// Asks for the progress, if that is due.
     pub(crate) fn read_progress(&mut self) {
+        // Choose the keys to ask about, and the pause between two questions. A running change is followed on every
+        // screen, and as often as the members are polled.
         let (shared, progress) = (&self.shared, &self.shared.progress);
         let (keys, pause) = match self.screen {
             _ if progress.change.is_some() => {
@@ -94,6 +96,7 @@ impl Dashboard {
             ),
             _ => return,
         };
+
         let is_due = progress.request.is_none()
             && progress
                 .replied
@@ -101,11 +104,13 @@ impl Dashboard {
         let Some((namespace, prefix)) = keys.filter(|_| is_due) else {
             return;
         };
+
         let (requests, progress) = (&mut self.shared.requests, &mut self.shared.progress);
         if self.shared.rights.cannot_read(&namespace, &prefix) {
             progress.change = None;
             return;
         }
+
         let space = requests.client.namespace(&namespace);
         progress.keys = (namespace, prefix.clone());
         let find = async move { space.large_change(prefix).await };

@@ -410,18 +410,23 @@ async fn poll(
     loop {
         let wanted = polling.borrow_and_update().clone();
         let began = Instant::now();
+
+        // Ask for the log only at the chosen member, at most once per interval, and only if it may have changed.
         let due = log_read.is_none_or(|at| began - at >= LOG_INTERVAL);
         logged.take_if(|(settings, _)| *settings != wanted);
         let log = due && logged.is_none() && wanted.log.as_deref() == Some(route.address());
         if log {
             log_read = Some(began);
         }
+
         let request = ActivityRequest {
             log_tail: if log { MAX_LOG_TAIL } else { 0 },
             namespaces: wanted.namespaces,
             ..ActivityRequest::default()
         };
         let result = observer.report(request, timeout).await;
+
+        // Forget `logged` if the log has another end now, or if the poll has failed. Set it if the reply has entries.
         let end = result.as_ref().ok().map(|(it, _)| it.status.last_log);
         logged.take_if(|(_, index)| Some(*index) != end);
         if let Ok((_, activity)) = &result
@@ -429,12 +434,15 @@ async fn poll(
         {
             logged = Some((wanted.clone(), last.index));
         }
-        // After a failure, the next request needs a new connection. A distant member takes longer for that.
+
+        // Allow more time after a failure. The next request needs a new connection, which takes longer to a distant
+        // member.
         timeout = if result.is_ok() {
             MEMBER_TIMEOUT
         } else {
             DISTANT_TIMEOUT
         };
+
         let (address, took) = (route.address().to_owned(), began.elapsed());
         let reply: Reply = Box::new(move |it| {
             let result = result.map(|(report, activity)| {
@@ -442,7 +450,7 @@ async fn poll(
                 (report.status, activity)
             });
             match result.inspect_err(|error| it.shared.rights.on_error(error)) {
-                // The member is not down.
+                // Do not report a refusal as a failed poll, because the member is not down.
                 Err(Error::Forbidden { .. }) => {}
                 result => it.on_status(&address, took, result.map_err(|error| reason(&error))),
             }
@@ -450,8 +458,10 @@ async fn poll(
         if replies.send(reply).await.is_err() {
             return;
         }
+
         let pause = wanted.interval.saturating_sub(began.elapsed());
-        // Other settings apply at once.
+
+        // End the pause early if the settings change, so that they apply at once.
         tokio::time::timeout(pause, polling.changed()).await.ok();
     }
 }
@@ -489,19 +499,22 @@ pub(crate) async fn read_query<Q: ReadQuery + Clone>(
 
 /// Reports the changes of a watch.
 async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
-    // None: the watch is live.
+    // `down` has the last reported reason why the watch is down, or `None` while it is live. It starts as an empty
+    // reason, so that the first round connects.
     let mut down = Some(String::new());
     loop {
         let result = match down {
             None => watch.next().await.map(Some),
             Some(_) => watch.reach().await.map(|()| None),
         };
+
         let report = match result {
             Ok(None) => {
                 down = None;
                 WatchReport::Live(watch.cursor())
             }
             Ok(Some(first)) => {
+                // Report the changes that are ready together, and keep only the start of each value.
                 let items = std::iter::once(first).chain(std::iter::from_fn(|| watch.next_ready()));
                 let events = items.take(CHANGES).filter_map(|item| match item {
                     WatchItem::Event(event) => Some(Event {
@@ -519,6 +532,8 @@ async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
                     let reply: Reply = Box::new(move |it| it.shared.rights.on_error(&refused));
                     replies.send(reply).await.ok();
                 }
+
+                // Retry after a pause, and do not report the same reason twice in a row.
                 tokio::time::sleep(WATCH_PAUSE).await;
                 let reason = reason(&error);
                 if down.replace(reason.clone()).as_ref() == Some(&reason) {
@@ -527,12 +542,14 @@ async fn follow(mut watch: Watch, id: u64, replies: Sender<Reply>) {
                 WatchReport::Down(reason)
             }
         };
+
         let pause = matches!(report, WatchReport::Changes(..));
         let ended = matches!(report, WatchReport::Lost);
         let reply: Reply = Box::new(move |it| it.on_report(id, report));
         if replies.send(reply).await.is_err() || ended {
             return;
         }
+
         if pause {
             tokio::time::sleep(WATCH_PAUSE).await;
         }
