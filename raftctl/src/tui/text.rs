@@ -37,6 +37,8 @@ pub(crate) fn distinct(name: &str, others: &[&str], cells: usize) -> String {
     if width(name) <= cells || cells < 4 {
         return cut(name, cells);
     }
+
+    // `differs` is the byte offset at which the name first differs from the most similar other name.
     let shared = |other: &&str| {
         name.bytes()
             .zip(other.bytes())
@@ -45,11 +47,16 @@ pub(crate) fn distinct(name: &str, others: &[&str], cells: usize) -> String {
     };
     let others = others.iter().filter(|other| **other != name);
     let differs = others.map(shared).max().unwrap_or(name.len());
+
+    // A plain cut is enough if the difference is in the first three quarters of the cells.
     if differs < full(name, cells * 3 / 4) {
         return cut(name, cells);
     }
+
+    // Otherwise keep a short head. `room` is the number of cells that are left after the head and the ellipsis.
     let head = &name[..full(name, cells / 4)];
     let room = cells.saturating_sub(width(head) + 1);
+
     // Returns the start of the longest text that ends at `end` and fits.
     let start = |end: usize, room: usize| {
         let mut taken = 0;
@@ -63,12 +70,15 @@ pub(crate) fn distinct(name: &str, others: &[&str], cells: usize) -> String {
         });
         fitting.last().map_or(name.len(), |(at, _)| at)
     };
+
+    // Show the end of the name if it includes the difference. Otherwise put the difference in the middle of the room.
     let tail = start(name.len(), room);
     let from = if tail <= differs {
         tail
     } else {
         start(differs + 1, room / 2)
     };
+
     format!("{head}…{}", cut(&name[from..], room))
 }
 

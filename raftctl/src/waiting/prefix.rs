@@ -114,6 +114,7 @@ impl Prefix {
             ..List::default()
         };
         let (mut entries, mut types, mut bytes) = (Vec::new(), Vec::new(), 0);
+
         loop {
             let read = async || {
                 self.client
@@ -124,7 +125,11 @@ impl Prefix {
             types.extend(typed.types);
             let page = typed.page;
             let revision = page.revision;
+
+            // If a moment is given, read all further pages at the revision of this one.
             moment = moment.and(Some(Moment::Revision(revision)));
+
+            // Collect the entries, and count their memory against the limit.
             for entry in page.entries {
                 bytes += (size_of::<Entry>() + entry.key.len() + entry.value.len()) as u64;
                 entries.push(entry);
@@ -138,6 +143,7 @@ impl Prefix {
                 ];
                 return Err(Failure::new(Exit::LIMIT, "too_large", message).with_hint(hint));
             }
+
             list.page = page.next;
             if list.page.is_none() {
                 return Ok(State {

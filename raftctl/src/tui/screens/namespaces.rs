@@ -230,11 +230,14 @@ impl View for Namespaces {
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let rows = self.rows(shared);
         self.current = self.table.selected(&rows).map(|row| row.name.clone());
+
         let mut panel = Panel::new("Namespaces");
         if let Some(listed) = &self.listed {
             panel = panel.about(listed.len().to_string());
         }
         panel = panel.about(self.table.filter_text());
+
+        // If there are rows, an error goes into the border of the panel, so that the last list stays visible.
         if let Some(error) = self.error.as_ref().filter(|_| !rows.is_empty()) {
             panel = panel.right(
                 text::cut(error, usize::from(area.width / 2)),
@@ -242,6 +245,7 @@ impl View for Namespaces {
             );
         }
         let inner = panel.draw(buffer, area);
+
         if rows.is_empty() {
             let (text, details) = match (&self.listed, &self.error) {
                 (None, Some(error)) => ("The namespaces could not be read.", &**error),
@@ -253,6 +257,7 @@ impl View for Namespaces {
             };
             return message(buffer, inner, text, details);
         }
+
         let listed = self.listed.iter().flatten().collect::<Vec<_>>();
         let histories: Vec<Cell> = listed.iter().map(|it| self.history(shared, it)).collect();
         let cells = |row: &Row| {
@@ -260,6 +265,8 @@ impl View for Namespaces {
             let cache = self.caches.get(&it.name);
             cells(shared, it, histories[row.item].clone(), cache)
         };
+
+        // The last three columns describe caches, so they are left out if there is no cache.
         let columns = &COLUMNS[..COLUMNS.len() - 3 * usize::from(self.caches.is_empty())];
         self.table.draw(buffer, inner, columns, &rows, true, cells);
     }

@@ -241,19 +241,25 @@ pub(super) fn draw_history<V: Into<Option<f64>>>(
 /// Draws the leaders over time.
 fn draw_leaders(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
     const FILLS: [&str; 5] = ["█", "▓", "▒", "░", "▚"];
+
+    // A leader's position in `ids` chooses its fill. The list includes leaders that are no longer members.
     let members = monitor.survey.iter().flat_map(Survey::membership);
     let mut ids: Vec<NodeId> = members.map(|seen| seen.member.id).collect();
     ids.extend(monitor.elections.values().map(|election| election.to));
     ids.sort_unstable();
     ids.dedup();
+
+    // Each election starts a part of the timeline, unless the label stays the same.
     let mut parts: Vec<chart::Part> = Vec::new();
     for election in monitor.elections.values() {
         let label = monitor.shorten(&monitor.name(election.to), 24);
         if parts.last().is_some_and(|last| last.label == label) {
             continue;
         }
+
         let at = ids.iter().position(|id| *id == election.to).unwrap_or(0);
-        // The clocks of members differ.
+
+        // The clocks of members differ, so keep a part from starting before the previous one.
         let earliest = parts.last().map_or(0, |last| last.since);
         parts.push(chart::Part {
             label,
@@ -262,6 +268,8 @@ fn draw_leaders(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
             style: theme::CHART,
         });
     }
+
+    // End the timeline with the current failure. If there is none, highlight the last leader.
     match monitor.failing {
         Some(since) => {
             let ago = u64::try_from(monitor.since(since).as_millis()).unwrap_or(u64::MAX);
@@ -278,6 +286,7 @@ fn draw_leaders(buffer: &mut Buffer, area: Rect, monitor: &Monitor) {
             }
         }
     }
+
     if parts.is_empty() {
         return message(buffer, area, "No leader yet.", "");
     }

@@ -134,6 +134,8 @@ impl View for Raft {
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let monitor = shared.shown();
+
+        // Choose the height of the upper row. It takes the whole area if it is zoomed, and is hidden in a short area.
         let elections = u16::try_from(monitor.elections.len()).unwrap_or(50).min(50) + 3;
         let upper = elections.clamp(7, (area.height / 3).max(7));
         let upper = match area.height {
@@ -143,6 +145,8 @@ impl View for Raft {
         };
         let [upper, log] =
             Layout::vertical([Constraint::Length(upper), Constraint::Fill(1)]).areas(area);
+
+        // Draw the elections. A wide area also has room for the growth of the log.
         if upper.height > 0 {
             let chart = if area.width >= 100 {
                 Constraint::Fill(5)
@@ -150,20 +154,25 @@ impl View for Raft {
                 Constraint::Length(0)
             };
             let [left, right] = Layout::horizontal([Constraint::Fill(6), chart]).areas(upper);
+
             let panel = Panel::new("Elections").about("UTC");
             self.elections
                 .draw(buffer, left, panel, &elections_of(monitor));
+
             if right.width > 0 {
                 let panel = Panel::new("Log growth");
                 draw_history(buffer, right, monitor, panel, |it| it.entries, " entries/s");
             }
         }
+
+        // Draw the log below.
         let rows = self.rows(shared);
         let mut panel = Panel::new("Log").about(self.table.filter_text());
         if !self.of.is_empty() {
             panel = panel.about(format!("of {}", self.of));
         }
         let inner = panel.draw(buffer, log);
+
         if rows.is_empty() {
             let text = match self.log.is_empty() {
                 true => "No entries yet.",
@@ -171,6 +180,8 @@ impl View for Raft {
             };
             return message(buffer, inner, text, "");
         }
+
+        // `cells` borrows all of `self`, so the table is moved out while it draws.
         let (mut table, focused) = (std::mem::take(&mut self.table), !self.elections.focused);
         let cells = |row: &Row| self.cells(row, shared);
         table.draw(buffer, inner, COLUMNS, &rows, focused, cells);
@@ -187,6 +198,8 @@ fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
         )
     };
     let elections = || monitor.elections.values().rev();
+
+    // Measure the columns: `cells` is the width of a name, and `times` is the width of a time.
     let names = elections().flat_map(|it| [name(it.from), name(Some(it.to))]);
     let cells = names
         .map(|name| text::width(&name))
@@ -198,12 +211,14 @@ fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
         .map(|election| clock(election).len())
         .max()
         .unwrap_or(8);
+
     let head = format!(
         "{:times$}  term  {}  leaderless  cause",
         "time",
         pad("leader", 2 * cells + 3)
     );
     let mut lines = vec![Line::styled(head, theme::DIM)];
+
     for (at, election) in elections().enumerate() {
         let cause = match election.cause {
             ElectionCause::First => "first seen",
@@ -215,10 +230,12 @@ fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
             0 => "-".to_owned(),
             millis => format!("{} ms", grouped(u64::try_from(millis).unwrap_or(u64::MAX))),
         };
+
         let from = pad(&name(election.from), cells);
         let to = pad(&name(Some(election.to)), cells);
         let leads = at == 0 && monitor.failing.is_none();
         let style = if leads { theme::LEADER } else { theme::PLAIN };
+
         lines.push(Line::from(vec![
             Span::styled(format!("{:times$}", clock(election)), theme::DIM),
             Span::raw(format!("  {:>4}  ", election.term)),
@@ -226,5 +243,6 @@ fn elections_of(monitor: &Monitor) -> Vec<Line<'static>> {
             Span::raw(format!("  {leaderless:>10}  {cause}")),
         ]));
     }
+
     lines
 }

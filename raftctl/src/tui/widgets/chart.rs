@@ -67,18 +67,23 @@ pub(crate) struct Part {
 pub(crate) fn timeline(buffer: &mut Buffer, area: Rect, parts: &[Part], now: u64) {
     let cells = u64::from(area.width);
     let begin = parts.first().map_or(now, |part| part.since).min(now);
+    // Returns the column of a time.
     let cell = |at: u64| -> u16 {
         let passed = u128::from(at.clamp(begin, now) - begin);
         let cell = passed * u128::from(cells) / u128::from((now - begin).max(1));
         u16::try_from(cell).unwrap_or(area.width)
     };
-    // The newest parts are drawn first. They keep at least one cell.
+
+    // The newest parts are drawn first, so that they keep at least one cell. `end` is the column at which the next bar
+    // ends. The row of times is still empty to the left of `free`.
     let (mut end, mut free) = (area.width, area.width.saturating_sub(4));
     if area.width > 3 {
         let width = usize::from(area.width);
         put(buffer, area, 1, format!("{:>width$}", "now"));
     }
+
     for (index, part) in parts.iter().enumerate().rev() {
+        // Draw the bar. A gap separates it from the previous part, if the bar has a cell to spare.
         let start = cell(part.since).min(end.saturating_sub(1));
         let width = end - start;
         let gap = u16::from(index > 0 && width > 1);
@@ -86,10 +91,14 @@ pub(crate) fn timeline(buffer: &mut Buffer, area: Rect, parts: &[Part], now: u64
         let bar = place(start + gap, width - gap);
         let fill = part.fill.repeat(bar.width.into());
         put(buffer, bar, 0, Span::styled(fill, part.style));
+
+        // Write the label over the start of the bar, if two cells of the fill remain.
         let label = format!("{} ", part.label);
         if text::width(&label) + 2 <= usize::from(bar.width) && !part.label.is_empty() {
             put(buffer, bar, 0, Span::styled(label, part.style));
         }
+
+        // Write the age below the bar, unless it would touch the text to its right.
         let ago = std::time::Duration::from_millis(now.saturating_sub(part.since));
         let ago = format!("-{}", text::rounded(ago));
         let taken = start + gap + u16::try_from(ago.len()).unwrap_or(0);
@@ -98,6 +107,7 @@ pub(crate) fn timeline(buffer: &mut Buffer, area: Rect, parts: &[Part], now: u64
             put(buffer, mark, 1, Span::styled(ago, theme::DIM));
             free = start;
         }
+
         end = start;
     }
 }

@@ -103,36 +103,44 @@ impl Dialog {
 
     /// Applies a key.
     pub(crate) fn key(&mut self, key: &KeyEvent) -> Option<Decision> {
+        // The focus has `count` positions: the fields, then Cancel at `fields`, and Confirm at `fields + 1`.
         let (fields, count) = (self.fields.len(), self.fields.len() + 2);
         let decides = self.takes_letters() && key.modifiers == KeyModifiers::NONE;
+
         match key.code {
             KeyCode::Char('n') if decides => return Some(Decision::Cancel),
             KeyCode::Esc => return Some(Decision::Cancel),
             KeyCode::Enter if self.only_informs() => return Some(Decision::Cancel),
             _ if self.can_only_close() => {}
             KeyCode::Char('y') if decides => return self.confirm(),
+
             KeyCode::PageDown => self.page += 1,
             KeyCode::PageUp => self.page = self.page.saturating_sub(1),
             KeyCode::Tab | KeyCode::Down => self.focus = (self.focus + 1) % count,
             KeyCode::BackTab | KeyCode::Up => self.focus = (self.focus + count - 1) % count,
             KeyCode::Left | KeyCode::Right if self.focus >= fields => {
+                // Switch to the other button.
                 self.focus = 2 * fields + 1 - self.focus;
             }
+
             KeyCode::Enter if self.focus == fields => return Some(Decision::Cancel),
             KeyCode::Enter if self.focus > fields => return self.confirm(),
-            // From the last field to the button that confirms.
+            // Enter in the last field skips Cancel, and moves to the button that confirms.
             KeyCode::Enter if self.focus + 1 == fields => self.focus += 2,
             KeyCode::Enter => self.focus += 1,
+
             _ => {
-                // A name that must be typed needs no Tab.
+                // If the only field is a name that must be typed, move the focus there, so that the user needs no Tab.
                 if self.focus >= fields && fields == 1 && self.fields[0].expected.is_some() {
                     self.focus = 0;
                 }
+
                 if let Some(field) = self.fields.get_mut(self.focus) {
                     field.input.key(key);
                 }
             }
         }
+
         None
     }
 

@@ -289,14 +289,20 @@ impl Table {
         self.columns = columns;
         self.area = below(area, (!self.is_passive).into());
         let height = usize::from(self.area.height);
+
+        // Remember the selected row by its identity, unless the selection follows the top.
         let at = self.position(rows);
         if self.selected.is_none() && !self.follows {
             self.selected = rows.get(at).map(|row| row.id.clone());
         }
+
+        // Scroll just enough to show the selected row, and not beyond the last row.
         self.offset = self
             .offset
             .clamp((at + 1).saturating_sub(height).min(at), at);
         self.offset = self.offset.min(rows.len().saturating_sub(height));
+
+        // Fit the columns to the visible rows. The column that the rows are sorted by is never left out.
         let visible = self.visible(rows);
         let mut shown: Vec<_> = visible.iter().map(cells).collect();
         let mut fitted = widened(columns, &shown, area.width);
@@ -307,6 +313,8 @@ impl Table {
         for (at, _, wide) in places.iter().filter(|place| columns[place.0].is_name) {
             shorten(&mut shown, *at, usize::from(*wide));
         }
+
+        // Writes one row. The first cell of the line stays free for a mark.
         let mut write = |y: u16, cells: &[Cell]| {
             for (at, x, wide) in &places {
                 let (text, style) = &cells[*at];
@@ -317,6 +325,7 @@ impl Table {
                 put(buffer, place.intersection(area), 0, text);
             }
         };
+
         let head: Vec<Cell> = (0..columns.len())
             .map(|at| self.title(columns, at))
             .collect();
@@ -326,6 +335,8 @@ impl Table {
         for (line, cells) in self.area.rows().zip(&shown) {
             write(line.y, cells);
         }
+
+        // Highlight the selected row, and then the marked ones.
         let line = self.area.rows().nth(at - self.offset);
         if let Some(line) = line.filter(|_| !rows.is_empty() && !self.is_passive) {
             put(buffer, line, 0, Span::styled("▌", theme::LEADER));
@@ -337,6 +348,7 @@ impl Table {
                 buffer.set_style(line, theme::WARNING);
             }
         }
+
         self.places = places;
     }
 
@@ -403,9 +415,12 @@ fn widened(columns: &[Column], rows: &[Vec<Cell>], room: u16) -> Vec<Column> {
 
 /// Chooses the columns that fit. Returns their index, position and width.
 fn places(columns: &[Column], width: u16) -> Vec<(usize, u16, u16)> {
+    // Each column is counted with the gap after it. The last one needs no gap, so add one to the width.
     let width = width + GAP;
     let mut kept: Vec<usize> = (0..columns.len()).collect();
     let needed = |kept: &[usize]| -> u16 { kept.iter().map(|at| columns[*at].width + GAP).sum() };
+
+    // Leave out spare columns until the rest fits, those with the highest number first.
     while needed(&kept) > width {
         let last = kept.iter().copied().max_by_key(|at| columns[*at].spare);
         match last.filter(|at| columns[*at].spare > 0) {
@@ -413,6 +428,8 @@ fn places(columns: &[Column], width: u16) -> Vec<(usize, u16, u16)> {
             None => break,
         }
     }
+
+    // Without a column that grows, the gaps take some of the unused width. `rest` is what remains for the columns.
     let left = width.saturating_sub(needed(&kept));
     let grows = kept.iter().any(|at| columns[*at].grows);
     let count = u16::try_from(kept.len()).unwrap_or(1).max(1);
@@ -426,12 +443,16 @@ fn places(columns: &[Column], width: u16) -> Vec<(usize, u16, u16)> {
     } else {
         left - (gap - GAP) * (count - 1)
     };
-    // Without a column that grows, the first one does.
+
+    // `last` is the column that takes all remaining width: the last one that grows, or else the first column.
     let last = kept
         .iter()
         .copied()
         .rfind(|at| columns[*at].grows)
         .unwrap_or(0);
+
+    // Place the columns from left to right. Any other column takes only what its names need, and at most half of the
+    // rest if it does not grow.
     let mut x = 0;
     let place = |at: usize| {
         let column = columns[at];

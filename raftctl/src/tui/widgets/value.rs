@@ -205,6 +205,7 @@ fn json(value: &[u8], is_cut: bool) -> Option<Vec<u8>> {
     if !is_json(value, is_cut) {
         return None;
     }
+
     let mut pretty = Vec::with_capacity(value.len() * 2);
     let mut depth = 0;
     let (mut in_string, mut escaped) = (false, false);
@@ -212,8 +213,10 @@ fn json(value: &[u8], is_cut: bool) -> Option<Vec<u8>> {
         pretty.push(b'\n');
         pretty.extend(std::iter::repeat_n(b' ', 2 * depth));
     };
+
     let mut rest = value.iter().copied().peekable();
     while let Some(byte) = rest.next() {
+        // Handle what comes before the byte. Strings are copied as they are, and other white space is dropped.
         match byte {
             _ if in_string => {
                 pretty.push(byte);
@@ -228,12 +231,16 @@ fn json(value: &[u8], is_cut: bool) -> Option<Vec<u8>> {
             }
             _ => {}
         }
+
         pretty.push(byte);
+
+        // Handle what comes after the byte.
         match byte {
             b'"' => in_string = true,
             b':' => pretty.push(b' '),
             b',' => indent(&mut pretty, depth),
             b'{' | b'[' => {
+                // An empty object or array stays on one line.
                 while rest.next_if(u8::is_ascii_whitespace).is_some() {}
                 if let Some(end) = rest.next_if(|next| matches!(next, b'}' | b']')) {
                     pretty.push(end);
@@ -247,6 +254,7 @@ fn json(value: &[u8], is_cut: bool) -> Option<Vec<u8>> {
             _ => {}
         }
     }
+
     Some(pretty)
 }
 

@@ -212,11 +212,15 @@ impl View for Tables {
 
     fn draw(&mut self, buffer: &mut Buffer, area: Rect, shared: &Shared) {
         let rows = self.rows(shared);
+
         let mut panel = Panel::new(self.kind.title).about(escape(&self.argument));
         if let Some(listing) = &self.listing {
             panel = panel.about(grouped(listing.items.len() as u64));
         }
         panel = panel.about(self.table.filter_text());
+
+        // If there is a listing, an error goes into the border, so that the rows stay visible. It hides the listing's
+        // note.
         let note = self.listing.as_ref().and_then(|it| {
             let note = self.error.as_ref().or(it.note.as_ref());
             note.map(|note| cut(note, usize::from(area.width / 2)))
@@ -224,10 +228,13 @@ impl View for Tables {
         if let Some(note) = note {
             panel = panel.right(note, theme::WARNING);
         }
+
         if self.parent.is_some() {
             panel = panel.bottom("Esc back", "");
         }
         let inner = panel.draw(buffer, area);
+
+        // Draw the items and return, or choose the message that takes their place.
         let (text, details) = match (&self.listing, &self.error) {
             (None, Some(error)) => ("The list could not be read.", &**error),
             (None, None) => ("Reading…", ""),
@@ -246,6 +253,7 @@ impl View for Tables {
                 return self.table.draw(buffer, inner, columns, &rows, true, cells);
             }
         };
+
         message(buffer, inner, text, details);
     }
 }
