@@ -174,12 +174,15 @@ impl Reader for Remains {
     /// A scan in reverse ends at the first gap.
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
         let mut rows = self.damaged.scan(start, end, reverse);
+
+        // `last` is the last key that the scan has passed. A detour never starts before `floor`.
         let (mut last, mut floor) = match start {
             Included(key) => (None, RawKey::from(key)),
             Excluded(key) => (Some(RawKey::from(key)), RawKey::default()),
             Unbounded => (None, RawKey::default()),
         };
         let end: Bound<RawKey> = end.map(RawKey::from);
+
         Box::new(iter::from_fn(move || {
             loop {
                 if let Ok((key, stored)) = rows.next()? {
@@ -189,10 +192,14 @@ impl Reader for Remains {
                         None => continue,
                     }
                 }
+
+                // The scan has failed. Detours only go forward, so a scan in reverse ends here.
                 if reverse {
                     self.losses.lock().push(Loss::Range((None, last.take())));
                     return None;
                 }
+
+                // Continue with a detour from the first possible key after `last`, and note the gap.
                 let after = last.as_deref().map(|it| RawKey::join(&[it, &[0]]));
                 let from = after.unwrap_or_default().max(floor.clone());
                 let next;
@@ -200,7 +207,9 @@ impl Reader for Remains {
                 self.losses
                     .lock()
                     .push(Loss::Range((last.clone(), next.clone())));
-                // The scan must advance even if a failing disk reads that key only once.
+
+                // The scan must advance even if a failing disk reads the key `next` only once. So a later detour starts
+                // no earlier than that key.
                 floor = next.unwrap_or(from);
             }
         }))

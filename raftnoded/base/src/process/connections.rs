@@ -103,16 +103,20 @@ impl Connections {
         S: Fn(TcpStream, Capacity, PendingLogin) -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
     {
+        // Each connection holds a permit: from `free` within the limit, and from `excess` beyond it.
         let free = Arc::new(Semaphore::new(limit.min(Semaphore::MAX_PERMITS)));
         let places = Places(Arc::clone(&free));
         let excess = Arc::new(Semaphore::new(MAX_EXCESS));
+
         let this = self.clone();
         let (mut failed, mut full) = (LogLimit::default(), LogLimit::default());
         let pending_logins = PendingLogins::default();
+
         self.tasks
             .spawn(super::tasks::watched("a port", async move {
                 let mut running = JoinSet::new();
                 for number in 0.. {
+                    // Wait for a connection, and remove the tasks that have ended.
                     let accepted = tokio::select! {
                         () = this.stopping.cancelled() => break,
                         Some(_) = running.join_next() => continue,
@@ -128,6 +132,8 @@ impl Connections {
                             continue;
                         }
                     };
+
+                    // Take a permit. If there is none, not even for an error message, dropping the socket closes it.
                     let (permit, capacity) = match Arc::clone(&free).try_acquire_owned() {
                         Ok(permit) => (permit, Capacity::Available),
                         Err(_) => {
@@ -141,6 +147,8 @@ impl Connections {
                             }
                         }
                     };
+
+                    // Register the pending login before the task starts, because the task may remove it at once.
                     let pending_login = PendingLogin {
                         number,
                         all: Arc::clone(&pending_logins),
@@ -148,6 +156,9 @@ impl Connections {
                     pending_logins.lock().insert(number, None);
                     let serving = serve(socket, capacity, pending_login);
                     let task = running.spawn(serving.map(|()| drop(permit)));
+
+                    // Store the handle of the task if its login is still pending. If too many are pending, close the
+                    // oldest.
                     let evicted = {
                         let mut pending = pending_logins.lock();
                         pending.entry(number).and_modify(|slot| *slot = Some(task));
@@ -157,11 +168,14 @@ impl Connections {
                         oldest.abort();
                     }
                 }
+
+                // Stop listening. The connections get the grace period to finish, and are then aborted.
                 drop(listener);
                 let finished = async { while running.join_next().await.is_some() {} };
                 let _ = tokio::time::timeout(this.grace, finished).await;
                 running.shutdown().await;
             }));
+
         places
     }
 

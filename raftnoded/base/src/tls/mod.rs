@@ -101,6 +101,8 @@ impl Keys {
     ) -> Result<Self, Failure> {
         let directory = data_dir.join("tls");
         fs::create_dir_all(&directory).map_err(Failure::io("create", &directory))?;
+
+        // Read the key of this member, or create it at the first start.
         let path = directory.join("member.key");
         let member = match read(&path)? {
             Some(pem) => ca::read_key(&pem).map_err(|error| damaged(&path, &error))?,
@@ -110,6 +112,8 @@ impl Keys {
                 key
             }
         };
+
+        // Find the CA. A node that joins knows only its hash, and gets the file when it is admitted.
         let (ca, authority) = match origin {
             Origin::Cluster(ca) => (ca, None),
             Origin::Stored => {
@@ -134,11 +138,15 @@ impl Keys {
                 (authority.hash(), Some(file))
             }
         };
+
+        // Start with a self-signed certificate, which only carries the key. `adopt` replaces it with one from the CA.
         let certificate = ca::uncertified(&member).map_err(broken)?;
         let certificate = Arc::new(Certificate::new(&member, certificate)?);
+
         let local = Token::generate(TokenKind::Client, ca);
         let text = format!("{}\n{address}\n{}\n", local.reveal(), ca::hash_of(&member));
         write_local_token(&directory.join("local.token"), &text)?;
+
         let keys = Self {
             directory,
             member,
@@ -153,6 +161,7 @@ impl Keys {
         if let Some(authority) = authority {
             keys.adopt(authority)?;
         }
+
         Ok(keys)
     }
 

@@ -91,10 +91,13 @@ impl Wal {
     ) -> io::Result<Vec<(RecordPosition, Record)>> {
         let mut records = Vec::new();
         let mut at = from;
+        // `left` is the unused part of `max_bytes`, and `want` is the size of the next read.
         let mut left = max_bytes;
         let mut want = max_bytes;
+
         loop {
-            // Asked first: if the log has moved on to a later segment, this one is complete.
+            // Get the active segment before the read. If the log has already moved on to a later segment, this one is
+            // complete, so skipping to the next one misses no record.
             let active = self.end().segment();
             let Some(chunk) = self.chunk(at, want.max(MIN_READ))? else {
                 if at.segment() >= active {
@@ -103,6 +106,8 @@ impl Wal {
                 at = RecordPosition::new(at.segment() + 1, PAGE);
                 continue;
             };
+
+            // Decode the records of the chunk. The first record is returned even if it exceeds `max_bytes`.
             let mut used = 0;
             want = left;
             while chunk.bytes.len() - used >= HEADER {
@@ -111,10 +116,13 @@ impl Wal {
                 if size > left && !records.is_empty() {
                     return Ok(records);
                 }
+
+                // The chunk ends within this record, so read again from its start.
                 if size > chunk.bytes.len() - used {
                     want = size;
                     break;
                 }
+
                 chunk.verify(&header, used, at)?;
                 if header.role == Role::Data {
                     records.push((at, header.share(&chunk.bytes, used)));
@@ -123,6 +131,7 @@ impl Wal {
                 used += size;
                 at = RecordPosition::new(at.segment(), at.offset() + size as u32);
             }
+
             if left == 0 && !records.is_empty() {
                 return Ok(records);
             }

@@ -158,18 +158,24 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<(usize, u32), Ope
     for (at, segment) in segments.iter().enumerate() {
         let (end, proven) = scan_segment(segment, visit)?;
         segment.set_end(end);
+
+        // Older segments were released only after the link of this one was durable. So a missing link is damage, and
+        // not a torn write.
         if at == 0 && segment.sequence > 1 && end == PAGE {
-            // Older segments were released only when this one's link was durable.
             return Err(OpenError::Damaged {
                 path: segment.path.clone(),
                 offset: PAGE,
                 evidence: "the release of the segments before it".to_owned(),
             });
         }
+
+        // The log ends in the last segment, unless a later header shows that the rest is damaged.
         let Some(next) = segments.get(at + 1) else {
             classify_damage(segment, end, &[], segment, end)?;
             return Ok((at, proven));
         };
+
+        // The link of the next segment says where this one ends. If that matches, no record is missing.
         let link = next
             .link()
             .map_err(OpenError::io("read", &next.path))?
@@ -177,7 +183,9 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<(usize, u32), Ope
         if link == Some(u64::from(end)) {
             continue;
         }
-        // Without its link, it is the next segment whose first record is bad.
+
+        // The log stops here, at a torn write or at damage. If the next segment has no link, its first record is the
+        // bad one. Otherwise the bad record is at the end of this segment.
         let (bad, offset) = match link {
             Some(_) => (segment, end),
             None => (next, PAGE),
@@ -185,6 +193,7 @@ fn scan(segments: &[Segment], visit: &mut Visit<'_>) -> Result<(usize, u32), Ope
         classify_damage(segment, end, &segments[at + 1..], bad, offset)?;
         return Ok((at, proven));
     }
+
     Ok((0, PAGE))
 }
 

@@ -104,18 +104,22 @@ impl Salvage {
     ) -> Result<bool, OpenError> {
         let mut window = Window::lenient(segment);
         let (mut offset, end) = (PAGE, self.end_of(segment));
+
         while Some(u64::from(offset)) != end {
             let position = RecordPosition::new(segment.sequence, offset);
             let header = window.header(offset)?;
+
             if let Some(header) = header
                 && let Some(bytes) = window.get(offset, header.size())?
                 && header.payload_matches(bytes)
             {
+                // The record is sound.
                 if header.role == Role::Data {
                     visit(Found::Record(position, header.view(bytes)));
                 }
                 offset += header.size() as u32;
             } else if position >= proven {
+                // The record is bad, and nothing proves that it was durable. So the log ends here.
                 return Ok(false);
             } else if let Some(
                 header @ Header {
@@ -123,9 +127,11 @@ impl Salvage {
                 },
             ) = header
             {
+                // Only the payload is lost. The header tells where the next record starts.
                 visit(Found::Header { kind, term, index });
                 offset = offset.saturating_add(header.size() as u32);
             } else {
+                // The header is lost, so resume at the next valid one.
                 visit(Found::Gap);
                 match window.next_header(offset)? {
                     Some((next, _)) => offset = next,
@@ -133,6 +139,7 @@ impl Salvage {
                 }
             }
         }
+
         Ok(true)
     }
 

@@ -194,6 +194,7 @@ impl Segment {
             .write(true)
             .open(&path)
             .map_err(OpenError::io("open", &path))?;
+
         let length = file
             .metadata()
             .map_err(OpenError::io("inspect", &path))?
@@ -201,9 +202,12 @@ impl Segment {
         let Some(filled) = u32::try_from(length).ok().filter(|l| *l >= PAGE) else {
             return Err(OpenError::DamagedHeader { path });
         };
+
         let mut page = [0; PAGE as usize];
         file.read_exact_at(&mut page, 0)
             .map_err(OpenError::io("read", &path))?;
+
+        // The header has the version at byte 8, the sequence number at byte 12, and the checksum at byte 24.
         let word =
             |at: usize| u32::from_le_bytes([page[at], page[at + 1], page[at + 2], page[at + 3]]);
         if page[..8] != MAGIC || word(24) != crc32c::crc32c(&page[..COVERED]) {
@@ -222,6 +226,7 @@ impl Segment {
                 found: word(12),
             });
         }
+
         Ok(Self::new(sequence, path, &page, file, filled, hook))
     }
 

@@ -35,21 +35,28 @@ impl Handle {
     pub fn resume(&self) -> bool {
         match self.background_error() {
             Some(error) if names_quota(error.as_ref()) => return false,
-            // RocksDB repeats a flush by itself.
+            // RocksDB repeats a flush by itself, so there is nothing to do.
             Some(_) => return true,
             None => {}
         }
+
+        // Each refused compaction counts as an error, so a higher count means a failure since the last call.
         let attempts = &mut *self.attempts.lock();
         let errors = self.background_errors();
         let has_failed = std::mem::replace(&mut attempts.errors, errors) < errors;
+
+        // Level 0 does not shrink while compactions fail, but deletes must still reach the tables. So lift the limits
+        // on level 0 until the failures have ended and the level is small again.
         if has_failed && !attempts.is_unthrottled {
-            // Deletes must reach the tables, although level 0 does not shrink.
             attempts.is_unthrottled = true;
             self.throttle(UNTHROTTLED);
         } else if !has_failed && attempts.is_unthrottled && self.is_level_0_small() {
             attempts.is_unthrottled = false;
             self.throttle(THROTTLED);
         }
+
+        // Try again only after further writes, or after the oldest view has ended. Otherwise the attempt cannot
+        // succeed.
         let sequence = self.db.latest_sequence_number();
         let oldest_view = self.oldest_view().unwrap_or_default();
         let has_view_ended = attempts.oldest_view.is_some() && attempts.oldest_view != oldest_view;
@@ -64,6 +71,7 @@ impl Handle {
                 Err(error) => tracing::debug!(%error, "compactions not resumed"),
             }
         }
+
         true
     }
 

@@ -156,8 +156,10 @@ impl Pinned {
 
     /// Scans RocksDB without the buffer.
     fn scan_stored(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
-        // A snapshot stream reads everything once. It must not evict the blocks of requests, whose scans are narrow.
+        // A snapshot stream reads everything once, and must not evict the blocks of requests. So only narrow scans fill
+        // the cache, as those of requests are.
         let fills_cache = self.usage != Usage::Bulk && is_narrow(start, end);
+
         let end = end.map(RawKey::from);
         let open = move |start: Bound<&[u8]>, readahead| {
             let mut options = self.options();
@@ -172,10 +174,14 @@ impl Pinned {
             )
         };
         let (mut rows, mut bytes) = (open(start, 0), 0);
-        // RocksDB reads ahead only in ascending order.
+
+        // RocksDB reads ahead only in ascending order, so a scan in reverse keeps its first iterator.
         if reverse {
             return Box::new(rows);
         }
+
+        // Once the scan has returned `READAHEAD_BYTES`, continue after the current key with an iterator that reads
+        // ahead.
         Box::new(iter::from_fn(move || {
             let record = rows.next()?;
             if let Ok((key, value)) = &record

@@ -40,8 +40,10 @@ pub(super) struct Parsed {
 
 impl Parsed {
     pub(super) fn new(certificate: &[u8]) -> Option<Self> {
+        // A certificate is a sequence whose first element has the signed fields.
         let signed = fields(fields(certificate)?.first()?)?;
-        // Version 1 starts with the serial number, and has no extensions.
+
+        // The version has the tag 0, and is optional: version 1 starts with the serial number, and has no extensions.
         let has_version = explicit(signed.first()?, 0).is_some();
         let [
             _serial,
@@ -56,6 +58,8 @@ impl Parsed {
             return None;
         };
         let validity = fields(validity)?;
+
+        // The extensions have the tag 3. Each has its id first and its value last, with an optional flag in between.
         let extensions = match rest.iter().find_map(|field| explicit(field, 3)) {
             Some(extensions) => fields(&extensions)?,
             None => Vec::new(),
@@ -65,6 +69,7 @@ impl Parsed {
             let id = parse_der(parts.first()?, |it| it.read_oid()).ok()?;
             Some((id, parse_der(parts.last()?, |it| it.read_bytes()).ok()?))
         };
+
         Some(Self {
             issuer: issuer.clone(),
             subject: subject.clone(),
