@@ -138,17 +138,23 @@ impl Links {
             .await;
             called.map(|(connection, reply)| (connection.get_ref().peer(), reply))
         };
+
+        // Call the peer port, and measure the round trip.
         let mut called = call(Request::Measure { cluster, to }).await;
         if called.is_ok() {
-            // The handshakes of TCP and TLS take a round trip each.
+            // The handshakes of TCP and TLS take a round trip each, in addition to the request.
             let trips = 2 + u32::from(self.consensus.keys().is_some());
             self.consensus.timing().replied(to, asked, trips);
         }
-        // An earlier release refuses what it does not know.
+
+        // An earlier release does not know `Measure` and refuses it, so fall back to `Check`.
         if let Ok((_, Reply::Refused { .. })) = called {
             asked = Instant::now();
             called = call(Request::Check { cluster, to }).await;
         }
+
+        // Any of these replies shows that the peer port works, even a refusal. `reported` has the voters that the other
+        // member cannot reach.
         let (peer, date, reported, capacity) = match called {
             Ok((
                 peer,
@@ -163,22 +169,27 @@ impl Links {
             }
             Ok((peer, Reply::Refused { .. })) => (peer, None, Vec::new(), None),
             Err(error) if is_refusal(&error) => {
+                // The voter counts as down only if its client port refuses connections, too.
                 let other_port = protocol::connect(&info.client_address).await;
                 let is_down = other_port.is_err_and(|error| is_refusal(&error));
                 return Err(Checks::failed_at(&address, is_down));
             }
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                // The node with the wrong key may be an old image of a member that was replaced.
+                // The node with the wrong key may be an old image of a member that was replaced. It may not know this
+                // member, so request an introduction.
                 self.consensus.peers().request_introduction(to);
                 return Err(Checks::failed_at(&address, false));
             }
             Ok(_) | Err(_) => return Err(Checks::failed_at(&address, false)),
         };
+
         self.consensus.peers().set_capacity(to, capacity);
         let has_other_ca = peer
             .zip(self.consensus.keys())
             .is_some_and(|(peer, keys)| peer.ca_certificate(keys.ca()).is_none());
         self.consensus.date().note(to, asked, date);
+
+        // Check the client port.
         match protocol::connect(&info.client_address).await {
             Ok(_) => Ok(Checks {
                 reported,

@@ -104,7 +104,9 @@ impl Reclaimer {
 
     /// Tells the disk how much room the store needs.
     pub async fn measure_regularly(self: Arc<Self>) {
+        // The last index of the log at the previous measurement.
         let mut last = 0;
+
         loop {
             let engine = Arc::clone(self.consensus.engine());
             let files = self.consensus.files().clone();
@@ -117,14 +119,19 @@ impl Reclaimer {
                 .nodes()
                 .count()
                 > 1;
+
+            // The measurement replaces the bytes that are `counted` as pending now. It misses the entries that are not
+            // applied yet, so those stay pending.
             let counted = space.pending_bytes();
             let unapplied = self
                 .consensus
                 .log()
                 .bytes_from(self.consensus.applied() + 1);
+
             let measuring = run_blocking(move || {
                 let began = Instant::now();
-                // A snapshot that is being written has taken a part of its room already.
+
+                // A snapshot that is being written has taken a part of its room already, so that part is subtracted.
                 let taken = if is_incremental {
                     0
                 } else {
@@ -137,6 +144,8 @@ impl Reclaimer {
                 began.elapsed()
             });
             let took = measuring.await.unwrap_or_default();
+
+            // Measure more often while the log grows, but pause longer after a slow measurement.
             let before = std::mem::replace(&mut last, self.consensus.log().last_index());
             let pause = self.consensus.free_space().disk().pause(before != last);
             sleep(pause.max(PATIENCE.min(took * MEASURE_PAUSE))).await;
@@ -150,12 +159,16 @@ impl Reclaimer {
         let mut ended = Instant::now();
         let mut took = Duration::ZERO;
         let mut largest = 0;
+
         loop {
             sleep(CHECK_EVERY).await;
             let is_needed = self.relieve_followers(&mut largest).await;
             let durable = self.consensus.progress().durable();
-            // The log must not fill the disk during a long pause.
+
+            // The level decides the pause between two passes. It is raised where a pass is more urgent than the disk
+            // shows.
             let level = match self.consensus.free_space().disk_level() {
+                // The log must not fill the disk during a long pause, so a long log gets the short pause.
                 Level::Low
                     if self.consensus.log().bytes_from(durable)
                         > self
@@ -166,23 +179,27 @@ impl Reclaimer {
                 {
                     Level::Full
                 }
-                // Writes wait for this pass, also if another member leads.
+                // In the next two cases, writes wait for this pass, even if another member leads.
                 Level::Low if self.voter_space.has_large_caches() => Level::Full,
                 Level::Low if self.consensus.free_space().disk_awaits_deleted() => Level::Full,
-                // Deleted data takes the room for a copy of the store.
+                // Deleted data takes the room for a copy of the store, and a pass frees that room.
                 Level::Ok if self.consensus.free_space().awaits_room_for_copy() => Level::Full,
-                // The size of the files is the size of the snapshot that the leader offers.
+                // A follower lacks room. The snapshot that the leader offers is as large as its files, so compact them.
                 Level::Ok if is_needed && self.is_incremental() => Level::Low,
                 level => level,
             };
             if ended.elapsed() < pause(level, took) {
                 continue;
             }
+
             let applied = self.consensus.applied();
             let size = self.consensus.engine().persist_bytes();
             if self.consensus.free_space().disk().spare() == 0 {
                 self.shorten_log(durable).await;
             }
+
+            // Skip the pass if it cannot gain anything, or if its new files do not fit. `gain` is the log that a
+            // snapshot would purge, plus the amount by which the state has shrunk.
             let may_gain = reclaimed.is_none_or(|(index, bytes): (u64, u64)| {
                 let gain = self.consensus.log().bytes_from(durable) + bytes.saturating_sub(size);
                 if self.is_incremental() {
@@ -191,10 +208,11 @@ impl Reclaimer {
                     applied > index && gain >= MIN_GAIN
                 }
             });
-            // A whole snapshot is worth a try if it barely fits, because nothing else frees space.
+            // A whole snapshot needs no margin. It is worth a try if it barely fits, because nothing else frees space.
             let margin = u64::from(self.is_incremental()) * MIN_GAIN;
             if !may_gain || self.consensus.free_space().disk().free() < size + margin {
-                // The room for a whole snapshot shrinks with the data, but tables need a compaction.
+                // The room for a whole snapshot shrinks with the data, so its space counts as reclaimed without a pass.
+                // Tables need a compaction for that.
                 if may_gain && self.is_incremental() {
                     self.voter_space.note_unreclaimed(applied);
                 } else {
@@ -202,17 +220,21 @@ impl Reclaimer {
                 }
                 continue;
             }
+
             let began = Instant::now();
             took = Duration::ZERO;
             match self.reclaim(applied).await {
                 Ok(()) => {
                     reclaimed = Some((applied, size));
                     took = began.elapsed();
+
+                    // Wait until the log is purged and the disk is measured again. Only then does the space count as
+                    // free.
                     sleep(CHECK_EVERY).await;
-                    // The log is purged by now, and the disk is measured again.
                     self.voter_space.note_reclaimed(applied);
                 }
-                // The alarm for the disk stays, and a fault of the store stops the member at its next write.
+                // A debug message is enough: the alarm for the disk stays, and a fault of the store stops the member at
+                // its next write.
                 Err(error) => {
                     tracing::debug!(%error, "disk space not reclaimed");
                     self.voter_space.note_unreclaimed(applied);
@@ -226,16 +248,21 @@ impl Reclaimer {
     /// size. Returns whether there is such a follower.
     async fn relieve_followers(&self, largest: &mut u64) -> bool {
         let mut stuck = self.replication.lags();
-        // A member that is silent for a moment may still lack room.
+
+        // Forget the largest size only if all followers are well. A member that is silent for a moment may still lack
+        // room.
         let is_well = |lag: &Lag| {
             lag.behind <= self.consensus.timeouts().commit() && !self.replication.lacks_room(lag)
         };
         if self.consensus.leads() && stuck.iter().all(is_well) {
             *largest = 0;
         }
+
         stuck.retain(|lag| {
             self.replication.lacks_room(lag) && lag.behind > self.consensus.timeouts().commit()
         });
+
+        // With files on disk, refresh the size of the snapshot that the leader offers.
         if !stuck.is_empty() && self.consensus.engine().may_block() {
             let engine = Arc::clone(self.consensus.engine());
             if let Ok(bytes) = run_blocking(move || engine.disk_bytes()).await {
@@ -250,8 +277,10 @@ impl Reclaimer {
             .progress()
             .offered_bytes(&**self.consensus.engine());
         *largest = bytes.max(*largest);
+
+        // Compact if a stuck follower still waits for the log, so that it gets a snapshot instead. A new leader may not
+        // know where a follower stands, so an unknown position counts, too.
         let purged = self.consensus.log().purged().map(|it| it.index);
-        // A new leader may not know where a follower stands.
         if stuck
             .iter()
             .any(|lag| lag.matched.is_none() || lag.matched >= purged)
@@ -265,6 +294,7 @@ impl Reclaimer {
         {
             *largest = bytes;
         }
+
         !stuck.is_empty()
     }
 
@@ -332,32 +362,38 @@ impl Reclaimer {
             let asked = self.consensus.raft().trigger().snapshot().await;
             asked.map_err(io::Error::other)?;
         }
+
+        // Wait for the snapshot. A large one takes long, so the timeout restarts while its file exists. One that has
+        // failed leaves no file, and runs into the timeout.
         let mut since = Instant::now();
         while !is_durable() {
-            // A large snapshot takes long, but one that has failed leaves no file.
             let files = self.consensus.files().clone();
             if run_blocking(move || files.incoming_bytes()).await? > 0 {
                 since = Instant::now();
             }
             wait(since, "the snapshot").await?;
         }
+
+        // Compact the store in steps. Each step blocks, so the compaction moves to another thread and back.
         let mut next = self.consensus.engine().compact();
         let mut since = Instant::now();
         while let Some(mut compaction) = next {
             if self.consensus.free_space().disk().level() == Level::Exhausted {
                 return Err(io::ErrorKind::StorageFull.into());
             }
+
             let step;
             (step, next) = run_blocking(move || (compaction.step(), Some(compaction))).await?;
             match step.map_err(io::Error::other)? {
                 Rewritten::Blocked => wait(since, "an older view").await?,
                 Rewritten::Percent(_) => since = Instant::now(),
-                // The last user of a replaced store deletes its files.
+                // The last user of a replaced store deletes its files, so drop the compaction outside the runtime.
                 Rewritten::Replaced | Rewritten::All => {
                     return run_blocking(move || drop(next)).await;
                 }
             }
         }
+
         Ok(())
     }
 

@@ -319,6 +319,8 @@ impl VoterSpace {
     /// Returns the largest lack that caches and histories can end, and the id of its voter. It must have been measured
     /// after the entry `relieved`. Blocks.
     pub fn lack(&self, relieved: u64) -> Result<Option<(u64, Lack)>, EngineError> {
+        // Collect the lacks of all voters, except followers whose last check has failed. `lag` is `None` for this
+        // member.
         let lags = self.replication.lags();
         let mut lacks = Vec::new();
         for (id, capacity) in self.capacities() {
@@ -326,6 +328,9 @@ impl VoterSpace {
             if lag.is_some_and(|lag| !self.consensus.peers().is_measured(lag.id)) {
                 continue;
             }
+
+            // A leader with its data on disk cannot compare its own usage with the limit of a voter that has its data
+            // in memory. So it derives a lack from the usage that the voter has reported.
             let of_data = capacity
                 .memory
                 .filter(|_| self.consensus.engine().may_block())
@@ -339,6 +344,7 @@ impl VoterSpace {
                         capacity.applied,
                     )
                 });
+
             let own = capacity
                 .lack
                 .into_iter()
@@ -349,6 +355,7 @@ impl VoterSpace {
         if lacks.is_empty() {
             return Ok(None);
         }
+
         let held = state_machine::holdings(&**self.consensus.engine())?;
         let is_awaited = self
             .pressure
@@ -356,17 +363,23 @@ impl VoterSpace {
             .waited_at
             .is_some_and(|at| at.elapsed() < MEASURED_WITHIN);
         let awaits_deleted = is_awaited && self.consensus.free_space().disk_awaits_deleted();
+
+        // Keep the lacks that the leader can act on.
         let curable = lacks.into_iter().filter_map(|(id, lag, mut lack)| {
             if lag.is_some_and(|lag| {
                 self.replication.lacks_room(lag) && lag.behind > self.consensus.timeouts().commit()
             }) {
-                // It applies nothing until the data has shrunk enough for a snapshot.
+                // This follower applies nothing until the data has shrunk enough for a snapshot. So its lack is the
+                // data that exceeds its room for one.
                 lack.bytes =
                     (held.kept_bytes + held.spare_bytes).saturating_sub(lack.snapshot_room);
             } else if lack.index < relieved {
+                // The measurement is older than the entry `relieved`. Acting on it would free the same space again.
                 return None;
             }
-            // A follower without any room could not even rewrite its files.
+
+            // Accept a lack that caches and histories can end. A follower without any room gains nothing, because it
+            // could not even rewrite its files.
             let can_gain = lag.is_none() || lack.snapshot_room > 0;
             if can_gain && (1..=held.spare_bytes).contains(&lack.bytes) {
                 // A write that waits must not also wait for the grace, or for the end of a spared hour.
@@ -375,10 +388,13 @@ impl VoterSpace {
                 }
                 return Some((id, lack));
             }
-            // Only caches yield for their writers, and not for a follower that is full anyway.
+
+            // Any other lack counts only while a write waits for disk space, and not for a follower that is full
+            // anyway. Only caches yield for their writers, so clear `has_lasted`.
             lack.has_lasted = false;
             (is_awaited && lack.is_disk && (lag.is_none() || !lack.is_urgent)).then_some((id, lack))
         });
+
         Ok(curable.max_by_key(|(_, it)| (it.has_lasted, it.is_urgent, it.bytes)))
     }
 }

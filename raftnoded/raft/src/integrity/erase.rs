@@ -173,15 +173,19 @@ impl Eraser {
     pub async fn erase_regularly(self: Arc<Self>, set_aside: SetAside) {
         let mut erased = self.consensus.files().erased(self.consensus.id().cluster);
         self.pass.lock().erased = erased;
+
         loop {
             sleep(CHECK_EVERY).await;
             let revision = Erasure::of(&**self.consensus.engine()).map_or(0, |it| it.clean);
             if revision <= erased {
                 continue;
             }
+
             let began = Instant::now();
             let result = self.renew_files(revision, &set_aside).await;
+            // Only the work counts for the pause, and not the time that the pass has waited.
             let mut pause = began.elapsed().saturating_sub(self.pass.lock().waited) * PAUSE;
+
             match &result {
                 Ok(()) => {
                     let elapsed_ms = began.elapsed().as_millis() as u64;
@@ -190,12 +194,14 @@ impl Eraser {
                 }
                 Err(_) if !self.consensus.is_running() => return,
                 Err(error) => {
+                    // Warn only about the first failure in a row.
                     if self.pass.lock().failure.is_none() {
                         tracing::warn!(revision, %error, "cannot remove erased values from the files");
                     }
                     pause = pause.max(RETRY_AFTER);
                 }
             }
+
             *self.pass.lock() = Progress {
                 erased,
                 failure: result.err().map(|error| error.to_string()),
@@ -206,6 +212,7 @@ impl Eraser {
     }
 
     async fn renew_files(&self, revision: u64, set_aside: &SetAside) -> io::Result<()> {
+        // The pass needs room for a new file of the log, and for rewritten tables or a whole snapshot.
         let needed = self.consensus.log().segment_bytes()
             + if self.consensus.settings().compaction.incremental {
                 self.consensus.state_bytes().min(REWRITE_BYTES)
@@ -218,14 +225,18 @@ impl Eraser {
                 "its disk has no room for {size} MiB of new files; free some space"
             )));
         }
-        // A member stops if it cannot write a snapshot. An erasure would repeat that after each start.
+
+        // Check that the file of a snapshot can be created. A member stops if it cannot write a snapshot, and an
+        // erasure would repeat that after each start.
         let files = self.consensus.files().clone();
         run_blocking(move || files.incoming().map(drop)).await??;
+
         self.replace_log().await?;
         self.rewrite_engine().await?;
         let damaged = set_aside.by_repair.clone();
         run_blocking(move || remove_durably(&damaged)).await??;
-        // An older snapshot may be arriving in a temporary file.
+
+        // An older snapshot may be arriving in a temporary file, so wait for the end of the transfer.
         let since = Instant::now();
         while self
             .consensus
@@ -235,7 +246,9 @@ impl Eraser {
         {
             self.wait_for("a snapshot from the leader", since).await?;
         }
-        // Only the operator may delete them. Another pass would not help.
+
+        // Only the operator may delete the files that a recovery has kept. Another pass would not help, so report the
+        // directory and wait without a timeout.
         while let Some(copy) = set_aside.by_recoveries.iter().find(|it| it.exists()) {
             let failure = format!(
                 "a recovery has kept its old files in {}; delete that directory",
@@ -244,6 +257,7 @@ impl Eraser {
             self.pass.lock().failure = Some(failure);
             self.pause(CHECK_EVERY).await;
         }
+
         let files = self.consensus.files().clone();
         let cluster = self.consensus.id().cluster;
         run_blocking(move || files.set_erased(cluster, revision)).await?
@@ -257,27 +271,34 @@ impl Eraser {
     }
 
     async fn replace_log(&self) -> io::Result<()> {
-        // The engine shows a received snapshot before its installation is complete.
+        // The engine shows a received snapshot before its installation is complete, so wait for the installation.
         let shown = state_machine::applied(&**self.consensus.engine()).map_err(io::Error::other)?;
         let since = Instant::now();
         while shown.is_some_and(|it| self.consensus.applied() < it.index) {
             self.wait_for("a snapshot from the leader", since).await?;
         }
+
+        // Continue the log in a new file. The entries in the older files end at or before `last`.
         let log = self.consensus.log().clone();
         let segment = run_blocking(move || log.retire_files()).await??;
         let last = self.consensus.log().last_index();
+
+        // Wait until those entries are applied. A new leader may drop the last ones, so check the end of the log each
+        // time.
         let since = Instant::now();
-        // A new leader may drop the last entries.
         while self.consensus.applied() < last.min(self.consensus.log().last_index()) {
             self.wait_for("the leader", since).await?;
         }
         let last = last.min(self.consensus.applied());
+
+        // Give the backup a short time to upload the entries before they are purged.
         self.upload.lock().awaited = last;
         let since = Instant::now();
         let is_uploaded = || self.upload.lock().next.is_none_or(|next| next > last);
         while !is_uploaded() && since.elapsed() < UPLOAD_TIMEOUT {
             self.wait_for("the upload of its log", since).await?;
         }
+
         self.set_stage("taking a snapshot".to_owned());
         self.compactor
             .compact(Instant::now() + SNAPSHOT_TIMEOUT)
@@ -288,7 +309,9 @@ impl Eraser {
                     error.code()
                 ))
             })?;
-        // A follower that lacks a purged entry needs a whole snapshot.
+
+        // Wait for the followers that keep up, and for those that continue after a snapshot. A follower that lacks a
+        // purged entry would need a whole snapshot.
         let is_close =
             |lag: &Lag| lag.matched < Some(last) && self.consensus.timeouts().keeps_up(lag);
         let since = Instant::now();
@@ -297,6 +320,8 @@ impl Eraser {
         {
             self.wait_for("the followers", since).await?;
         }
+
+        // Purge the entries, and wait until their files are deleted.
         while !self.consensus.log().release_retired(last, segment)? {
             self.consensus
                 .purge_log(last)

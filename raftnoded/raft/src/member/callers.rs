@@ -100,6 +100,7 @@ impl Callers {
         own_name: &str,
     ) -> Option<Reply> {
         let own = self.consensus.id();
+
         let message = if from.cluster != own.cluster {
             format!(
                 "the caller belongs to cluster {:032x}, this member to {:032x}: check the addresses in \
@@ -130,6 +131,7 @@ impl Callers {
         } else {
             return None;
         };
+
         tracing::warn!(from = from.node, message, "refused a member");
         Some(Reply::Refused { message })
     }

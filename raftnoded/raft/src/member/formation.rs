@@ -108,12 +108,15 @@ pub async fn form(
     let own = server.node_info();
     let mut founders = BTreeMap::from([(own.name.clone(), own.clone())]);
     let mut log = LogLimit::default();
+
     loop {
+        // Ask each founder that is not known yet. `missing` collects the reasons to keep waiting.
         let mut missing = Vec::new();
         for (name, address) in &list {
             if founders.contains_key(name) {
                 continue;
             }
+
             let found = identify(server.keys(), address, Expected::Certified, Timeouts::CALL);
             let reason = match found.await.node() {
                 Err(reason) => format!("{address}: {reason}"),
@@ -141,6 +144,8 @@ pub async fn form(
             };
             missing.push(format!("{name} ({reason})"));
         }
+
+        // All founders have answered. They must agree on a feature level before the cluster is formed.
         if founders.len() == list.len() {
             let formed = found(&own, &list, &founders);
             match upgrade::nodes::prepare_founders(
@@ -154,8 +159,11 @@ pub async fn form(
                 Ok(()) => return Ok(formed),
                 Err(reason) => missing.push(reason),
             }
+
+            // Forget the other founders, so that the next round asks them again.
             founders.retain(|name, _| *name == own.name);
         }
+
         if log.is_due() {
             let missing = missing.join(", ");
             tracing::info!(missing, "waiting for the other founders");
@@ -317,12 +325,14 @@ async fn ask_member(
     member: &str,
 ) -> Result<String, FormationError> {
     let mut address = member.to_owned();
-    // To the peer port, then to the leader, which may change once.
+
+    // Four calls lead from a client port to the peer port, and then to the leader, which may change once.
     for _ in 0..4 {
-        // A stranger does not get the token.
+        // The request has the token, which a stranger must not get. So the node must be certified by the CA.
         let (expected, join) = (Expected::Certified, Request::Join(request.clone()));
-        // The leader first calls this node, and then waits for a majority.
+        // The leader first calls this node, and then waits for a majority. So the timeout is doubled.
         let asked = protocol::ask(keys, &address, expected, join, 2 * Timeouts::SYNCED_CALL);
+
         let reason = match asked.await {
             Ok(Reply::Done) => "the leader admits this node".to_owned(),
             Ok(Reply::LeaderAt { peer_address } | Reply::ClientPort { peer_address, .. }) => {
@@ -344,6 +354,7 @@ async fn ask_member(
                 });
             }
             other => {
+                // There is no valid reply. The address may be a client port that names its peer port.
                 let error = other.err();
                 let error = error.unwrap_or_else(|| io::ErrorKind::InvalidData.into());
                 match no_peer_port(keys, &address, error).await {
@@ -359,6 +370,7 @@ async fn ask_member(
         };
         return Ok(format!("{address}: {reason}"));
     }
+
     Ok(format!("{member}: the leader keeps changing"))
 }
 

@@ -202,19 +202,25 @@ impl PeerServer {
         let fault = hello.fault(&self.node);
         if let Some(message) = fault.or_else(|| self.refusal(&connection, &hello.request)) {
             let reply = match hello.request {
-                // A refusal would mean that this release is too old.
+                // The caller would conclude from a refusal that this release is too old, so ask it to try later.
                 Request::Level(_) | Request::Compare { .. } => Reply::Later { message },
                 _ => Reply::Refused { message },
             };
             return connection.send(reply).await;
         }
+
+        // The caller is accepted, so its connection must no longer be closed as a pending login.
         drop(pending_login);
+
         let reply = match (hello.request, self.phase()) {
+            // These requests are answered in every phase.
             (Request::Identify, _) => Reply::Node(Box::new(self.node_info())),
             (Request::Level(request), _) => {
                 upgrade::nodes::answer(&self.node, &self.required, request).await
             }
             (Request::Admit(grant), phase) => self.admit(grant, &phase),
+
+            // A damaged member cannot give its state, but it serves the log entries that it still has.
             (
                 Request::Open {
                     channel: Channel::State { .. },
@@ -242,12 +248,16 @@ impl PeerServer {
                     .serve(hole, protocol::open(connection))
                     .await;
             }
+
+            // A member opens a channel, unless it rejects the caller or cannot serve the channel now.
             (Request::Open { from, to, channel }, Phase::Member(own)) => {
                 let peer = connection.get_ref().peer();
-                // A leader sends a snapshot only after it has tried entries.
+
+                // A leader sends a snapshot only after it has tried entries, so that caller has been noted already.
                 if !matches!(channel, Channel::Snapshot) {
                     own.callers.note(from, peer.as_ref(), None);
                 }
+
                 let rejection = own
                     .callers
                     .rejection(from, peer.as_ref(), to, &self.node.name);
@@ -260,6 +270,8 @@ impl PeerServer {
                     }
                     None => {
                         connection.send(self.welcome()).await?;
+
+                        // Serve the channel. In a closed cluster, it ends when the key of the caller is revoked.
                         let serving = self.serve_channel(&own, from.node, channel, connection);
                         let Some(peer) = peer else {
                             return serving.await;
@@ -271,6 +283,8 @@ impl PeerServer {
                     }
                 }
             }
+
+            // The remaining requests need a running member, and get a single reply.
             (
                 request @ (Request::Check { cluster, to } | Request::Measure { cluster, to }),
                 Phase::Member(own),
@@ -338,9 +352,12 @@ impl PeerServer {
                 }
                 Reply::Done
             }
-            // `fault` has rejected unknown requests.
+
+            // `fault` has rejected unknown requests. So this one does not fit the phase, or is not meant for this
+            // member.
             _ => Reply::NotReady,
         };
+
         connection.send(reply).await
     }
 
@@ -378,12 +395,15 @@ impl PeerServer {
                 log.serve(hole, protocol::open(connection)).await
             }
             Channel::Standby => {
+                // The connection holds a slot only while it waits for its next hello.
                 let Ok(slot) = self.standby_slots.try_acquire() else {
                     return Ok(());
                 };
                 let hello = connection.next().await.transpose()?;
                 drop(slot);
-                // A second standby hello would nest without limit.
+
+                // Answer that hello like the first one. A second standby hello would nest without limit, so it ends the
+                // connection.
                 match hello.filter(|hello| {
                     !matches!(
                         hello.request,
@@ -415,12 +435,16 @@ impl PeerServer {
                  --token with the token that `raftctl members invite` prints"
             ));
         };
+
+        // A node that is not a running member has no keyring to ask, so this check passes.
         let is_member = |id| match self.phase() {
             Phase::Member(own) => own.keyring.has_key_of(&peer, id),
             _ => true,
         };
+
         let is_allowed = match request {
-            // The reply to `Open` says if the caller was removed.
+            // A removed member still has a certificate of the CA. Let it pass, because the reply to `Open` says that it
+            // was removed.
             Request::Open { from, .. } => is_member(from.node) || peer.is_certified_by(keys.ca()),
             Request::Identify
             | Request::Describe
@@ -440,12 +464,13 @@ impl PeerServer {
             },
             Request::Level(_) => match self.phase() {
                 Phase::Member(own) => own.keyring.is_member_key(peer.key()),
-                // A member that is starting cannot tell who was removed.
+                // A member that is starting cannot tell who was removed, so a certificate of the CA is enough.
                 _ => self.node.state == NodeState::Starting && peer.is_certified_by(keys.ca()),
             },
-            // A token and endorsements prove themselves.
+            // A token and endorsements prove themselves, so any key may send them.
             Request::Join(_) | Request::Introduce { .. } | Request::Unknown => true,
         };
+
         (!is_allowed).then(|| format!("{name} does not know the key of the caller"))
     }
 

@@ -37,15 +37,19 @@ pub async fn survey(
     let mut nodes = Vec::new();
     let mut asked = BTreeSet::new();
     let mut next: BTreeSet<String> = addresses.into_iter().collect();
+
+    // The first round asks the given addresses, and the second one those that the replies have named.
     for _ in 0..2 {
         next.retain(|address| asked.insert(address.clone()));
         let asking = next
             .iter()
             .map(|address| identify(keys, address, Expected::Certified, timeout));
         let found = join_all(asking).await;
+
         let mut named = BTreeSet::new();
         for (address, found) in next.into_iter().zip(found) {
             match found {
+                // In a closed cluster, ignore a node whose key is not that of a member.
                 Found::Node(node) if keys.is_some() && !node.key.is_some_and(&is_member) => {}
                 Found::Node(node) => {
                     if let NodeState::Member {
@@ -59,7 +63,7 @@ pub async fn survey(
                     }
                     nodes.push((address, *node));
                 }
-                // --join accepts client addresses, too.
+                // `--join` accepts client addresses, too. The next round asks the peer port that the reply names.
                 Found::ClientPort { peer_address, .. } => {
                     named.insert(peer_address);
                 }
@@ -68,6 +72,7 @@ pub async fn survey(
         }
         next = named;
     }
+
     nodes
 }
 
@@ -119,6 +124,8 @@ pub fn stop_reason(own: MemberId, boot: u64, nodes: &[(String, NodeInfo)]) -> Op
         else {
             return None;
         };
+
+        // Another cluster counts only if it claims to replace this one, and no majority of this one is running.
         if *cluster_id != own.cluster {
             let is_replaced = node.replaces == Some(own.cluster)
                 && running_majority(own.cluster, Some(own.node), nodes).is_none();
@@ -128,12 +135,16 @@ pub fn stop_reason(own: MemberId, boot: u64, nodes: &[(String, NodeInfo)]) -> Op
                 cluster_id: *cluster_id,
             });
         }
+
+        // A node with the same id and data directory is either this process, or one that runs on a copy.
         if *id == own.node && node.incarnation == own.incarnation {
             return (node.boot != boot).then(|| StopReason::Copied {
                 client_address: node.client_address.clone(),
                 peer_address: node.peer_address.clone(),
             });
         }
+
+        // Ids are never reused. So an id that was assigned and is not in the membership has been removed.
         let is_member = members.iter().any(|(id, _)| *id == own.node);
         let removed = !members.is_empty() && !is_member && own.node <= *highest_id;
         removed.then(|| StopReason::Removed {

@@ -329,17 +329,22 @@ impl MemorySpace {
     ///
     /// Values only move between the history and their keys. So the undo adds entries, and a change for each key.
     pub(super) fn admit_undo(&self, needs: &UndoNeeds) -> Result<bool, Error> {
+        // Returns the memory for further records, without the fixed cost of an empty engine.
         let memory = |records, bytes| {
             self.engine
                 .memory_for(records, bytes)
                 .saturating_sub(self.engine.memory_for(0, 0))
         };
+
+        // `each` is the average size of an entry or a change, without its value. The keys that the undo deletes free
+        // the memory of their entries.
         let each = needs.key_bytes / needs.keys.max(1) + HEAD_BYTES;
         let needed = memory(
             needs.recreated,
             (needs.recreated + needs.keys) * each + needs.copied,
         )
         .saturating_sub(memory(needs.deleted, needs.deleted * each));
+
         let fits = |bytes: u64, limit: u64| self.used().saturating_add(bytes) <= limit;
         let advice = if fits(needed, data::CROWDED.of(self.limit)) {
             return Ok(true);
@@ -348,13 +353,14 @@ impl MemorySpace {
         } else if needs.recreated == needs.keys
             && fits(memory(needs.keys, needs.copied), self.limit)
         {
-            // It replaces no value, so nothing is lost if it takes the memory of the history.
+            // The undo replaces no value, so nothing is lost if it takes the memory of the history.
             return Ok(false);
         } else if needs.recreated < needs.keys {
             "the history would lose the values that it replaces, so raise --max-memory"
         } else {
             "raise --max-memory"
         };
+
         let reason = format!(
             "memory is too low for this undo: {}; {advice}",
             self.figures()

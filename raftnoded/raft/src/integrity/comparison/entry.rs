@@ -208,16 +208,21 @@ impl LogCheck {
     pub(crate) async fn answer_entry(&self, mark: Mark) -> io::Result<Answer> {
         let mut leads = false;
         loop {
-            // An entry that is not applied yet may be replaced while it is read.
+            // Get the applied index before reading the log, because an entry that is not applied yet may be replaced
+            // while it is read.
             let Some(applied) = self.applied_of_log().map(|it| it.min(mark.index)) else {
                 return Ok(Answer::Behind);
             };
+
             match self.consensus.log().mark(mark.index).await? {
                 Some(own) if matches(own, mark) => return Ok(Answer::Holds),
-                // Only a member itself finds that it differs, and this one may have ended its checks long ago.
+
+                // The entry has the same term, but other content. Only a member itself finds that it differs, and this
+                // one may have ended its checks long ago. So start a new check.
                 Some(own) if own.term == mark.term && self.contradiction.borrow().is_none() => {
                     self.note_contradiction(Contradiction::Content { index: mark.index });
                 }
+
                 None if self
                     .consensus
                     .log()
@@ -226,15 +231,18 @@ impl LogCheck {
                 {
                     return Ok(Answer::Purged);
                 }
-                // The log counts only after the confirmation.
+
+                // The log counts as that of a leader only after the confirmation, so confirm and then read it again.
                 _ if !leads
                     && self.consensus.leads()
                     && self.consensus.confirm_leadership().await.is_ok() =>
                 {
                     leads = true;
                 }
+
                 _ => {
-                    // After a restart, this member may not know yet that the entry in dispute is committed.
+                    // Send the applied entry as evidence. After a restart, this member may not know yet that an entry
+                    // in dispute is committed, so that entry takes precedence.
                     let evidence = match *self.contradiction.borrow() {
                         Some(Contradiction::Content { index }) => index.min(mark.index),
                         _ => applied,

@@ -196,11 +196,14 @@ impl Scanner {
     pub(crate) async fn scan_regularly(self: Arc<Self>) {
         // The scan after the start is repeated until it has met a majority.
         let mut is_owed = true;
+        // When the first scan began. Later scans hurry only for what is left of `HURRY_FOR`.
         let mut first = None;
         let mut due = Instant::now();
         let mut retry = FIRST_RETRY;
         let mut failures = 0;
+
         loop {
+            // Wait until an operator requests a scan, or one is due. A due scan needs a recent state.
             let is_requested = timeout(CHECK_EVERY, self.scan_requested()).await.is_ok();
             let is_current = self
                 .contact
@@ -210,6 +213,8 @@ impl Scanner {
             if !is_requested && !is_due {
                 continue;
             }
+
+            // Run the scan. A new request cancels it, and starts another one.
             let mut hurry_for =
                 HURRY_FOR.saturating_sub(first.get_or_insert_with(Instant::now).elapsed());
             self.state.send_modify(|state| {
@@ -221,6 +226,8 @@ impl Scanner {
                 () = self.scan_requested() => continue,
                 result = self.scan(hurry_for) => result,
             };
+
+            // Publish the result. A failure is reported as a problem only after several in a row.
             is_owed = result != Ok(true);
             let failure = result.err();
             failures = if failure.is_some() { failures + 1 } else { 0 };
@@ -236,6 +243,8 @@ impl Scanner {
                 state.latest.is_running = false;
                 state.latest.failure = failure;
             });
+
+            // Repeat an owed scan after a pause that doubles.
             (due, retry) = if is_owed {
                 (Instant::now() + retry, INTERVAL.min(retry * 2))
             } else {
@@ -261,6 +270,8 @@ impl Scanner {
             lead_time: MIN_LEAD_TIME,
             pause: Duration::ZERO,
         };
+
+        // Each part tells where the next one starts. The first starts at the empty key.
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let part = self.compare_part(&mut scan, &start).await?;
@@ -270,6 +281,8 @@ impl Scanner {
             });
             next = part.next;
         }
+
+        // `present` has the members that have compared all parts.
         let mut present = Vec::from_iter(
             scan.members
                 .keys()
@@ -278,6 +291,8 @@ impl Scanner {
         );
         let elapsed_ms = scan.began.elapsed().as_millis() as u64;
         tracing::info!(members = present.len(), elapsed_ms, "data compared");
+
+        // A scan without a dispute ends an earlier one only if all members of that dispute have taken part.
         if scan.dispute.is_empty()
             && self
                 .verdicts
@@ -287,6 +302,8 @@ impl Scanner {
         {
             self.verdicts.set_scan_dispute(BTreeSet::new());
         }
+
+        // Members of releases without comparisons count for the majority.
         present.extend(scan.unsupported);
         Ok(self.verdicts.are_majority(&present) && self.verdicts.disputing().is_empty())
     }
@@ -357,11 +374,14 @@ impl Scanner {
     /// Pauses, chooses a revision, and asks all members.
     async fn ask_for_digests(&self, scan: &mut Scan, start: &[u8]) -> BTreeMap<u64, Answer> {
         sleep(scan.pause.saturating_sub(scan.lead_time)).await;
-        // The log will probably grow as it has just done. An idle one stays at its last entry.
+
+        // Choose an index that lies one lead time ahead: the log will probably grow as it has just done. For an idle
+        // log, that is its last entry.
         let before = self.consensus.log().last_index();
         sleep(scan.lead_time).await;
         let last = self.consensus.log().last_index();
         let index = last + last.saturating_sub(before);
+
         let question = Question::Digest {
             index,
             start: start.to_vec(),
@@ -375,6 +395,8 @@ impl Scanner {
             self.consensus.node_id(),
             own.unwrap_or_else(Answer::unreadable),
         );
+
+        // The slowest member decides the pause before the next part.
         let work = answers.values().filter_map(|answer| match answer {
             Answer::Digest { took, .. } => Some(*took),
             _ => None,
@@ -387,6 +409,7 @@ impl Scanner {
         } else {
             work * PAUSE
         };
+
         answers
     }
 

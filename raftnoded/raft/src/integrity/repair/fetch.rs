@@ -120,9 +120,12 @@ impl Fetch<'_> {
             let request = Request::Compare { to, question };
             protocol::ask(self.keys, address, expected, request, ANSWER_TIMEOUT)
         };
+
         if let Ok(Reply::Compared(Answer::Disputes(true))) = ask(Question::Disputes).await {
             return Some(Obstacle::passing("the members differ in their data"));
         }
+
+        // Ask whether the other member has the last entry that this one has committed.
         let committed @ Position { index, .. } = self.log.committed().filter(|it| it.index > 0)?;
         let mark = match self.log {
             OwnLog::Sound(log) => log.mark(index).await.ok()??,
@@ -133,11 +136,13 @@ impl Fetch<'_> {
         else {
             return None;
         };
+
+        // The other member lacks the entry. It may merely lag, unless it leads or its log contradicts this one.
         let reason =
             "its log contradicts that of this member, which may have the only copy of some writes";
         let is_contradicted = match self.log {
             OwnLog::Sound(log) => log.contradicts(applied).await,
-            // The other member has applied that index, and lacks the entry.
+            // If the other member has applied that index and still lacks the entry, it has another one there.
             OwnLog::Damaged(_) => applied.is_some_and(|it| it.index == index),
         };
         (leads || is_contradicted).then(|| Obstacle::lasting(reason.to_owned()))
@@ -217,6 +222,8 @@ impl Fetch<'_> {
         let Some(SnapshotFrame::Begin { vote, bytes }) = first else {
             return Err(Obstacle::passing("it has sent no header"));
         };
+
+        // Receive the snapshot into a file, if the disk has room for it.
         let (files, disk, mut received) = (self.files.clone(), Arc::clone(self.disk), 0);
         if !disk.has_room(bytes) {
             return Err(Obstacle::passing(format!(
@@ -239,6 +246,8 @@ impl Fetch<'_> {
             count,
         )
         .await?;
+
+        // The state must be from this cluster, and the log of this member must be able to continue after it.
         let is_usable = |it: &Position| {
             header.cluster_id == self.member.cluster
                 && match self.log {
@@ -251,10 +260,12 @@ impl Fetch<'_> {
                 "it has sent another state than requested",
             ));
         };
+
         if let Some(memory) = &self.memory {
             let admitted = memory.admit_snapshot(size.records, size.bytes);
             admitted.map_err(Obstacle::lasting)?;
         }
+
         Ok(Fetched {
             data,
             applied,

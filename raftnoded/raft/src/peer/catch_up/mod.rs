@@ -291,19 +291,23 @@ impl CatchUp {
         leader: &Outlook,
         backlog: impl FnOnce(u64) -> u64,
     ) -> Option<Obstacle> {
-        // A transfer has the data from before its start, so a delete since then counts only afterwards.
+        // A transfer has the data from before its start, so a delete since then counts only after the transfer.
         if !self.attempt.as_ref().is_some_and(Attempt::is_transfer) {
             self.data_bytes = leader.data_bytes;
             if let Some(setback) = &mut self.setback {
                 setback.review(leader);
             }
         }
+
+        // A member that is behind but still stores entries begins an attempt without a snapshot.
         let has_moved = mem::replace(&mut self.matched, lag.matched) < lag.matched;
         let next = lag.matched.map_or(0, |index| index + 1);
         let is_behind = lag.behind > Lag::MAX_BEHIND;
         if self.attempt.is_none() && has_moved && is_behind && !self.is_cut(lag.matched) {
             self.attempt = Some(Attempt::new(Stage::Lagging, next, leader.now));
         }
+
+        // Update the attempt. Its rates are kept only while the member is behind.
         let attempt = self.attempt.as_mut()?;
         if has_moved {
             attempt.moved = leader.now;
@@ -312,6 +316,9 @@ impl CatchUp {
         attempt.backlog = backlog(attempt.next);
         attempt.measure(leader);
         attempt.rates.take_if(|_| !is_behind);
+
+        // Decide whether the attempt fails. If a member stalls that has needed no snapshot, the attempt ends without a
+        // failure.
         let obstacle = match attempt.has_stalled(lag, leader) {
             true if attempt.stage == Stage::Lagging => {
                 self.attempt = None;

@@ -189,16 +189,19 @@ impl Index {
         found: &RecordRef<'_>,
     ) -> Result<(), String> {
         let payload = found.payload;
-        // The next index must exist.
+
+        // Reject the highest index, because `index + 1` must not overflow.
         if found.index == u64::MAX {
             return Err(format!("a record with the index {}", u64::MAX));
         }
+
         match found.kind {
             kind::BLANK | kind::COMMAND | kind::MEMBERSHIP => {
                 let next = self.next();
                 if !self.positions.is_empty() && found.index != next {
                     return Err(format!("entry {} follows entry {}", found.index, next - 1));
                 }
+
                 let command = (found.kind == kind::COMMAND).then_some(payload);
                 self.push(log_id(found.term, found.index), position, command);
             }
@@ -215,6 +218,7 @@ impl Index {
             record::COMMITTED => self.committed = Some(log_id(found.term, found.index)),
             record::TRUNCATE => {
                 bug!(ForgottenTruncation, return Ok(()));
+                // An empty payload keeps the entries up to the index. Any other payload voids all entries.
                 self.truncate_after(payload.is_empty().then_some(found.index));
             }
             record::OWNER => {
@@ -227,6 +231,7 @@ impl Index {
             }
             other => return Err(format!("a record of unknown kind {other}")),
         }
+
         Ok(())
     }
 

@@ -60,6 +60,7 @@ pub(super) struct Outline {
 impl Outline {
     /// Applies the next part of the log.
     pub(super) fn add(&mut self, found: Found<'_>) {
+        // A record whose payload is lost still has its kind and its id.
         let (kind, term, index, payload, source) = match found {
             Found::Record(position, record) => {
                 let bytes = encoded_size(record.payload.len()) as u32;
@@ -74,22 +75,25 @@ impl Outline {
             Found::Header { kind, term, index } => (kind, term, index, None, None),
             Found::Gap => return self.add_gap(),
         };
+
         let id = Position { term, index };
         let vote = || codec::decode_vote(payload?).ok();
+
         match kind {
-            // `index + 1` must not overflow.
+            // `index + 1` must not overflow below, so such a record counts as a gap.
             _ if index == u64::MAX => self.add_gap(),
             kind::BLANK | kind::COMMAND | kind::MEMBERSHIP => {
                 self.end_at(id);
                 self.slots.insert(index, Slot { term, source });
             }
             record::VOTE if index == 0 => self.vote = vote(),
-            // A seal only repeats the vote.
+            // A seal only repeats the vote, so the known vote stays if the payload is lost.
             record::VOTE => {
                 self.end_at(id);
                 self.vote = vote().or(self.vote);
             }
             record::COMMITTED => self.committed = Some(id),
+            // A truncation with a payload voids all entries. One whose payload is lost counts as such.
             record::TRUNCATE if payload.is_some_and(<[u8]>::is_empty) => self.truncate(index + 1),
             record::TRUNCATE => self.truncate(0),
             record::PURGE => {
