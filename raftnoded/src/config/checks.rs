@@ -45,12 +45,14 @@ impl Config {
             let reason = format!("must be at most {}", Span(MAX_ELECTION_TIMEOUT));
             return Err(invalid("election-timeout", reason));
         }
-        // Twice the heartbeat may overflow.
+
+        // Halve the timeout for the comparison, because twice the heartbeat may overflow.
         if election_timeout.0 / 2 < heartbeat.0 {
             let reason =
                 format!("{election_timeout} is not at least twice the heartbeat of {heartbeat}");
             return Err(invalid("election-timeout", reason));
         }
+
         for (setting, number) in [
             ("append-in-flight", self.append_in_flight),
             ("threads", self.threads),
@@ -61,6 +63,7 @@ impl Config {
                 return Err(invalid(setting, "must be at least 1"));
             }
         }
+
         for (setting, size, range) in [
             (
                 "max-value-bytes",
@@ -79,12 +82,14 @@ impl Config {
                 return Err(invalid(setting, reason));
             }
         }
+
         let max_value = self.max_value_bytes.0;
         if max_value > self.log_segment.0 / 2 {
             let reason =
                 format!("half of it must hold a value of --max-value-bytes, {max_value} bytes");
             return Err(invalid("log-segment", reason));
         }
+
         Ok(())
     }
 }

@@ -15,23 +15,30 @@ pub(super) fn is_closed(
     known: Option<&Membership>,
     exposed: Option<SocketAddr>,
 ) -> Result<bool, Failure> {
+    // With `--insecure`, an exposed address is no reason to close the cluster.
     let exposed = exposed.filter(|_| !given.insecure);
     let has_token = given.token.is_some() || given.token_file.is_some();
+
     match known {
+        // A closed cluster stays closed.
         Some(known) if known.closed && given.insecure => Err(invalid(
             "insecure",
             "the cluster in this data directory is secured, and stays secured; omit this setting",
         )),
         Some(known) if known.closed => Ok(true),
-        // An open cluster has issued no token.
+
+        // An open cluster has issued no token, so the token is for another cluster, which this node cannot join.
         Some(known) if known.is_solitary() && known.log_begun && has_token => Err(invalid(
             "token",
             "this node cannot join, because an earlier start has created a cluster of one in its data \
              directory. To join, give a new --data-dir. To start that cluster instead, omit --join and \
              --token. To run beside it, use the command of `raftctl members invite --same-machine`",
         )),
-        // A cluster of one has no other member that would have to change, too.
+
+        // A cluster of one may become closed, because it has no other member that would have to change, too.
         Some(known) if known.is_solitary() => Ok(exposed.is_some() || given.ca.is_some()),
+
+        // Any other open cluster stays open, so it must not be exposed by accident.
         Some(_) => match exposed {
             Some(address) => Err(invalid(
                 "listen",
@@ -43,6 +50,8 @@ pub(super) fn is_closed(
             )),
             None => Ok(false),
         },
+
+        // The node has no cluster yet. If it is exposed and will have other members, the operator must choose.
         None => {
             let is_closed = given.ca.is_some() || has_token;
             match exposed {

@@ -82,21 +82,29 @@ impl Config {
         let mut given = given.clone();
         let mut data_dir = data_dir(&given)?;
         data_dir.extend(given.database.take());
-        // A member keeps its name when the host name changes.
+
+        // Take the defaults from the identity in the data directory, so that a member keeps its name when the host name
+        // changes. `last` has the addresses of its last start.
         let known = compat::read_identity(&data_dir).ok().flatten();
         let default_store = known.as_ref().map(|it| it.store).unwrap_or_default();
         let (default_name, membership, last) = match known {
             Some(known) => (known.name, known.membership, known.addresses),
             None => (host_name(), None, None),
         };
+
+        // A member that is started without settings uses those of its last start.
         if membership.is_some() && remembered::is_bare(&given) {
             given = given.or(remembered::read(&data_dir)?);
         }
         let lasting = remembered::lasting(&given);
         original::translate(&mut given, membership.is_some())?;
+
         if let Some(name) = &given.name {
             check_name(name).map_err(|reason| invalid("name", reason))?;
         }
+
+        // The entry of this node in `--peers` is the default for its peer addresses. Only a node that may join, or is a
+        // member already, can be missing from the list.
         if let Some(Peers(list)) = &given.peers {
             let name = given.name.as_ref().unwrap_or(&default_name);
             let may_join =
@@ -112,6 +120,8 @@ impl Config {
                 return Err(invalid("peers", reason));
             }
         }
+
+        // A member that is given no address keeps those of its last start.
         let addresses = [
             &given.listen,
             &given.advertise,
@@ -127,6 +137,8 @@ impl Config {
             given.peer_listen = Some(last.peer_listen);
             given.peer_advertise = last.peer_advertise;
         }
+
+        // Complete the settings. Only a node without a cluster needs a token to join.
         given.data_dir = Some(data_dir.clone());
         let join_token = match membership {
             Some(_) => None,
@@ -135,6 +147,7 @@ impl Config {
         let joins_open = membership.is_none() && given.insecure == Some(true);
         derive_addresses(&mut given, join_token.is_some() || joins_open)?;
         let settings = Settings::from(given);
+
         check_cluster(&settings)?;
         for (setting, address) in [
             ("advertise", &settings.advertise),
@@ -144,6 +157,7 @@ impl Config {
                 check_address(address).map_err(|reason| invalid(setting, reason))?;
             }
         }
+
         let listen = resolve("listen", &settings.listen)?;
         let peer_listen = resolve("peer-listen", &settings.peer_listen)?;
         let optional = |setting, address: &Option<String>| {
@@ -153,6 +167,8 @@ impl Config {
         let http_listen = optional("http-listen", &settings.http_listen)?;
         let health_listen = optional("health-listen", &settings.health_listen)?;
         let redis_listen = optional("redis-listen", &settings.redis_listen)?;
+
+        // Others cannot connect to a wildcard address, so such a port needs an advertised one.
         for (listened, advertised, setting) in [
             (listen, &settings.advertise, "advertise"),
             (peer_listen, &settings.peer_advertise, "peer-advertise"),
@@ -163,9 +179,12 @@ impl Config {
                 return Err(invalid(setting, reason));
             }
         }
+
+        // Find a port that other machines can reach. The health port does not count.
         let ports = [listen, peer_listen].into_iter();
         let mut ports = ports.chain(http_listen).chain(redis_listen);
         let exposed = ports.find(|address| !address.ip().is_loopback());
+
         let config = Self {
             closed: is_closed(&settings, membership.as_ref(), exposed)?,
             join_token,
@@ -180,11 +199,13 @@ impl Config {
             redis_listen,
             settings,
         };
+
         config.check_numbers()?;
         config.check_certificate()?;
         if config.audit_log.is_some() && !config.closed {
             return Err(invalid("audit-log", "an open cluster has no users"));
         }
+
         Ok(config)
     }
 

@@ -43,6 +43,7 @@ fn split(address: &str) -> Result<(&str, u16), String> {
 /// Replaces `--ip` and a list without names by the settings that they stand for. `is_member` says whether
 /// the data directory belongs to a cluster.
 pub(super) fn translate(given: &mut Options, is_member: bool) -> Result<(), Failure> {
+    // A list without names has only the other members, so it needs `--ip`.
     let others = given.peers.take_if(|peers| !peers.has_names());
     let Some(ip) = given.ip.take() else {
         return others.map_or(Ok(()), |_| {
@@ -53,16 +54,21 @@ pub(super) fn translate(given: &mut Options, is_member: bool) -> Result<(), Fail
             ))
         });
     };
+
+    // `--ip` stands for `--listen`.
     let wrong = |reason| invalid("ip", reason);
     check_address(&ip).map_err(wrong)?;
     if given.listen.replace(ip.clone()).is_some() {
         let reason = "it conflicts with --listen; use only one of them";
         return Err(invalid("ip", reason));
     }
+
     if given.peers.is_some() {
-        // The list has the name and the peer address.
+        // The list has names, so it already gives the name and the peer address of this member.
         return Ok(());
     }
+
+    // Derive the peer addresses. `own` is the client address by which the others know this member.
     let own = given.advertise.clone().unwrap_or_else(|| ip.clone());
     if given.peer_listen.is_none() {
         given.peer_listen = Some(peer_address(&ip).map_err(wrong)?);
@@ -70,15 +76,19 @@ pub(super) fn translate(given: &mut Options, is_member: bool) -> Result<(), Fail
             given.peer_advertise = Some(peer_address(&own).map_err(wrong)?);
         }
     }
+
+    // Without a list, only the name of a new member is left to derive.
     let Some(Peers(others)) = others else {
         if given.name.is_none() && !is_member {
             given.name = Some(name_of(&own).map_err(wrong)?);
         }
         return Ok(());
     };
+
+    // The others derive the name of this member from its address, so `--name` must agree. The exception is a member
+    // that has moved, which keeps its name.
     let derived = name_of(&own).map_err(wrong)?;
     let name = given.name.get_or_insert_with(|| derived.clone());
-    // A member that has moved keeps its name.
     if *name != derived && !is_member {
         let reason = format!(
             "--peers has no names, so the others call this member {derived}. Omit --name, or list all \
@@ -86,6 +96,8 @@ pub(super) fn translate(given: &mut Options, is_member: bool) -> Result<(), Fail
         );
         return Err(invalid("name", reason));
     }
+
+    // Build the list of all members. Skip this member among the others, so that it is not listed twice.
     let mut list = vec![(name.clone(), peer_address(&own).map_err(wrong)?)];
     let wrong = |reason| invalid("peers", reason);
     for (_, address) in others.iter().filter(|(_, address)| *address != own) {
@@ -93,5 +105,6 @@ pub(super) fn translate(given: &mut Options, is_member: bool) -> Result<(), Fail
         list.push((name, peer_address(address).map_err(wrong)?));
     }
     given.peers = Some(Peers::new(list).map_err(wrong)?);
+
     Ok(())
 }

@@ -38,8 +38,9 @@ pub(super) fn is_bare(given: &Options) -> bool {
 /// Returns the settings to store.
 pub(crate) fn lasting(given: &Options) -> Options {
     let absolute = |path: &Option<PathBuf>| path::absolute(path.as_ref()?).ok();
+
     Options {
-        // The identity has these.
+        // The identity file or the path of the data directory already gives these.
         name: None,
         data_dir: None,
         database: None,
@@ -49,6 +50,7 @@ pub(crate) fn lasting(given: &Options) -> Options {
         advertise: None,
         peer_listen: None,
         peer_advertise: None,
+
         // These are for the first start, and some are secret.
         peers: None,
         join: None,
@@ -58,14 +60,18 @@ pub(crate) fn lasting(given: &Options) -> Options {
         token: None,
         token_file: None,
         ca: None,
-        // These are for one start. Nobody should lose durability by accident.
+
+        // These apply to one start only. A remembered `fsync` could cost durability by accident.
         log_format: None,
         log_level: None,
         fsync: None,
+
+        // A later start may have another working directory, so paths are stored as absolute ones.
         backup_dir: absolute(&given.backup_dir),
         audit_log: absolute(&given.audit_log),
         tls_cert: absolute(&given.tls_cert),
         tls_key: absolute(&given.tls_key),
+
         ..given.clone()
     }
 }

@@ -34,11 +34,14 @@ pub(super) fn open(
     retry_timeout: Duration,
     environment: &[(String, String)],
 ) -> Result<Arc<dyn ObjectStore>, StorageError> {
+    // Only the timeout limits the retries.
     let retry = RetryConfig {
         max_retries: usize::MAX,
         retry_timeout,
         ..RetryConfig::default()
     };
+
+    // The three builders have the same methods but no common trait, so a macro configures them.
     macro_rules! store {
         ($builder:ident, $with_container:ident, $prefixes:expr) => {{
             let mut builder = $builder::new();
@@ -47,9 +50,11 @@ pub(super) fn open(
                     builder = builder.with_config(key, value);
                 }
             }
+
+            // Apply the variables that have a prefix of this provider and name one of its settings.
             let mut stall_timeout = Some(STALL_TIMEOUT);
             for (name, value) in environment {
-                // A secret that was made with `echo` ends with a newline.
+                // A secret that was made with `echo` ends with a newline, so trim the value.
                 let value = value.trim();
                 if $prefixes.iter().any(|prefix| name.starts_with(prefix))
                     && !value.is_empty()
@@ -57,11 +62,14 @@ pub(super) fn open(
                 {
                     check(name, value)?;
                     builder = builder.with_config(key, value);
+
+                    // A timeout from the operator replaces the one for silent downloads.
                     if let Some((_, "TIMEOUT" | "READ_TIMEOUT")) = name.split_once('_') {
                         stall_timeout = None;
                     }
                 }
             }
+
             let builder = builder.$with_container(container).with_retry(retry);
             let connector = Connector {
                 stall_timeout,
@@ -70,6 +78,7 @@ pub(super) fn open(
             Arc::new(builder.with_http_connector(connector).build()?)
         }};
     }
+
     Ok(match scheme {
         "s3" => {
             check_encryption(environment)?;

@@ -87,6 +87,7 @@ enum Command {
 impl From<Command> for Action {
     fn from(old: Command) -> Self {
         let millis = Duration::from_millis;
+
         let (command, create_namespaces) = match old {
             Command::Put(namespace, key, value, create, condition, lifetime, previous) => {
                 let put = new::Put {
@@ -144,10 +145,13 @@ impl From<Command> for Action {
             Command::KeepAliveLease(lease) => (lease.into(), false),
             Command::RevokeLease(lease) => (lease.into(), false),
             Command::OpenSession(ttl) => (new::OpenSession { ttl: millis(ttl) }.into(), false),
+
+            // The remaining commands have separate actions, and do not become writes.
             Command::CloseSession(id) => return Self::CloseSession(id),
             Command::Reclaim(limit) => return Self::Upkeep(Upkeep::Reclaim { limit }),
             Command::Expire(limit) => return Self::Upkeep(Upkeep::Expire { limit }),
         };
+
         Self::Write {
             command,
             create_namespaces,
