@@ -75,14 +75,20 @@ impl<'a> OldLog<'a> {
         index.checked_sub(first).map(|place| place as usize)
     }
 
+    /// Notes what a record adds to the log or removes from it. This is the first pass.
     fn note(&mut self, position: wal::RecordPosition, record: RecordRef<'_>) -> Result<()> {
         let mut payload = record.payload;
+
         match (record.kind, self.place(record.index)) {
+            // Skip the entries and purges that the state already covers.
             (BLANK | COMMAND | MEMBERSHIP | PURGE, None) => {}
+
             (BLANK | COMMAND | MEMBERSHIP, Some(place)) if place == self.entries.len() => {
                 self.entries.push((position, record.term));
                 self.largest_payload = self.largest_payload.max(payload.len());
             }
+
+            // An entry out of sequence, or a purge beyond the state, means that needed entries are lost.
             (BLANK | COMMAND | MEMBERSHIP | PURGE, Some(_)) => {
                 return Err(format!(
                     "entries up to index {} are missing between the state and the log. Put the \
@@ -91,10 +97,15 @@ impl<'a> OldLog<'a> {
                 )
                 .into());
             }
+
+            // A truncation voids the entries after its index. It voids all of `entries` if it has a payload, or if the
+            // state already contains that index.
             (TRUNCATE, Some(last)) if payload.is_empty() => {
                 self.entries.truncate(last.saturating_add(1));
             }
             (TRUNCATE, _) => self.entries.clear(),
+
+            // Only the last record of each of these kinds counts.
             (VOTE, _) => self.vote = Some(position),
             (COMMITTED, _) => self.committed = Some(position),
             (OWNER, _) => {
@@ -104,8 +115,10 @@ impl<'a> OldLog<'a> {
                     incarnation: members::incarnation(payload.try_get_u64_le()?),
                 });
             }
+
             (kind, _) => return Err(format!("the log has a record of unknown kind {kind}").into()),
         }
+
         Ok(())
     }
 

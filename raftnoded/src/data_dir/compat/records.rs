@@ -56,6 +56,7 @@ pub(super) fn is_session(key: Key<'_>) -> bool {
 pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
     Ok(match key {
         Key::Membership => members::convert_applied(old)?.into(),
+
         Key::Layout => match record::decode::<u32>(key, old)? {
             OLD_LAYOUT => record::encode(&LAYOUT_VERSION),
             found => {
@@ -66,6 +67,8 @@ pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
                 .into());
             }
         },
+
+        // Layout 2 has no caches, so the namespace becomes an ordinary one.
         Key::Namespace(_) => {
             let (id, create_revision, keys, bytes, settings) = record::decode(key, old)?;
             record::encode(&NamespaceRecord {
@@ -77,6 +80,8 @@ pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
                 cache: None,
             })
         }
+
+        // Layout 2 has no owners and no etcd leases, and stores the TTL in milliseconds.
         Key::Lease(_) => {
             let (ttl, ends, keys, removed_to) = record::decode(key, old)?;
             record::encode(&LeaseRecord {
@@ -88,6 +93,8 @@ pub(super) fn convert(key: Key<'_>, old: &Slice) -> Result<Slice> {
                 removed_to,
             })
         }
+
+        // All other values are the same in both layouts.
         _ => Slice::clone(old),
     })
 }

@@ -394,12 +394,15 @@ impl DataDirectory {
             addresses: None,
             membership: None,
         });
+
         let name = given_name.unwrap_or(&found.name).to_owned();
         let store = given_store.unwrap_or(found.store);
         let path = self.path.display();
+
+        // A node without a cluster may still change its name and store, so store the given ones.
         if found.membership.is_none() {
             let identity = Identity {
-                // The level depends on the cluster that the node will find.
+                // Require no feature level yet: the level depends on the cluster that the node will find.
                 format: format_of(0),
                 name,
                 store,
@@ -408,6 +411,8 @@ impl DataDirectory {
             self.write(&identity)?;
             return Ok(identity);
         }
+
+        // A member of a cluster must keep its name and its store.
         if name != found.name {
             let known = &found.name;
             let message = format!(
@@ -424,6 +429,8 @@ impl DataDirectory {
             );
             return Err(Failure::new(DATA, message));
         }
+
+        // Remember the level that the file requires, so that no later write lowers it.
         self.required.fetch_max(found.level(), Ordering::AcqRel);
         Ok(found)
     }
