@@ -37,27 +37,36 @@ use crate::{
 impl Node {
     /// Opens the data directory and the ports, and answers from then on.
     pub(crate) async fn bind(config: Config) -> Result<Self, Failure> {
+        // Ask the service manager to extend its start timeout until the member is ready.
         let ready = watch::Sender::new(false);
         tasks::essential("the service manager", systemd::start(ready.subscribe()));
+
+        // Lock the data directory, open the ports, and store the settings for the next start.
         check_new_member(&config)?;
         let directory = open_directory(&config).await?;
         let mut identity =
             directory.identity(config.name.as_deref(), &config.default_name, config.store)?;
         let ports = open_ports(&config).await?;
         let has_unsaved = save_settings(&config, &directory, &mut identity)?;
+
+        // Open the certificate and the keys. `open_keys` may create a CA, so check first whether there already is one.
         let files = config.tls_cert.as_deref().zip(config.tls_key.as_deref());
         let certificate = files.map(|(certificate, key)| GivenCertificate::open(certificate, key));
         let certificate = certificate.transpose()?.map(Arc::new);
         let is_ca_given = config.ca.is_some() || Keys::has_authority(directory.path());
         let keys = open_keys(&config, &mut identity, &directory, &ports)?;
+
         if config.fsync == Fsync::Never {
             tracing::warn!("--fsync never: a power cut can lose acknowledged writes");
         }
+
         if let Some(file) = &config.audit_log {
             let cannot = format!("--audit-log: cannot open {}", file.display());
             let failure = |error| Failure::new(SETTINGS, format!("{cannot}: {error}"));
             open_audit_log(file).map_err(failure)?;
         }
+
+        // Create the service, and the server that passes the requests of clients to it.
         let reserve = config.disk_reserve.map(|size| size.0);
         let disk =
             Disk::new(directory.path(), reserve).map_err(Failure::io("use", directory.path()))?;
@@ -75,15 +84,22 @@ impl Node {
             bounds: bounds(&config),
             config: config.clone(),
         });
+
         for name in &config.redis_databases.0 {
             check_name(name)
                 .map_err(|error| Failure::new(SETTINGS, format!("--redis-databases: {error}")))?;
         }
         let server = Server::new(Arc::clone(&service), &config)?;
+
+        // `node` is the description of this process that other nodes get.
         let node = describe(&config, &identity, &ports, keys.as_deref());
+
+        // Watch the free space and the files of the given certificate in the background.
         let mut tasks = vec![tasks::restarting("disk space", &disk, Disk::watch)];
         let reload = |given| tasks::restarting("--tls-cert", given, GivenCertificate::watch_files);
         tasks.extend(certificate.as_ref().map(reload));
+
+        // Start to answer clients and other nodes.
         Ok(Self {
             clients: server.serve(ports.clients, ports.special),
             peers: PeerServer::start(ports.peers, node, keys.clone(), directory.clone())?,

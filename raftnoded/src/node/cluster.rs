@@ -42,22 +42,28 @@ const WITHOUT_LEADER: &str = "If the other members cannot elect a leader, nobody
 impl Node {
     /// Returns the cluster that this member belongs to, or finds one.
     pub(super) async fn find_cluster(&mut self) -> Result<Membership, Failure> {
+        // The data directory already belongs to a cluster. Check that this member may still take part.
         if let Some(membership) = self.identity.membership.clone() {
             self.service.lifecycle().set_stage(Stage::Loading);
+
             if membership.removed {
                 return Err(self.stopped_by(StopReason::Removed { by: None }));
             }
             if membership.differs {
-                // The others forget it if all of them restart.
+                // Announce the difference again, because the other members forget it if all of them restart.
                 let own = membership.member_id(self.identity.incarnation);
                 announce_difference(self.keys.as_deref(), own, &self.hints(&membership)).await;
                 return Err(self.stopped_by(StopReason::Differs));
             }
+
             self.check_membership(&membership).await?;
             return Ok(membership);
         }
-        // There is no data to read.
+
+        // A new node has no data to load, so it is ready at once.
         self.service.lifecycle().set_ready();
+
+        // The settings decide how the node gets a cluster.
         let mut membership = if let Some(Addresses(members)) = &self.config.join {
             self.join(members).await?
         } else if self.config.wait {
@@ -67,6 +73,7 @@ impl Node {
         } else if let Some(Peers(list)) = &self.config.peers
             && list.iter().all(|(name, _)| *name != self.identity.name)
         {
+            // `--peers` does not list this node, so it is no founder and can only join.
             self.join(&self.other_members()).await?
         } else if let Some(Peers(list)) = &self.config.peers {
             systemd::status("waits for the other members of --peers");
@@ -77,10 +84,12 @@ impl Node {
                     peers: list.iter().map(|(_, address)| address.clone()).collect(),
                     ..Membership::new(formed.cluster_id, formed.node_id)
                 },
+                // The cluster knows this name with another data directory.
                 Err(FormationError::Wiped { name, id, .. }) if self.config.rejoin => {
                     tracing::info!(name, id, "joining as a new member in place of the old one");
                     self.join(&self.other_members()).await?
                 }
+                // The other nodes already have a cluster without this one.
                 Err(FormationError::Outsider(_))
                     if self.config.rejoin || self.config.join_token.is_some() =>
                 {
@@ -89,12 +98,16 @@ impl Node {
                 Err(error) => return Err(error.into()),
             }
         } else {
+            // No setting names other members, so create a cluster of one at the latest feature level.
             self.directory.raise(SUPPORTED_LEVEL)?;
             Membership::alone(rand::random())
         };
+
+        // Store the membership, so that the next start returns to the same cluster.
         membership.closed = self.keys.is_some();
         self.identity.membership = Some(membership.clone());
         self.store_identity().await?;
+
         let cluster = format!("{:032x}", membership.cluster_id);
         tracing::info!(cluster, node = membership.node_id, "part of a cluster");
         Ok(membership)
@@ -245,6 +258,7 @@ impl Node {
         let own = membership.member_id(self.identity.incarnation);
         let path = self.directory.path().join("wal");
         let path = path.display();
+
         match log.owner() {
             Some(found) if found != own => {
                 let message = format!(
@@ -266,9 +280,13 @@ impl Node {
             }
             None => log.set_owner(own).await.map_err(Failure::log)?,
         }
+
+        // The identity file may name an entry that the log must contain. Without that entry, the log is incomplete.
         if let Some(entry) = membership.must_hold.filter(|entry| !log.holds(*entry)) {
             return Err(self.lacks_entry(entry, None));
         }
+
+        // Record that the log exists. From now on, a log without an owner counts as lost.
         if self.update_membership(|membership| membership.log_begun = true) {
             self.store_identity().await?;
         }
@@ -334,12 +352,14 @@ impl Node {
         }
     }
 
-    /// Notes why this member must not take part, so that no later start forgets it.
+    /// Returns the failure that tells the operator why this member must not take part. A removal, a lost entry and
+    /// differing data are also noted in the identity file, so that no later start forgets them.
     pub(super) fn stopped_by(&mut self, reason: StopReason) -> Failure {
         let path = self.directory.path().display().to_string();
         let membership = self.identity.membership.clone().unwrap_or_default();
         let (id, cluster_id) = (membership.node_id, membership.cluster_id);
         let token = self.token_advice();
+
         match reason {
             StopReason::Removed { by } => {
                 self.note(|membership| membership.removed = true);
@@ -351,10 +371,12 @@ impl Node {
                 );
                 Failure::new(REMOVED, message)
             }
+
             StopReason::LogLost { by, acknowledged } => {
                 self.note(|membership| membership.must_hold = Some(acknowledged));
                 self.lacks_entry(acknowledged, Some(&by))
             }
+
             StopReason::Differs => {
                 self.note(|membership| membership.differs = true);
                 let message = format!(
@@ -364,6 +386,7 @@ impl Node {
                 );
                 Failure::new(DATA, message)
             }
+
             StopReason::Outdated { witness } => {
                 self.note(|membership| membership.differs = true);
                 let message = format!(
@@ -375,6 +398,8 @@ impl Node {
                 );
                 Failure::new(DATA, message)
             }
+
+            // The remaining reasons are not stored, so they do not bar a later start by themselves.
             StopReason::SecondRecovery { name, address } => Failure::new(
                 DATA,
                 format!(
@@ -383,6 +408,7 @@ impl Node {
                      directory, and start the node with a new --data-dir and --join {address}{token}"
                 ),
             ),
+
             StopReason::Copied {
                 client_address,
                 peer_address,
@@ -395,6 +421,7 @@ impl Node {
                      --data-dir and --join to make it a new member{token}"
                 ),
             ),
+
             StopReason::Replaced {
                 name,
                 address,
@@ -409,6 +436,7 @@ impl Node {
                      and start this member again"
                 ),
             ),
+
             StopReason::NeedlessRecovery { majority } => Failure::new(
                 DATA,
                 format!(

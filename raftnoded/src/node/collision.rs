@@ -150,6 +150,9 @@ impl<'a> Collision<'a> {
     async fn options(&self) -> Vec<String> {
         let (config, mut options) = (self.config, Vec::new());
         let directory = |name: &str| format!("raftnode-{name}");
+
+        // Keep the given name, unless the owner of the locked directory has it. Otherwise suggest the first of n2, n3,
+        // ... that differs from the owner's name and has no directory yet.
         let owner = self.owner.as_ref().filter(|_| self.is_directory_taken);
         let is_other = |name: &String| owner.is_none_or(|owner| owner.name != *name);
         let name = config.name.clone().filter(is_other).unwrap_or_else(|| {
@@ -159,9 +162,13 @@ impl<'a> Collision<'a> {
             options.push(shell::flag("name", &name));
             name
         });
+
         if self.is_directory_taken {
             options.push(shell::flag("data-dir", &directory(&name)));
         }
+
+        // Suggest a free port for each one that is taken. `chosen` has the ports that this node wants or was just
+        // given, so that no two settings get the same port.
         let mut chosen = Vec::from_iter(ports::wanted(config).iter().map(|(_, it)| it.port()));
         for Taken { setting, address } in &self.ports {
             let Some(free) = next_free(*address, &chosen).await else {
@@ -169,6 +176,8 @@ impl<'a> Collision<'a> {
             };
             chosen.push(free.port());
             options.push(shell::flag(setting, &free.to_string()));
+
+            // An advertised address must name the new port, too.
             let (setting, advertised) = match *setting {
                 "listen" => ("advertise", &config.advertise),
                 "peer-listen" => ("peer-advertise", &config.peer_advertise),
@@ -178,6 +187,7 @@ impl<'a> Collision<'a> {
                 options.push(shell::flag(setting, &format!("{host}:{}", free.port())));
             }
         }
+
         options
     }
 

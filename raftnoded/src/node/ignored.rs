@@ -16,8 +16,10 @@ pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>)
                 .with_remedy(remedy),
         );
     };
+
+    // A member with keys is in a closed cluster, where only `--ca` can be without effect.
     if let Some(keys) = keys {
-        // The file may be deleted after the first start.
+        // A missing file needs no notice, because the operator may delete it after the first start.
         if let Some(path) = config.ca.as_ref().filter(|it| it.is_file())
             && !tls::read_authority(path, &[]).is_ok_and(|(ca, _)| ca == keys.ca())
         {
@@ -29,6 +31,8 @@ pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>)
         }
         return found;
     }
+
+    // An open cluster ignores these settings. The TLS version still applies to a given certificate.
     for (setting, is_given) in [
         ("ca", config.ca.is_some()),
         ("token", config.token.is_some()),
@@ -46,5 +50,6 @@ pub(super) fn ignored_settings(config: &Config, name: &str, keys: Option<&Keys>)
             );
         }
     }
+
     found
 }

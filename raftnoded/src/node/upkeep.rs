@@ -120,10 +120,14 @@ async fn search(
             Ok(true) => (vec![Upkeep::Reclaim { limit: STEP }], Pause::AtMost(BUSY)),
             Ok(false) | Err(_) => return None,
         },
+
         Duty::Expire => match raft.consensus().until_tick()? {
             Duration::ZERO => (vec![Upkeep::Expire { limit: STEP }], Pause::AtMost(BUSY)),
             left => (Vec::new(), Pause::AtMost(IDLE.min(left))),
         },
+
+        // Search a view of the state on another thread. The pause grows with the duration of the search, so that
+        // searches take only a small share of the time.
         Duty::Trim => {
             let (view, began, date) = (
                 engine.snapshot(),
@@ -137,14 +141,17 @@ async fn search(
                 Pause::Exactly(IDLE.max(began.elapsed() * SEARCH_PAUSE)),
             )
         }
+
         Duty::MakeRoom => {
-            // Without a view, which would make the writes of the memory store copy its nodes.
+            // Search the engine directly, because a view would make the writes of the memory store copy its nodes.
+            // `relief` moves to the other thread as `moved`, and comes back with the result.
             let (raft, state, mut moved) =
                 (Arc::clone(raft), Arc::clone(engine), std::mem::take(relief));
             let search = move || {
                 let began = Instant::now();
                 (moved.search(&raft, &*state), began.elapsed(), moved)
             };
+
             let (steps, took);
             (steps, took, *relief) = spawn_blocking(search).await.ok()?;
             (steps.ok()?, Pause::AtLeast(IDLE.min(took * SEARCH_PAUSE)))
@@ -169,16 +176,24 @@ impl Relief {
         raft: &RaftMember,
         state: &dyn Engine,
     ) -> Result<Vec<Upkeep>, EngineError> {
+        // The steps for a lack have ended since the last search. Note when, because the next lack must be measured
+        // after them.
         if std::mem::take(&mut self.is_running) {
             self.ended = Some((Instant::now(), raft.consensus().applied()));
         }
+
+        // Plan the steps that bring the data back within the budget of memory.
         let shortage = raft.voter_space().memory_shortage()?;
         let mut steps = state_machine::plan_relief(state, shortage)?;
-        // A cache is meant to fill the memory.
+
+        // Warn only if histories shrink. Evictions are normal, because a cache is meant to fill the memory.
         let shortens = |step: &Upkeep| matches!(step, Upkeep::Trim { .. } | Upkeep::Release { .. });
         if steps.iter().any(shortens) && self.warnings.is_due() {
             tracing::warn!(bytes = shortage.bytes, "memory is short: histories shrink");
         }
+
+        // If the budget needs no step, free the space that a voter lacks. Pause after the last such steps, so that the
+        // voter can measure their effect.
         if steps.is_empty()
             && self.ended.is_none_or(|(at, _)| at.elapsed() >= LACK_PAUSE)
             && let Some((member, lack)) = raft
@@ -188,6 +203,7 @@ impl Relief {
             let planned = state_machine::plan_relief(state, lack.shortage())?;
             steps.extend(planned.into_iter().flat_map(in_parts));
             self.is_running = !steps.is_empty();
+
             if self.is_running && self.warnings.is_due() {
                 let resource = if lack.is_disk { "disk space" } else { "memory" };
                 tracing::warn!(
@@ -197,6 +213,8 @@ impl Relief {
                 );
             }
         }
+
+        // Keep the caches within their quotas in any case.
         steps.extend(state_machine::due_evictions(state)?);
         Ok(steps)
     }

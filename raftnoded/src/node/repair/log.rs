@@ -30,10 +30,15 @@ impl Node {
         let (marks, began) = (self.damage_files(), Instant::now());
         tracing::error!(damage, "repairing the log: check the disk");
         self.report("log", damage, "reading its files");
+
+        // Read what is left of the log, and check that it can be repaired.
         let own = membership.member_id(self.identity.incarnation);
         let (files, log) = self.read_damaged_log(own).await?;
         check(&log, own, membership, damage)?;
         self.make_room_for(&log)?;
+
+        // Ask other members only if entries may be lost. They send those entries, or a state after which the log
+        // begins. `fetched` is `None` unless they have sent a state.
         let fetched = if log.holes().is_empty() && !log.doubts_end() {
             None
         } else {
@@ -48,16 +53,21 @@ impl Node {
         if let Some(fetched) = &fetched {
             log.begin_after(fetched.applied);
         }
+
+        // Write the new log as a draft beside the damaged one.
         self.write_log(log, own, fetched.as_ref().map_or(0, |it| it.term))
             .await?;
         record(&files, Repaired::File)?;
-        // The log goes first, because it has the term of the new state. After a crash, the state is fetched again.
+
+        // Commit the log before the state, because the log has the term of the new state. After a crash between the
+        // two, the state is fetched again.
         marks.commit_log()?;
         if let Some(fetched) = fetched {
             marks.begin(damage)?;
             self.replace_state(fetched, &files).await?;
             marks.end()?;
         }
+
         let elapsed_ms = began.elapsed().as_millis() as u64;
         tracing::warn!(set_aside = %marks.aside().display(), elapsed_ms, "log repaired");
         Ok(())

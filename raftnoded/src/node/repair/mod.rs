@@ -115,6 +115,9 @@ impl Node {
     ) -> Result<(), Failure> {
         let (marks, began) = (self.damage_files(), Instant::now());
         tracing::error!(damage, "repairing the state: check the disk");
+
+        // Give up if the state was repaired too often. Remove the mark of the repair, so that the next start tries the
+        // same files again.
         if Repairs::read(files).count(Repaired::State) >= MAX_REPAIRS {
             marks.end()?;
             let message = format!(
@@ -124,13 +127,18 @@ impl Node {
             );
             return Err(Failure::new(DATA, message));
         }
+
         let store = self.identity.store;
         let (aside, disk) = (marks.clone(), Arc::clone(&self.disk));
         if log.is_complete() {
+            // The log has all entries, so it rebuilds the state once the damaged files are gone. They are kept aside
+            // only if the disk has room for a state as large as the log.
             let bytes = log.disk_bytes();
             self.blocking(move || aside.set_aside(store, has_ample_room(&disk, bytes)))
                 .await?;
         } else {
+            // The log lacks early entries, so fetch the state of another member. After a failure, the next start tries
+            // the old files again. Only a lack of space leaves the repair pending.
             let fetched = self
                 .fetch(damage, membership, files, OwnLog::Sound(log.clone()))
                 .await;
@@ -138,20 +146,27 @@ impl Node {
                 marks.end()?;
             }
             let fetched = fetched?.expect("only a damaged log can do without a state");
+
+            // Take over the term of the sender before its state. With that state, this member must not acknowledge the
+            // entries of an earlier leader.
             let applied = fetched.applied;
             let raised = log.raise_term(fetched.term, membership.node_id).await;
             raised.map_err(Failure::log)?;
             self.replace_state(fetched, files).await?;
             log.continue_after(applied).await.map_err(Failure::log)?;
         }
+
+        // Count the repair against the daily limit, and end it.
         record(files, Repaired::State)?;
         marks.end()?;
+
         let (aside, elapsed_ms) = (marks.aside(), began.elapsed().as_millis() as u64);
         tracing::warn!(set_aside = %aside.display(), elapsed_ms, "state repaired");
         Ok(())
     }
 
-    /// Gets the state or the lost entries from other members, or says what the operator can do.
+    /// Gets the state or the lost entries from other members, or says what the operator can do. Returns `None` if
+    /// their entries have made a damaged log whole, so that no state is needed.
     async fn fetch(
         &mut self,
         damage: &str,
@@ -159,6 +174,7 @@ impl Node {
         files: &SnapshotFiles,
         log: OwnLog,
     ) -> Result<Option<Fetched>, Failure> {
+        // Prepare an empty engine for the incoming state. An earlier attempt may have left files there.
         let (keys, disk) = (self.keys.clone(), Arc::clone(&self.disk));
         let limit = self.config.max_memory.0;
         let space = || MemorySpace::new(Arc::new(Memory::new()), limit, memory::available());
@@ -176,6 +192,7 @@ impl Node {
             disk: &disk,
             memory: (self.identity.store == Store::Memory).then(space),
         };
+
         let others = membership.peers.len().saturating_sub(1);
         let survey = || self.find_nodes(membership, Timeouts::CALL);
         let part = match log {
@@ -183,11 +200,15 @@ impl Node {
             OwnLog::Damaged(_) => "log",
         };
         let report = |stage: &str| self.report(part, damage, stage);
+
+        // Offer the entries of this log during the search, because other members may need them for a repair, too.
         self.peers.set_repairing(Some(Repairing {
             id: fetch.member,
             member_keys: membership.keys.clone(),
             log: log.clone(),
         }));
+
+        // Ask the other members. `reasons` says why none has sent its state, and is `None` if there is no other member.
         let reasons = match search(&fetch, others, survey, report).await {
             Ok(fetched) => {
                 self.peers.set_repairing(None);
@@ -197,8 +218,11 @@ impl Node {
             Err(Unfetched::Alone) => None,
             Err(Unfetched::Refused(reasons)) => Some(reasons),
         };
+
+        // Close the incoming engine before its files are deleted.
         drop(fetch);
         self.damage_files().discard_incoming()?;
+
         Err(unrepaired(
             part,
             damage,
