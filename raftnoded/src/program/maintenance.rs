@@ -547,6 +547,8 @@ pub(super) fn run_recover(
 fn describe(recovery: &Recovery, beyond: u64) -> String {
     let (found, own) = (&recovery.salvaged, recovery.membership.node_id);
     let name = &recovery.identity.name;
+
+    // List the other members, which the recovery gives up.
     let others: Vec<String> = found
         .members
         .iter()
@@ -561,6 +563,7 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
         true => "no other member is known".to_owned(),
         false => others.join(", "),
     };
+
     let kept = match found.uncertain() {
         0 => "Nothing in the log is beyond the last known commit.".to_owned(),
         1 => "One log entry beyond the last known commit is kept. Its write may or may not have been \
@@ -570,12 +573,14 @@ fn describe(recovery: &Recovery, beyond: u64) -> String {
              not have been acknowledged."
         ),
     };
+
     let lost_end = recovery.lost_end().map_or_else(String::new, |end| {
         format!(
             " (its log is damaged, and had reached {})",
             place(Some(end))
         )
     });
+
     let mut text = String::new();
     let _ = write!(
         text,

@@ -172,12 +172,16 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
         let armed = raftnoded_base::process::failpoint::arm(&text.to_string_lossy());
         armed.map_err(|error| Failure::new(SETTINGS, format!("{variable}: {error}")))?;
     }
+
+    // Collect the settings. Flags and environment variables take precedence over the file.
     check_environment(failpoints)?;
     let mut given = arguments.options;
     if let Some(path) = &arguments.config {
         given = given.or(Options::read(&expand_home("config", path)?)?);
     }
     let given = given.with_home()?;
+
+    // These commands need no complete configuration, so run them before it is built and checked.
     if let Some(Command::Ca(CaCommand::New { file })) = &arguments.command {
         return maintenance::create_authority(file);
     }
@@ -190,25 +194,32 @@ fn execute(arguments: Arguments, failpoints: Option<&str>) -> Result<(), Failure
         Some(Command::Restore(restore)) if restore.list => return maintenance::list(restore),
         _ => {}
     }
+
     let config = Config::new(&given).map_err(|failure| match arguments.command {
-        // Only a member is started again.
+        // A subcommand fails with the exit code for wrong settings. Only a member keeps the original code, because
+        // only a member is started again by a service manager.
         Some(_) => Failure::new(SETTINGS, failure),
         None => failure,
     })?;
+
+    // `init`, `restore` and `recover` create a cluster of one, so they reject settings that name other members.
     if !matches!(arguments.command, None | Some(Command::Config(_))) {
         maintenance::check(&config)?;
     }
+
     match arguments.command {
         Some(Command::Config(ConfigCommand::Check)) => print("the settings can be used\n"),
         Some(Command::Config(ConfigCommand::Show)) => {
             print(&config.to_toml().map_err(|error| Failure::new(1, error))?);
         }
+        // These commands have returned above.
         Some(Command::Ca(_) | Command::Extract(_) | Command::Man { .. }) => {}
         Some(Command::Init(init)) => maintenance::run_init(&init, &given, &config)?,
         Some(Command::Restore(restore)) => maintenance::run_restore(&restore, &given, &config)?,
         Some(Command::Recover(recover)) => maintenance::run_recover(&recover, &given, &config)?,
         None => return run(config),
     }
+
     Ok(())
 }
 
@@ -252,12 +263,15 @@ fn start_log(config: &Config, stderr: NonBlocking) -> Result<LogFormat, Failure>
 fn run(config: Config) -> Result<(), Failure> {
     let mut output = Output::open();
     let format = start_log(&config, output.stderr.clone())?;
+
     raise_file_limit();
-    // A huge page stays in memory until all of it is free. With them, a member takes up to twice as
-    // much.
+
+    // Disable huge pages. A huge page stays in memory until all of it is free, so a member would take up to twice as
+    // much memory.
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::debug!(%error, "cannot disable huge pages");
     }
+
     let mut builder = match config.threads {
         1 => Builder::new_current_thread(),
         _ => Builder::new_multi_thread(),
@@ -268,6 +282,8 @@ fn run(config: Config) -> Result<(), Failure> {
         .thread_stack_size(THREAD_STACK)
         .enable_all();
     let runtime = builder.build().map_err(|error| Failure::new(1, error))?;
+
+    // Serve until the member ends, or an essential task panics.
     let data_dir = config.data_dir.clone();
     let result = runtime.block_on(async {
         tokio::select! {
@@ -276,11 +292,16 @@ fn run(config: Config) -> Result<(), Failure> {
             result = serve(config, output.stdout.clone()) => result,
         }
     });
+
+    // A repair and the recovery from a full disk both need a new start, so replace this process.
     if let Ok(Ending::Damaged | Ending::OutOfSpace) = result {
         output.close();
         return Err(start_again());
     }
+
     runtime.shutdown_timeout(EXIT_TIMEOUT);
+
+    // Report a failure in the format of the log.
     let code = result.as_ref().err().map_or(0, |failure| failure.exit_code);
     if let Err(failure) = result {
         let failure = open::advise_sole_member(failure, &data_dir);
@@ -291,6 +312,7 @@ fn run(config: Config) -> Result<(), Failure> {
             LogFormat::Json => tracing::error!(error = %failure, "failed"),
         }
     }
+
     output.close();
     process::exit(code.into())
 }
@@ -316,11 +338,15 @@ fn print_nonblocking(stream: &mut NonBlocking, text: &str) {
 async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failure> {
     let (stop, mut shutdown) = watch::channel(false);
     handle_signals(stop);
+
+    // A signal can also stop the start, which may wait for the data directory or a port.
     let (data_dir, closed) = (config.data_dir.clone(), config.closed);
     let node = tokio::select! {
         node = Node::bind(config) => node?,
         Ok(_) = shutdown.wait_for(|stop| *stop) => return Ok(Ending::Stopped),
     };
+
+    // Say where the node serves. `target` has the flags with which `raftctl` reaches it.
     let info = node.info().clone();
     let (name, client, peer) = (info.name, info.client_address, info.peer_address);
     let target = match closed {
@@ -329,6 +355,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
     };
     let data_dir = data_dir.display();
     tracing::info!(name, client, peer, %data_dir, "serving");
+
     let access = match closed {
         true => "the cluster is secured: clients need a token\n",
         false => "",
@@ -337,17 +364,21 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
         "{name} serves clients on {client} and members on {peer}\ndata is in {data_dir}\n{access}"
     );
     print_nonblocking(&mut stdout, &text);
+
     if node.ignores_cluster_settings() {
         let text = "this node joins no other cluster, because its data directory holds a cluster of one; \
                     to join, start it with a new --data-dir";
         tracing::warn!("{text}");
         print_nonblocking(&mut stdout, &format!("{text}\n"));
     }
+
     if node.waits_to_be_added() {
         let address = shell::quoted(&client);
         let text = format!("to add this node to your cluster: raftctl members add {address}\n");
         print_nonblocking(&mut stdout, &text);
     }
+
+    // Suggest the first commands as soon as the member is ready.
     let mut ready = node.ready();
     tokio::spawn(async move {
         if ready.wait_for(|ready| *ready).await.is_ok() {
@@ -357,7 +388,8 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
                  the port for clients also speaks Redis, etcd and HTTP\n"
             );
             print_nonblocking(&mut stdout, &text);
-            // It comes last, because a script may count the lines above.
+
+            // Print this notice last, because a script may count the lines above.
             if !closed {
                 let text =
                     "the cluster is open: clients need no token; for TLS and tokens, see --ca\n";
@@ -365,6 +397,7 @@ async fn serve(config: Config, mut stdout: NonBlocking) -> Result<Ending, Failur
             }
         }
     });
+
     node.run(shutdown).await
 }
 

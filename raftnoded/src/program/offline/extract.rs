@@ -102,7 +102,9 @@ pub(super) fn print(
     note_losses: Option<NoteLosses<'_>>,
     output: &mut impl Write,
 ) -> Result<u64, Failure> {
+    // `has_losses` also reports the losses, so some calls below ignore its result.
     let has_losses = |key: Option<&[u8]>| note_losses.is_some_and(|note| note(key));
+
     let namespace = wanted.namespace;
     let revision = state_machine::applied(state)?.map_or(0, |applied| applied.index);
     let settings = wanted.has_settings.then(|| settings(state, namespace));
@@ -111,6 +113,8 @@ pub(super) fn print(
         .map_err(|error| rejected(error, source))?;
     let header = Line::header(namespace, None, revision).with_settings(settings.as_ref());
     write_sorted(output, &header).map_err(unwritable)?;
+
+    // Write the keys, one page at a time.
     let mut list = List {
         namespace: namespace.to_owned(),
         ..List::default()
@@ -119,7 +123,10 @@ pub(super) fn print(
     loop {
         let typed = state_machine::list_typed(state, &list, PAGE_BYTES, now);
         let typed = typed.map_err(|error| rejected(error, source))?;
+
+        // Report what the listing has missed. These losses belong to no single key.
         has_losses(None);
+
         for (entry, value_type) in typed.entries() {
             let key = Some(&entry.key[..]);
             if entry.collection().is_some() {
@@ -128,7 +135,9 @@ pub(super) fn print(
                     pages(state, read, are_groups, now)
                         .map(move |it| it.map_err(|error| rejected(error, source)))
                 };
-                // The first line must have the length that is left.
+
+                // The first line of a damaged collection must have the length that is left. So read the collection once
+                // in advance. `left` is the number of readable elements, or `None` if nothing is lost.
                 let mut left = None;
                 if note_losses.is_some() {
                     let mut length = 0;
@@ -138,10 +147,13 @@ pub(super) fn print(
                     pages(true).for_each(drop);
                     left = has_losses(key).then_some(length);
                 }
+
                 if left == Some(0) {
                     continue;
                 }
-                // Groups could refer to lost items.
+
+                // Write the elements, and then the consumer groups. Omit the groups after a loss, because they could
+                // refer to lost items.
                 let groups = left.is_none().then(|| pages(true));
                 for (number, page) in pages(false).chain(groups.into_iter().flatten()).enumerate() {
                     let page = page?;
@@ -159,6 +171,8 @@ pub(super) fn print(
             } else {
                 write(output, &Line::typed(entry, value_type)).map_err(unwritable)?;
             }
+
+            // The blocks of a Bloom filter follow the line of its key.
             if entry.bloom.is_some() {
                 let mut read = ReadBlocks {
                     namespace: namespace.to_owned(),
@@ -175,14 +189,18 @@ pub(super) fn print(
                     }
                 }
             }
+
+            // Report what the reads of this key have missed.
             has_losses(key);
             keys += 1;
         }
+
         list.page = typed.page.next;
         if list.page.is_none() {
             break;
         }
     }
+
     write(output, &Line::end(keys)).map_err(unwritable)?;
     output.flush().map_err(unwritable)?;
     Ok(keys)

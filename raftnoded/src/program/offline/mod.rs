@@ -233,6 +233,9 @@ impl<'a> Plan<'a> {
     /// in errors.
     fn fill(&self, path: &Path, stream: impl Read, from: &dyn Display) -> Result<Summary, Failure> {
         let directory = DataDirectory::open(path)?;
+
+        // Store the state as that of the new cluster. The memory store gets a snapshot file, and RocksDB gets the
+        // records.
         let summary = match self.store {
             Store::Memory => {
                 let write = || -> io::Result<_> {
@@ -241,11 +244,13 @@ impl<'a> Plan<'a> {
                     Ok((files, file))
                 };
                 let (files, mut file) = write().map_err(Failure::io("write", path))?;
+
                 let summary = state_machine::copy_as(stream, &self.successor, &mut file);
                 let summary = summary.map_err(|error| match error {
                     CopyError::Source(error) => rejected(error, from),
                     CopyError::Write(error) => Failure::io("write", path)(error),
                 })?;
+
                 let adopt = || -> io::Result<()> {
                     file.flush()?;
                     let file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
@@ -264,6 +269,8 @@ impl<'a> Plan<'a> {
                 filled.map_err(|error| rejected(error, from))?
             }
         };
+
+        // Write the identity last, so that a directory with an identity has the whole state.
         let mut identity = directory.identity(Some(self.name), self.name, Some(self.store))?;
         identity.membership = Some(Membership {
             replaces: self.replaces,
@@ -273,6 +280,7 @@ impl<'a> Plan<'a> {
         identity.addresses.clone_from(&self.addresses);
         directory.raise(SUPPORTED_LEVEL)?;
         directory.write(&identity)?;
+
         sync_all(path).map_err(Failure::io("sync", path))?;
         Ok(summary)
     }

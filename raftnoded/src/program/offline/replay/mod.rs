@@ -73,10 +73,14 @@ impl Replay {
         let Kind::Base(hash) = Kind::of(&base.name) else {
             return Ok(Err(format!("{source} is no base for a log")));
         };
+
         let stream = match source.open() {
             Ok(stream) => progress("reading the backup", base.bytes).wrap_read(stream),
             Err(failure) => return Ok(Err(failure.to_string())),
         };
+
+        // Load the base into a scratch engine. A failure of that engine is not the fault of the base, so it is the
+        // outer error.
         let scratch = Scratch::for_state(base.bytes, workplace)?;
         let header = match state_machine::restore(stream, &*scratch.engine, folder.cluster_id()) {
             Ok((header, _)) => header,
@@ -88,6 +92,8 @@ impl Replay {
                 return Ok(Err(foreign(&source.to_string(), found)));
             }
         };
+
+        // Check that the base matches its name, and that this program supports its feature level.
         if header.applied.map(|it| it.index) != Some(base.revision) {
             let problem = format!("{source} has another revision than its name says");
             return Ok(Err(problem));
@@ -95,6 +101,7 @@ impl Replay {
         if state_machine::level(&*scratch.engine)? > SUPPORTED_LEVEL {
             return Ok(Err(newer(&source.to_string())));
         }
+
         Ok(Ok(Self {
             scratch,
             cluster_id: header.cluster_id,
@@ -115,21 +122,28 @@ impl Replay {
         let files = Vec::from_iter(schedule.files.log.iter().filter(|file| file.last > start));
         let bar = progress("replaying the log", wanted_bytes(&files, limit));
         let mut contents = folder.read_log(&files);
-        // The last index of each file that was skipped, and the reason. Another file may have its entries.
+
+        // `skipped` has the last index of each unusable file, and the reason. Such a file does not end the replay at
+        // once, because another file may have its entries.
         let mut skipped = Vec::new();
         for &file in &files {
+            // Apply the pending entries before this file, which it cannot contradict.
             if let Some(ending) = self.apply_before(file.first, limit)? {
                 return Ok(ending);
             }
+
             let Some(content) = contents.next() else {
                 break;
             };
+
+            // A gap before this file ends the replay. The log is not broken if it only begins after the limit.
             let next = self.reached.revision + 1;
             if file.first > next {
                 let is_oldest = schedule.files.log.first() == Some(file);
                 if is_oldest && begins_after(limit, file, content.ok()) {
                     return Ok(Ending::Short);
                 }
+
                 let (url, last) = (&folder.url, file.first - 1);
                 let gap = match next == last {
                     true => format!("the log in {url} lacks revision {next}"),
@@ -137,6 +151,9 @@ impl Replay {
                 };
                 return Ok(Ending::Broken(self.cause(skipped).unwrap_or(gap)));
             }
+
+            // Add the entries of the file to the pending ones. If the two disagree, apply the entries before the
+            // difference, and stop.
             let url = folder.url_of(file);
             match content {
                 Err(why) => skipped.push((file.last, format!("{url} cannot be read: {why}"))),
@@ -150,8 +167,11 @@ impl Replay {
                     }
                 }
             }
+
             bar.inc(file.bytes);
         }
+
+        // No file is left that could contradict the pending entries, so apply the rest.
         let ending = self.apply_before(u64::MAX, limit)?;
         let ending = ending.or_else(|| self.cause(skipped).map(Ending::Broken));
         Ok(ending.unwrap_or(Ending::Short))
@@ -188,10 +208,14 @@ impl Replay {
     /// Applies the wanted ones of the pending entries before an index. Returns an ending if no more can follow.
     fn apply_before(&mut self, end: u64, limit: Limit) -> Result<Option<Ending>, Failure> {
         while !limit.follows(self.reached.revision) {
+            // `ready` has the pending entries before `end`. Without any, the caller must read the next file.
             let ready = self.pending.iter().take_while(|it| it.position.index < end);
             if ready.clone().next().is_none() {
                 return Ok(None);
             }
+
+            // Choose the next entries that are within the limit. An entry without a date takes that of the entry before
+            // it.
             let mut marks = Vec::new();
             for entry in ready.take(RUN) {
                 let before = marks.last().unwrap_or(&self.reached);
@@ -207,6 +231,8 @@ impl Replay {
             if marks.is_empty() {
                 break;
             }
+
+            // Apply them. `count` is lower than their number if this program cannot decode one.
             let run = Vec::from_iter(self.pending.drain(..marks.len()));
             let count = apply_stored(&*self.scratch.engine, &run).map_err(no_room)?;
             if let Some(last) = count.checked_sub(1) {
@@ -216,8 +242,10 @@ impl Replay {
                 let entry = format!("the log entry of revision {}", unknown.revision);
                 return Ok(Some(Ending::Broken(newer(&entry))));
             }
+
             self.scratch.make_room()?;
         }
+
         Ok(Some(Ending::Exact))
     }
 

@@ -62,6 +62,7 @@ pub(crate) fn salvage(
 ) -> Result<(), Failure> {
     let report = Report::default();
     let (identity, _lock) = lock(data_dir, &report)?;
+
     if identity
         .as_ref()
         .and_then(|it| it.membership.as_ref())
@@ -71,6 +72,8 @@ pub(crate) fn salvage(
                        never acknowledged";
         let _ = writeln!(io::stderr(), "warning: {warning}");
     }
+
+    // Open what is left of the stored state. Without an identity, the directory `db` shows that the store is RocksDB.
     let has_tables = identity.as_ref().map_or_else(
         || data_dir.join("db").exists(),
         |it| it.store == Store::Rocksdb,
@@ -82,12 +85,15 @@ pub(crate) fn salvage(
         snapshot = open_snapshot(data_dir, wanted.workplace, &report)?;
         snapshot.remains()
     };
+
+    // Apply the log to a batch in memory, so that no file changes.
     let mut state = Batch::new(&remains);
     if let Err(error) = replay(data_dir, identity.as_ref(), &remains, &mut state, &report) {
         report.add(format!(
             "the latest writes may be missing, because the log cannot be applied: {error}"
         ));
     }
+
     print_remains(
         &remains,
         state,
@@ -175,9 +181,13 @@ fn print_remains(
         );
         return Err(Failure::new(DATA, message));
     };
+
     if state_machine::require_unlocked(&state, namespace, KeyRange::ALL).is_err() {
         report.add("a large delete or undo is only half done".to_owned());
     }
+
+    // Print the keys. `note` reports the losses since its last call, and blames them on the key that was being read, if
+    // there is one.
     let note = |key: Option<&[u8]>| {
         let losses = remains.take_losses();
         for loss in &losses {
@@ -192,13 +202,17 @@ fn print_remains(
         !losses.is_empty()
     };
     let printed = print(&state, place, wanted, Some(&note), output)?;
-    // Damage in settings that are not printed takes nothing from the output.
+
+    // Warn of the settings that the output omits, if they are readable. Damage in them is not reported, because it
+    // takes nothing from the output.
     if !wanted.has_settings
         && let Ok(settings) = settings(&state, namespace)
         && remains.take_losses().is_empty()
     {
         warn_of_omitted(&settings, namespace);
     }
+
+    // Fail if anything may be lost, although the output is a valid export.
     let lines = report.lines();
     if lines.is_empty() {
         return Ok(());
@@ -329,6 +343,7 @@ fn name_namespaces(
     state: &mut Batch<'_>,
     report: &Report,
 ) -> Result<BTreeMap<String, Option<u64>>, EngineError> {
+    // Collect the namespaces whose records are readable.
     let (mut all, mut ids) = (BTreeMap::new(), Vec::new());
     let (start, end) = keys::namespaces();
     let start = start.as_ref().map(|it| &it[..]);
@@ -341,10 +356,14 @@ fn name_namespaces(
             ids.push(space.id);
         }
     }
+
     if remains.take_losses().is_empty() {
         return Ok(all);
     }
     report.add("namespaces may be missing".to_owned());
+
+    // Find the entries whose namespace has lost its record. Entries are sorted by the id of their namespace, so each
+    // scan reads one entry, and the next scan starts at the next id.
     let mut next = Some(0);
     while let Some(from) = next {
         let (start, end) = (Key::Entry(from, &[]).encode(), [BULK.start + 1]);
@@ -357,6 +376,8 @@ fn name_namespaces(
         let Key::Entry(id, _) = Key::decode(&place)? else {
             break;
         };
+
+        // Give an unknown namespace a new record, unless it was deleted.
         if !ids.contains(&id) && state.get(&Key::Dropped(id).encode())?.is_none() {
             let name = format!("lost-{id}");
             let space = NamespaceRecord {
@@ -373,9 +394,11 @@ fn name_namespaces(
             ));
             all.insert(name, None);
         }
+
         next = id.checked_add(1);
     }
-    // The extraction of each namespace reports its own gaps.
+
+    // Discard the losses of these scans: the extraction of each namespace reports its own gaps.
     remains.take_losses();
     Ok(all)
 }

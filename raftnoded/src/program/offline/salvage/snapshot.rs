@@ -45,6 +45,9 @@ impl<R: Read> SoundRecords<R> {
             seen: 0,
             error: None,
         };
+
+        // Read the header, and turn it into the first records. `length` is its size. A damaged header is not consumed
+        // here: the search for the first block skips it like any other damage.
         let (pending, length) = match SnapshotReader::new(&mut input) {
             Ok(reader) => (records_of(reader.header()), reader.offset() as usize),
             Err(
@@ -54,12 +57,15 @@ impl<R: Read> SoundRecords<R> {
             Err(_) => (Vec::new(), 0),
         };
         input.consume(length);
+
+        // Encode a valid header to put before each block, because a `SnapshotReader` can only start at a header.
         let (_, header) = SnapshotEncoder::new(&Header {
             cluster_id: 0,
             layout: LAYOUT_VERSION,
             applied: None,
             membership: None,
         })?;
+
         Ok(Self {
             input,
             header,
