@@ -121,28 +121,38 @@ impl Reply {
             Self::Error(message) => line(out, b'-', &message.replace(['\r', '\n'], " ")),
             Self::Integer(number) => head(out, b':', number),
             Self::Bytes(bytes) => Self::write_bytes(out, &bytes),
+
             Self::Null | Self::NullArray if version == Version::Three => out.put_slice(b"_\r\n"),
             Self::Null => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
+
             Self::Double(score) if version == Version::Three => line(out, b',', &score.to_string()),
             Self::Double(score) => Self::write_bytes(out, score.to_string().as_bytes()),
+
             Self::Set(items) if version == Version::Three => aggregate(out, b'~', items, rest),
             Self::Push(items) if version == Version::Three => aggregate(out, b'>', items, rest),
             Self::Array(items) | Self::Set(items) | Self::Push(items) => {
                 aggregate(out, b'*', items, rest)
             }
+
             Self::Several(replies) => rest.extend(replies.into_iter().rev()),
+
+            // Pairs and groups are arrays of two-element arrays, each in one version. The last arm writes their other
+            // form.
             Self::Pairs(pairs) if version == Version::Three => {
                 aggregate(out, b'*', nested(pairs), rest)
             }
             Self::Groups(pairs) if version == Version::Two => {
                 aggregate(out, b'*', nested(pairs), rest)
             }
+
             Self::EncodedArray(count, parts) => {
                 head(out, b'*', count);
                 rest.extend(parts.into_iter().rev().map(Self::Encoded));
             }
             Self::Encoded(items) => out.put_slice(&items),
+
+            // Version 2 has no maps, so it gets a flat array of keys and values.
             Self::Map(pairs) | Self::Pairs(pairs) | Self::Groups(pairs) => {
                 match version {
                     Version::Two => head(out, b'*', pairs.len() * 2),

@@ -194,17 +194,21 @@ fn words(line: &Bytes) -> Result<Request, Malformed> {
     let unbalanced = || malformed("unbalanced quotes in request");
     let mut words = Vec::new();
     let mut bytes = line.iter().copied().peekable();
+
     loop {
         while bytes.next_if(u8::is_ascii_whitespace).is_some() {}
         let Some(first) = bytes.peek().copied() else {
             return Ok(words);
         };
+
         let mut word = Vec::new();
         if let quote @ (b'"' | b'\'') = first {
+            // A quoted word ends at the matching quote.
             bytes.next();
             loop {
                 match bytes.next().ok_or_else(unbalanced)? {
                     end if end == quote => break,
+                    // Double quotes allow escapes such as `\n` and `\x41`.
                     b'\\' if quote == b'"' => {
                         let escaped = bytes.next().ok_or_else(unbalanced)?;
                         word.push(match escaped {
@@ -225,10 +229,13 @@ fn words(line: &Bytes) -> Result<Request, Malformed> {
                             other => other,
                         });
                     }
+                    // Within single quotes, only the quote itself can be escaped.
                     b'\\' if bytes.next_if_eq(&b'\'').is_some() => word.push(b'\''),
                     byte => word.push(byte),
                 }
             }
+
+            // The closing quote must end the word.
             if bytes.peek().is_some_and(|next| !next.is_ascii_whitespace()) {
                 return Err(unbalanced());
             }
@@ -237,6 +244,7 @@ fn words(line: &Bytes) -> Result<Request, Malformed> {
                 word.push(byte);
             }
         }
+
         words.push(word.into());
     }
 }

@@ -131,6 +131,7 @@ fn only_field(answer: protocol::Answer) -> Reply {
 
 /// Parses SETBIT, BITFIELD or BITOP. Returns the key that it changes, the change, and how it replies.
 pub(crate) fn parse_bit_write(request: &Request) -> Plan<(&Bytes, Mutation, BitReply)> {
+    // Parse `SETBIT key offset value`.
     if request[0].eq_ignore_ascii_case(b"setbit") {
         let mut field = bit(&request[2])?;
         let Ok(value @ (0 | 1)) = integer(&request[3]) else {
@@ -139,6 +140,8 @@ pub(crate) fn parse_bit_write(request: &Request) -> Plan<(&Bytes, Mutation, BitR
         field.change = Some((BitChange::Set(value), Overflow::Wrap));
         return Ok((&request[1], Mutation::SetBits(vec![field]), only_field));
     }
+
+    // Parse `BITFIELD key [operation...]`.
     if request[0].eq_ignore_ascii_case(b"bitfield") {
         return Ok((
             &request[1],
@@ -146,6 +149,8 @@ pub(crate) fn parse_bit_write(request: &Request) -> Plan<(&Bytes, Mutation, BitR
             all,
         ));
     }
+
+    // Parse `BITOP operator destination source...`.
     let operator = match &*option(&request[1]) {
         "and" => BitOperator::And,
         "or" => BitOperator::Or,

@@ -32,12 +32,16 @@ fn flag(flag: bool) -> Reply {
     Reply::Integer(flag.into())
 }
 
+/// Plans `BF.RESERVE key error_rate capacity [EXPANSION factor | NONSCALING]`.
 pub(super) fn reserve(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let error_rate = str::from_utf8(&request[2]).ok();
     let error_rate = error_rate.and_then(|text| text.parse().ok());
     let error_rate = error_rate.ok_or_else(|| Reply::error("bad error rate"))?;
     let capacity = u64::try_from(integer(&request[3])?);
     let capacity = capacity.map_err(|_| Reply::error("bad capacity"))?;
+
+    // EXPANSION and NONSCALING both set the expansion, where 0 stands for a filter that does not grow. Several
+    // options must agree.
     let mut expansion = None;
     let mut options = request[4..].iter();
     while let Some(argument) = options.next() {
@@ -54,13 +58,17 @@ pub(super) fn reserve(request: Request, run: &mut OpenRun) -> Plan<Answer> {
             return Err(Reply::error("the options for the expansion conflict"));
         }
     }
+
     let filter = BloomFilter::new(capacity, error_rate, expansion.unwrap_or(2));
     let filter = filter.map_err(|error| match error {
         Error::Invalid { message } => Reply::error(message),
         error => Reply::from(&error),
     })?;
+
+    // Create the filter by adding no items to a key that must not exist yet.
     let absent = Some(Condition::Absent);
     run.push(add(run.namespace, &request[1], &[], filter, absent));
+
     Ok(Box::new(|results| {
         if let Some(Rejection::ConditionFailed { .. }) = results.rejection() {
             return Err(Reply::error("item exists"));
@@ -130,6 +138,8 @@ pub(super) fn mexists(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn info(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    // `wanted` is the position of the requested field. These names have the same order as the fields of the reply
+    // below.
     let wanted = match &request[2..] {
         [] => None,
         [field] => {
@@ -139,11 +149,14 @@ pub(super) fn info(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         }
         _ => return Err(syntax_error()),
     };
+
     run.read(&request[1]);
+
     Ok(Box::new(move |results| {
         let entry = results.entry()?.ok_or_else(|| Reply::error("not found"))?;
         let filter = entry.bloom;
         let filter = filter.ok_or_else(|| Reply::Error(WRONG_TYPE.to_owned()))?;
+
         let expansion = match filter.expansion {
             0 => Reply::Null,
             factor => unsigned(factor.into()),
@@ -155,6 +168,7 @@ pub(super) fn info(request: Request, run: &mut OpenRun) -> Plan<Answer> {
             ("Number of items inserted", unsigned(filter.items())),
             ("Expansion rate", expansion),
         ];
+
         let named = |(name, value)| (Reply::Text(name), value);
         Ok(match wanted {
             Some(position) => Reply::Array(vec![fields.swap_remove(position).1]),

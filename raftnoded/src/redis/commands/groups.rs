@@ -79,6 +79,8 @@ fn start(arguments: &[Bytes], may_create: bool) -> Plan<(Start, bool)> {
 
 pub(super) fn xgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let subcommand = option(&request[1]);
+
+    // Each subcommand but HELP has a key and a group.
     let [_, _, key, group, rest @ ..] = &request[..] else {
         let forms = [
             "CREATE key group id|$ [MKSTREAM] [ENTRIESREAD count]",
@@ -89,6 +91,8 @@ pub(super) fn xgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         ];
         return help("XGROUP", &request, &forms);
     };
+
+    // Choose the change, and the function that turns its result into the reply.
     let (change, reply): (_, fn(Found) -> Reply) = match (&*subcommand, rest) {
         ("create", [_, ..]) => {
             let (start, creates_stream) = start(rest, true)?;
@@ -111,10 +115,12 @@ pub(super) fn xgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         ("delconsumer", [name]) => (GroupChange::RemoveConsumer(name.clone()), number),
         _ => return Err(unsupported("XGROUP", &subcommand)),
     };
+
     let (key, group) = (key.clone(), group.clone());
     run.push(On(Stream, run.namespace, &key).mutation(Mutation::Group(group.clone(), change)));
+
     Ok(Box::new(move |results| match results.fault() {
-        // Libraries look for the first words.
+        // Keep the first words of this message as in Redis, because libraries look for them.
         Some(Fault::NoKey) => Err(Reply::error(
             "The XGROUP subcommand requires the key to exist. CREATE with MKSTREAM adds an empty stream.",
         )),
@@ -127,6 +133,9 @@ pub(super) fn xreadgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let read = Read::parse(&request)?;
     let missing = || Reply::error("Missing GROUP option for XREADGROUP");
     let (group, consumer) = read.group.clone().ok_or_else(missing)?;
+
+    // Collect the key and the id of each stream. `>` asks for new items, and an id asks for the consumer's pending
+    // items after it.
     let (mut keys, mut after) = (Vec::new(), Vec::new());
     for (given, key) in read.positions() {
         keys.push(request[key].clone());
@@ -140,6 +149,8 @@ pub(super) fn xreadgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
             given => Some(id(given, 0)?),
         });
     }
+
+    // One step reads all streams. It names the first stream as its key, and the rest in `others`.
     let delivery = Delivery {
         consumer,
         others: keys[1..].to_vec(),
@@ -149,6 +160,7 @@ pub(super) fn xreadgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     };
     let deliver = Mutation::Group(group.clone(), GroupChange::Deliver(delivery));
     run.push(On(Stream, run.namespace, &keys[0]).mutation(deliver));
+
     Ok(Box::new(move |results| {
         if let Some(Fault::NoGroup(position)) = results.fault() {
             let key = keys.get(position as usize).ok_or_else(mismatch)?;
@@ -157,6 +169,8 @@ pub(super) fn xreadgroup(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         let Found::Delivered(delivered) = found(results)? else {
             return Err(mismatch());
         };
+
+        // Omit a stream that has no new items. A stream that was asked for pending items is always in the reply.
         let mut streams = Vec::new();
         for ((key, after), found) in keys.into_iter().zip(after).zip(delivered) {
             if after.is_some() || !found.is_empty() {

@@ -56,14 +56,16 @@ fn look(
     }))
 }
 
-/// Returns what a large hash with the same fields would.
+/// Answers a lookup in the fields of a JSON value, as a large hash with the same fields would.
 fn look_in(fields: Fields, lookup: &Lookup) -> Plan<Found> {
     let length = fields.0.len();
-    // A field that is in the reply many times shares its value.
+
+    // Convert each field once, so that a field that is in the reply many times shares its value.
     let all = fields
         .0
         .into_iter()
         .map(|(name, value)| Element::Field(name.into(), value.into()));
+
     let found = match lookup {
         Lookup::Length => Found::Number(length as i64),
         Lookup::Find(names) => {
@@ -87,8 +89,10 @@ fn look_in(fields: Fields, lookup: &Lookup) -> Plan<Found> {
                     .collect(),
             )
         }
+        // The other lookups get all fields. For a scan, the cursor 0 says that it is complete.
         _ => Found::Numbered(0, all.collect()),
     };
+
     match found.size() > MAX_COMMAND_BYTES as u64 {
         true => Err(Reply::too_large()),
         false => Ok(found),

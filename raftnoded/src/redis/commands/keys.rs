@@ -143,6 +143,8 @@ fn expire_in(
     (unit, name): (Unit, &str),
 ) -> Plan<Answer> {
     let expiry = calendar.expiry(integer(&request[2])?, unit, name)?;
+
+    // Combine the options NX, XX, GT and LT into one condition.
     let mut when = None;
     for argument in &request[3..] {
         let new = match &*option(argument) {
@@ -155,10 +157,12 @@ fn expire_in(
                 return Err(Reply::error(format!("Unsupported option {other}")));
             }
         };
+
         when = match (when, new) {
             (None, new) => Some(new),
             (Some(old), new) if old == new => Some(new),
-            // A key without expiry already expires later than any other.
+
+            // GT implies XX, because a key without expiry already expires later than any date.
             (Some(TouchWhen::Expires), TouchWhen::Later)
             | (Some(TouchWhen::Later), TouchWhen::Expires) => Some(TouchWhen::Later),
             (Some(TouchWhen::Expires), TouchWhen::Earlier)
@@ -180,13 +184,17 @@ fn expire_in(
             }
         };
     }
+
     let key = &request[1];
-    // The past is earlier than any expiry.
+
+    // A time in the past deletes the key. That also holds with LT, because the past is earlier than any expiry.
     if expiry.has_passed() && matches!(when, None | Some(TouchWhen::Earlier)) {
         run.push(delete(run.namespace, vec![key.clone()]));
         return Ok(Box::new(deleted));
     }
-    // A delete cannot depend on the expiry. A TTL of zero hides the key from the next step on.
+
+    // Otherwise set the TTL. This also covers a time in the past with NX, XX or GT, because a delete cannot depend on
+    // the expiry. A TTL of zero hides the key from the next step on.
     let (lifetime, when) = (Lifetime::Ttl(expiry.ttl), when.unwrap_or_default());
     run.push(expiry.step(touch(run.namespace, key, lifetime, when)));
     Ok(Box::new(touched))

@@ -141,6 +141,7 @@ pub(super) fn ltrim(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn lpos(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    // `within` is MAXLEN: the number of elements to compare, or 0 for all.
     let (mut rank, mut count, mut within) = (1, None, 0);
     for pair in request[3..].chunks(2) {
         let [name, value] = pair else {
@@ -153,6 +154,7 @@ pub(super) fn lpos(request: Request, run: &mut OpenRun) -> Plan<Answer> {
             _ => return Err(syntax_error()),
         }
     }
+
     match rank {
         0 => Err(Reply::error(
             "RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to \
@@ -161,6 +163,8 @@ pub(super) fn lpos(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         i64::MIN => Err(Reply::error("value is out of range")),
         _ => Ok(()),
     }?;
+
+    // The rank says which match comes first. A negative rank searches from the end of the list.
     let search = Lookup::Search {
         value: request[2].clone(),
         from: side(rank > 0),
@@ -168,6 +172,8 @@ pub(super) fn lpos(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         limit: count.map_or(1, or_all),
         within: or_all(within),
     };
+
+    // With COUNT, the reply is an array, even for a single match.
     run.look(List, &request[1], search, move |found| {
         match (found, count) {
             (Found::Numbers(ranks), None) => ranks.first().copied().map_or(Reply::Null, unsigned),

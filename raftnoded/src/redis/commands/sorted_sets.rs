@@ -104,6 +104,8 @@ fn span(by: u8, low: &Bytes, high: &Bytes) -> Plan<Span> {
 
 /// Parses `start stop [option...]`. Also returns whether the reply has scores.
 fn selection(arguments: &[Bytes], given: u8, mut is_reversed: bool) -> Plan<(Selection, bool)> {
+    // `given` is the kind of range that the command implies. Only with `ANY` may options choose the kind or the
+    // direction.
     let (mut by, mut with_scores, mut limit) = (given, false, None);
     let mut options = arguments[2..].iter();
     while let Some(argument) = options.next() {
@@ -122,6 +124,8 @@ fn selection(arguments: &[Bytes], given: u8, mut is_reversed: bool) -> Plan<(Sel
             _ => return Err(syntax_error()),
         }
     }
+
+    // A range of ranks allows only a LIMIT with the count -1, and ignores it.
     let is_ranked = matches!(by, RANK | ANY);
     if is_ranked && limit.take().is_some_and(|(_, count)| count != -1) {
         return Err(Reply::error(
@@ -133,10 +137,14 @@ fn selection(arguments: &[Bytes], given: u8, mut is_reversed: bool) -> Plan<(Sel
             "syntax error, WITHSCORES not supported in combination with BYLEX",
         ));
     }
+
+    // A reversed range of scores or names gives its high end first.
     let span = match is_reversed && !is_ranked {
         true => span(by, &arguments[1], &arguments[0])?,
         false => span(by, &arguments[0], &arguments[1])?,
     };
+
+    // A negative offset selects nothing, and a negative count selects all the rest.
     let (offset, count) = limit.unwrap_or((0, -1));
     let selection = Selection {
         span,
@@ -181,13 +189,16 @@ pub(super) fn remove_range<const BY: u8>(request: Request, run: &mut OpenRun) ->
 }
 
 pub(super) fn zadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
+    // Parse the options, which come before the first score.
     let (mut rule, mut counts_changes, mut increments) = (AddRule::default(), false, false);
     let mut rest = &request[2..];
     while let Some((argument, later)) = rest.split_first() {
-        // Most commands have no options.
+        // Most commands have no options, so skip the lookup for an argument that does not start with a letter.
         if !argument.first().is_some_and(u8::is_ascii_alphabetic) {
             break;
         }
+
+        // Set the flag that the option names.
         *match &*option(argument) {
             "nx" => &mut rule.only_new,
             "xx" => &mut rule.only_existing,
@@ -199,9 +210,12 @@ pub(super) fn zadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         } = true;
         rest = later;
     }
+
+    // The rest must be one or more pairs of a score and a member.
     let (pairs @ [_, ..], []) = rest.as_chunks::<2>() else {
         return Err(syntax_error());
     };
+
     if rule.only_new && rule.only_existing {
         return Err(Reply::error(
             "XX and NX options at the same time are not compatible",
@@ -212,6 +226,8 @@ pub(super) fn zadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
             "GT, LT, and/or NX options at the same time are not compatible",
         ));
     }
+
+    // With INCR, the command adds to the score of one member, and replies with the new score.
     if increments {
         let [[by, member]] = pairs else {
             return Err(Reply::error(
@@ -221,6 +237,8 @@ pub(super) fn zadd(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         let add = Mutation::AddScore(member.clone(), score(by)?, rule);
         return run.change(SortedSet, &request[1], add, first_score);
     }
+
+    // The result counts the added members and the updated ones. The reply includes the updated ones only with CH.
     let members = pairs
         .iter()
         .map(|[given, member]| Ok(Element::Scored(member.clone(), score(given)?)));

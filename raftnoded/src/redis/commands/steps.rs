@@ -148,19 +148,25 @@ impl Steps {
 
 /// Replaces the steps that a cluster lacks by older ones, as far as there are any.
 pub(crate) fn downgrade(steps: &mut [Step], has: impl Fn(Feature) -> bool) {
+    // A cluster with bitmaps has all the features below, because they are older.
     if has(Feature::Bitmaps) {
         return;
     }
+
+    // The arms go from the newest feature to the oldest. Each `_ if` arm skips the replacements that the cluster does
+    // not need.
     let (has_types, has_collections) = (has(Feature::ValueTypes), has(Feature::Collections));
     for step in steps {
         match step {
             Step::Lookup(it) if it.kind == CollectionKind::Bitmap => {
                 *step = Step::Get(Get::new(&it.namespace, it.key.clone()))
             }
+
             _ if has_types => {}
             Step::PutTyped(typed) => *step = Step::Put(std::mem::take(&mut typed.put)),
             Step::GetType(get) => *step = Step::Get(std::mem::take(get)),
-            // Such a cluster has no groups.
+
+            // A cluster without value types has no consumer groups either, so select nothing.
             Step::Lookup(it)
                 if matches!(
                     it.operation,
@@ -169,12 +175,15 @@ pub(crate) fn downgrade(steps: &mut [Step], has: impl Fn(Feature) -> bool) {
             {
                 it.operation = Lookup::Select(Span::NONE.into());
             }
+
             _ if has_collections => {}
             Step::Lookup(it) if it.kind == CollectionKind::Hash => {
                 *step = Step::Get(Get::new(&it.namespace, it.key.clone()));
             }
             Step::TouchValue(touch) => *step = Step::Touch(touch.clone()),
-            // A leader of release 0.1 rejects a TTL of zero, and with it the whole request.
+
+            // Use the shortest positive TTL, because a leader of release 0.1 rejects a TTL of zero, and with it the
+            // whole request.
             Step::Touch(touch) if touch.lifetime == Lifetime::Ttl(Duration::ZERO) => {
                 touch.lifetime = Lifetime::Ttl(Duration::from_millis(1));
             }

@@ -179,18 +179,24 @@ fn full(on: On<'_>, options: &[Bytes], steps: &mut Vec<Step>) -> Plan<Answer> {
 
 /// Returns the groups with their consumers, and the first pending items of each.
 fn details(found: Found, limit: u64) -> Reply {
+    // The answer has the current date, and its rows have ages. The reply needs dates.
     let now = if let Found::Numbered(date, _) = found {
         date
     } else {
         0
     };
     let date = |ago: u64| unsigned(now.saturating_sub(ago));
+
+    // Turn the flat rows into a tree. The row of a group comes first, then its consumers, then its pending items. Each
+    // element of `groups` has a group, its consumers, and the replies for its pending items.
     let mut groups: Vec<(Group, Vec<WithPending>, Vec<Reply>)> = Vec::new();
     for row in rows(found) {
         match (row, groups.last_mut()) {
             (GroupRow::Group(group), _) => groups.push((group, Vec::new(), Vec::new())),
             (GroupRow::Consumer(it), Some((_, consumers, _))) => consumers.push((it, Vec::new())),
             (GroupRow::Pending(it), Some((_, consumers, pending))) => {
+                // A pending item is listed under its consumer, and under its group with the name of that consumer. The
+                // lookup limits the items per consumer, so the limit per group is applied here.
                 let mut parts = vec![id_reply(it.id), date(it.idle), unsigned(it.deliveries)];
                 let consumer = it.consumer;
                 if let Ok(at) = consumers.binary_search_by_key(&&consumer, |(it, _)| &it.name) {
@@ -202,6 +208,8 @@ fn details(found: Found, limit: u64) -> Reply {
             (_, None) => return mismatch(),
         }
     }
+
+    // Build the reply from the tree.
     let of_consumer = |(it, pending): (Consumer, _)| {
         map(vec![
             ("name", Reply::Bytes(it.name)),

@@ -68,8 +68,11 @@ struct Options<'a> {
     rest: &'a [Bytes],
 }
 
+/// Parses the options of XADD and XTRIM, up to the first argument that is not one.
 fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
     let (mut keep, mut is_approximate, mut limit, mut only_existing) = (None, false, None, false);
+
+    // Each arm returns the arguments that follow its option.
     while let Some((argument, later)) = rest.split_first() {
         rest = match (&*option(argument), later) {
             ("nomkstream", later) => {
@@ -87,6 +90,7 @@ fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
                 ));
             }
             (by @ ("maxlen" | "minid"), [first, later @ ..]) => {
+                // The threshold may follow `~` for an approximate trim, or `=` for an exact one.
                 let (threshold, later) = match later {
                     [threshold, later @ ..] if first == "~" || first == "=" => (threshold, later),
                     _ => (first, later),
@@ -106,6 +110,8 @@ fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
             _ => break,
         };
     }
+
+    // `limit` is the most items that the trim removes. Only an approximate trim has a limit, and LIMIT 0 lifts it.
     let limit = match limit {
         Some(_) if keep.is_none() => {
             return Err(Reply::error(
@@ -121,6 +127,7 @@ fn options(mut rest: &[Bytes]) -> Plan<Options<'_>> {
         None | Some(0) => u64::MAX,
         Some(limit) => limit,
     };
+
     let trim = keep.map(|keep| Trim { keep, limit });
     Ok(Options {
         trim,
@@ -252,6 +259,8 @@ impl Read {
         let is_of_group = request[0].eq_ignore_ascii_case(b"xreadgroup");
         let (mut limit, mut block, mut group, mut needs_ack, mut at) =
             (READ_LIMIT, None, None, true, 1);
+
+        // Each arm returns the number of arguments that it has used. STREAMS is the last option.
         while let [name, rest @ ..] = &request[at..] {
             at += match (&*option(name), rest) {
                 ("count", [value, ..]) => {
@@ -282,6 +291,7 @@ impl Read {
                     )));
                 }
                 ("streams", [_, ..]) => {
+                    // All keys come first, then an id for each. Several streams share a limit.
                     let (first, streams) = (at + 1, rest.len() / 2);
                     if streams > 1 {
                         limit = limit.min(SHARED_LIMIT.div_ceil(streams as u64));
@@ -298,6 +308,7 @@ impl Read {
                 _ => break,
             };
         }
+
         Err(syntax_error())
     }
 
@@ -310,9 +321,12 @@ impl Read {
 pub(super) fn xread(request: Request, run: &mut OpenRun) -> Plan<Answer> {
     let read = Read::parse(&request)?;
     let limit = read.limit;
+
+    // Add a lookup for each stream.
     let mut keys = Vec::new();
     for (after, key) in read.positions() {
         let selection = match &request[after][..] {
+            // `$` asks only for later items, so there are none yet. `+` asks for the last item.
             b"$" => Span::NONE.into(),
             b"+" => Span::Ranks(-1, -1).into(),
             after => {
@@ -328,6 +342,8 @@ pub(super) fn xread(request: Request, run: &mut OpenRun) -> Plan<Answer> {
         run.push(On(Stream, run.namespace, &request[key]).lookup(Lookup::Select(selection)));
         keys.push(request[key].clone());
     }
+
+    // The reply omits the streams without items.
     Ok(Box::new(|results| {
         let mut streams = Vec::new();
         for key in keys {

@@ -42,6 +42,7 @@ pub(super) fn mget(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 pub(super) fn set(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
     let mut put = Put::new(run.namespace, request[1].clone(), request[2].clone());
     let mut expiry = None;
+
     let mut options = request[3..].iter();
     while let Some(argument) = options.next() {
         match &*option(argument) {
@@ -58,25 +59,32 @@ pub(super) fn set(request: Request, run: &mut OpenRun, calendar: &Calendar) -> P
             _ => return Err(syntax_error()),
         }
     }
+
     if expiry.is_some_and(Expiry::has_passed) {
         return set_expired(put, run);
     }
+
     let previous = put.previous;
-    // A rejected write does not return the existing value.
+
+    // With NX and GET, read the key first, because a rejected write does not return the existing value.
     let reads = previous && put.condition == Some(Condition::Absent);
     if reads {
         run.read(&request[1]);
     }
+
     let write = ExpiringWrite::Put(string(put));
     run.push(expiry.unwrap_or_default().step(write));
+
     Ok(Box::new(move |results| {
         let existing = match reads {
             true => results.value()?,
             false => None,
         };
+
         Ok(match results.stored()? {
             Some(reply) if previous => Reply::maybe(reply.previous.map(|entry| entry.value)),
             Some(_) => Reply::OK,
+            // The condition did not hold, so nothing was written.
             None => Reply::maybe(existing),
         })
     }))
@@ -175,12 +183,15 @@ fn take(key: &Bytes, run: &mut OpenRun) -> Plan<Answer> {
 
 pub(super) fn getex(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
     let mut expiry = Expiry::default();
+    // `lifetime` is `None` if the command leaves the expiry as it is.
     let lifetime = match &request[2..] {
         [] => None,
         [persist] if option(persist) == "persist" => Some(Lifetime::Forever),
         [unit, time] => {
             let unit = Unit::parse(&option(unit)).ok_or_else(syntax_error)?;
             expiry = calendar.positive(integer(time)?, unit, "getex")?;
+
+            // A date in the past deletes the key, as GETDEL does.
             if expiry.has_passed() {
                 return take(&request[1], run);
             }
@@ -188,6 +199,8 @@ pub(super) fn getex(request: Request, run: &mut OpenRun, calendar: &Calendar) ->
         }
         _ => return Err(syntax_error()),
     };
+
+    // Read the value, and then change its expiry in a second step.
     let key = &request[1];
     run.read(key);
     let touches = lifetime.is_some();
@@ -199,6 +212,7 @@ pub(super) fn getex(request: Request, run: &mut OpenRun, calendar: &Calendar) ->
             when: TouchWhen::Always,
         }))
     }));
+
     Ok(Box::new(move |results| {
         let value = results.value()?;
         if touches {

@@ -136,17 +136,24 @@ impl Host<'_, '_, '_> {
                 self.namespace = self.database(&request[1])?;
                 Reply::OK
             }
+
             ("keys", _) => Reply::Array(self.all_keys(Pattern::new(request[1].clone()))?),
             ("dbsize", _) => {
                 let allowed = self.supervisor.check_listing(&self.namespace, &[]);
                 self.stage.require(allowed)?;
                 Reply::count(self.stage.count(&self.namespace)? as usize)
             }
+
             ("scan", _) => {
                 let mut scan = Scan::parse(&request)?;
-                // A search for a forgotten cursor would block all other writes.
+
+                // Use only a cursor that this member remembers. A search for a forgotten one would block all other
+                // writes.
                 let page =
                     commands::find_bookmark(self.supervisor.hub(), &self.namespace, scan.cursor)?;
+
+                // If another page follows, remember its position. The step puts that bookmark in the log, so that the
+                // other members learn the cursor, too.
                 let (mut keys, mut cursor) = (Vec::new(), 0);
                 if let Some(next) = self.add_keys(&mut scan, page, &mut keys)?.1 {
                     let bookmark =
@@ -156,8 +163,11 @@ impl Host<'_, '_, '_> {
                         self.stage.take(&[Step::Bookmark(bookmark)])?;
                     }
                 }
+
                 Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(keys)])
             }
+
+            // Run MSETNX as EXISTS and then MSET. No other write can come between the calls of a script.
             ("msetnx", count) if count % 2 == 0 => wrong_number("msetnx"),
             ("msetnx", _) => {
                 let keys = request[1..].iter().step_by(2).cloned();
@@ -172,8 +182,10 @@ impl Host<'_, '_, '_> {
                     error => error,
                 }
             }
-            // Its writes are not replicated yet.
+
+            // Report no replicas, because the writes of the script are not replicated yet.
             ("wait", _) => Reply::Integer(0),
+
             ("bitfield" | "bitop" | "setbit", _) => self.write_bits(&request)?,
             ("copy", _) => self.copy(&request)?,
             ("randomkey", _) => Reply::maybe(self.random_key()?),

@@ -259,6 +259,7 @@ impl Request {
         })
     }
 
+    /// Runs SCRIPT, or a form of EVAL or EVALSHA.
     fn dispatch(
         &mut self,
         sandbox: &mut Sandbox,
@@ -273,12 +274,17 @@ impl Request {
         if command == "script" {
             return manage(sandbox, &option(first), rest, stage);
         }
+
+        // The other commands have the arguments `script numkeys key... argument...`.
         let (count, rest) = rest.split_first().ok_or_else(|| wrong_number(&command))?;
         let count = usize::try_from(integer(count)?)
             .map_err(|_| Reply::error("Number of keys can't be negative"))?;
         let (keys, arguments) = rest
             .split_at_checked(count)
             .ok_or_else(|| Reply::error("Number of keys can't be greater than number of args"))?;
+
+        // Compile the script. For EVALSHA, `first` is the id of a stored script. For EVAL, it is the text, which is
+        // also stored.
         let id = if command.starts_with("evalsha") {
             let missing =
                 || Reply::Error("NOSCRIPT No matching script. Please use EVAL.".to_owned());
@@ -294,6 +300,8 @@ impl Request {
         } else {
             load(sandbox, first, stage)?
         };
+
+        // Run the script. It is read-only if the command ends in `_RO`, or if the script declares that.
         let mut host = self.host(
             script,
             stage,

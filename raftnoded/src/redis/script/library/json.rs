@@ -35,8 +35,10 @@ fn settings(lua: &Lua) -> Settings {
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     type Change = fn(&mut Settings, usize);
+
     let library = lua.create_table()?;
     library.set("null", null())?;
+
     library.set(
         "encode",
         lua.create_function(|lua, value: Value| {
@@ -49,6 +51,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
             lua.create_string(encoder.out)
         })?,
     )?;
+
     library.set(
         "decode",
         lua.create_function(|lua, text: LuaString| {
@@ -60,11 +63,15 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
                 max_depth: settings(lua).decode_depth,
             };
             let value = decoder.value(0)?;
+
+            // Only whitespace may follow the value.
             decoder
                 .peek()
                 .map_or(Ok(value), |_| Err(decoder.unexpected("the end")))
         })?,
     )?;
+
+    // Each of these functions changes one setting. The last two are accepted, but have no effect.
     let changes: [(_, Change); 7] = [
         ("encode_max_depth", |it, depth| {
             it.encode_depth = depth.min(MAX_DEPTH)
@@ -84,6 +91,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         ("encode_keep_buffer", |_, _| {}),
         ("decode_invalid_numbers", |_, _| {}),
     ];
+
+    // The argument is a number, or a boolean that counts as 0 or 1. Any other argument changes nothing.
     for (name, change) in changes {
         library.set(
             name,
@@ -97,6 +106,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
             })?,
         )?;
     }
+
     Ok(library)
 }
 
@@ -177,11 +187,16 @@ impl Encoder<'_> {
                 "Cannot serialise, excessive nesting ({depth})"
             )));
         }
+
+        // `highest` is the highest key, if all keys are positive integers. An array with too many holes is an error,
+        // unless the script has asked to encode it as an object.
         let (count, highest) = shape(self.lua, table)?;
         let is_sparse = highest.is_some_and(|it| it > 10 && it > 2 * count);
         if is_sparse && !self.settings.converts_sparse {
             return Err(error("Cannot serialise table: excessively sparse array"));
         }
+
+        // Write an array, with `null` for each hole. An empty table becomes an object.
         if let Some(length) = highest.filter(|it| *it > 0 && !is_sparse) {
             for position in 1..=length {
                 self.out.push(if position == 1 { b'[' } else { b',' });
@@ -190,9 +205,12 @@ impl Encoder<'_> {
             self.out.push(b']');
             return Ok(());
         }
+
+        // Write an object.
         self.out.push(b'{');
         let start = self.out.len();
-        // `for_each` is a C call, and Lua nests at most 200 of them.
+
+        // Iterate with `pairs`, because `for_each` is a C call, and Lua nests at most 200 of them.
         for pair in table.pairs::<Value, Value>() {
             let (key, value) = pair?;
             if self.out.len() > start {
@@ -202,6 +220,7 @@ impl Encoder<'_> {
             self.value(&value, depth)?;
         }
         self.out.push(b'}');
+
         Ok(())
     }
 
@@ -320,11 +339,15 @@ impl Decoder<'_> {
         if !self.skip(b"\"") {
             return Err(self.unexpected("string"));
         }
+
+        // Each arm decodes the next byte or escape, and returns its length in the text.
         let mut bytes = Vec::new();
         loop {
             self.at += match self.text[self.at..] {
                 [b'"', ..] => break,
                 [b'\\', b'u', ..] => {
+                    // `unit` reads the UTF-16 code unit of the `\uXXXX` at an offset. A character takes one such
+                    // escape, or two for a surrogate pair.
                     let unit = |at: usize| {
                         let digits = self
                             .text
@@ -351,7 +374,10 @@ impl Decoder<'_> {
                 [] => return Err(self.unexpected("the end of the string")),
             };
         }
+
+        // Skip the closing quote.
         self.at += 1;
+
         limits::spend(self.lua, bytes.len() as u64 / 4)?;
         self.lua.create_string(bytes)
     }

@@ -45,6 +45,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
     natives.set("find", lua.create_function(patterns::find)?)?;
     natives.set("is_weak", lua.create_function(is_weak)?)?;
     natives.set("random", lua.create_function(random)?)?;
+
     natives.set(
         "randomseed",
         lua.create_function(|lua, seed: f64| {
@@ -52,6 +53,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
             Ok(())
         })?,
     )?;
+
     natives.set(
         "sha1hex",
         lua.create_function(|lua, text: Option<LuaString>| {
@@ -60,13 +62,15 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
             Ok(hex(script_id(&text.as_bytes())))
         })?,
     )?;
+
     natives.set(
         "log",
         lua.create_function(|lua, (_, parts): (f64, Variadic<Value>)| {
             limits::spend(lua, parts.len() as u64)?;
+
             let mut text = Vec::new();
             for part in parts {
-                // Like Redis, it skips what is neither a string nor a number.
+                // Like Redis, skip the parts that are neither a string nor a number.
                 if text.len() < MAX_LOGGED
                     && let Some(part) = lua.coerce_string(part)?
                 {
@@ -74,7 +78,8 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
                     text.extend(part.as_bytes().iter().take(MAX_LOGGED));
                 }
             }
-            // A script must not fill the log of the member, so its level does not count.
+
+            // Ignore the level that the script has given, because a script must not fill the log of the member.
             tracing::debug!(
                 "a script logs: {}",
                 text[..text.len().min(MAX_LOGGED)].escape_ascii()
@@ -82,6 +87,7 @@ pub(super) fn natives(lua: &Lua) -> mlua::Result<Table> {
             Ok(())
         })?,
     )?;
+
     natives.set("bit", bit(lua)?)?;
     natives.set("cjson", json::library(lua)?)?;
     natives.set("cmsgpack", msgpack::library(lua)?)?;
@@ -144,6 +150,8 @@ fn bits(number: f64) -> i32 {
 /// Returns the library LuaBitOp.
 fn bit(lua: &Lua) -> mlua::Result<Table> {
     type Operation = fn(i32, i32) -> i32;
+
+    // The unary operations ignore their second operand. The others are folded over all arguments, from left to right.
     let unary: [(_, Operation); 3] = [
         ("tobit", |x, _| x),
         ("bnot", |x, _| !x),
@@ -159,6 +167,7 @@ fn bit(lua: &Lua) -> mlua::Result<Table> {
         ("rol", |x, y| x.rotate_left(y as u32)),
         ("ror", |x, y| x.rotate_right(y as u32)),
     ];
+
     let library = lua.create_table()?;
     for (name, operation) in unary {
         library.set(
@@ -172,6 +181,8 @@ fn bit(lua: &Lua) -> mlua::Result<Table> {
         };
         library.set(name, lua.create_function(fold)?)?;
     }
+
+    // `tohex` returns the lowest digits, at most 8. A negative count asks for capital letters.
     library.set(
         "tohex",
         lua.create_function(|_, (x, digits): (f64, Option<f64>)| {
@@ -184,6 +195,7 @@ fn bit(lua: &Lua) -> mlua::Result<Table> {
             })
         })?,
     )?;
+
     Ok(library)
 }
 

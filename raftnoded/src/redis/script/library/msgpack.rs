@@ -51,7 +51,10 @@ fn pack(lua: &Lua, arguments: &Table, count: usize) -> mlua::Result<Returned> {
 
 fn write(lua: &Lua, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
     limits::check_size(lua, out.len())?;
+
     match (value, number(value)) {
+        // A number is written as an integer if it is whole and fits, or else as the smaller float that holds it
+        // exactly.
         (_, Some(it)) if it.fract() == 0.0 && it.abs() < i64::MAX as f64 => {
             encode::write_sint(out, it as i64).map_err(error)?;
         }
@@ -59,12 +62,15 @@ fn write(lua: &Lua, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Res
             encode::write_f32(out, it as f32).map_err(error)?
         }
         (_, Some(it)) => encode::write_f64(out, it).map_err(error)?,
+
         (Value::Boolean(flag), _) => encode::write_bool(out, *flag)?,
         (Value::String(text), _) => {
             let text = text.as_bytes();
             encode::write_str_len(out, text.len() as u32).map_err(error)?;
             out.extend_from_slice(&text);
         }
+
+        // A table with exactly the keys 1 to `count` is an array. Any other table is a map.
         (Value::Table(table), _) if depth < MAX_PACKED_DEPTH => match shape(lua, table)? {
             (count, Some(length)) if count == length => {
                 encode::write_array_len(out, count as u32).map_err(error)?;
@@ -80,8 +86,11 @@ fn write(lua: &Lua, out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Res
                 })?;
             }
         },
+
+        // Other types, and tables that are nested too deeply, become nil.
         _ => encode::write_nil(out)?,
     }
+
     Ok(())
 }
 
@@ -133,6 +142,9 @@ fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
     if depth > MAX_DEPTH {
         return Err(error("Too many nested data structures in input."));
     }
+
+    // Read the marker and the number that belongs to it. `raw` has the bits of a number, the length of a string, or the
+    // number of entries in an array or a map.
     let marker = Marker::from_u8(take(rest, 1)?[0]);
     let raw = match marker {
         Marker::FixPos(it) | Marker::FixStr(it) | Marker::FixArray(it) | Marker::FixMap(it) => {
@@ -155,6 +167,7 @@ fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
         Marker::U64 | Marker::I64 | Marker::F64 => unsigned(rest, 8)?,
         _ => 0,
     };
+
     Ok(match marker {
         Marker::Null => Value::Nil,
         Marker::True | Marker::False => Value::Boolean(marker == Marker::True),
@@ -168,6 +181,7 @@ fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
         Marker::I64 => Value::Number(raw as i64 as f64),
         Marker::F32 => Value::Number(f32::from_bits(raw as u32).into()),
         Marker::F64 => Value::Number(f64::from_bits(raw)),
+
         Marker::FixStr(_)
         | Marker::Str8
         | Marker::Str16
@@ -175,6 +189,7 @@ fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
         | Marker::Bin8
         | Marker::Bin16
         | Marker::Bin32 => Value::String(lua.create_string(take(rest, raw as usize)?)?),
+
         Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
             let table = lua.create_table()?;
             (1..=raw as usize)
@@ -188,6 +203,7 @@ fn read(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
             })?;
             Value::Table(table)
         }
+
         _ => return Err(error("Bad data format in input.")),
     })
 }

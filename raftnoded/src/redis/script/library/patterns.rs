@@ -36,12 +36,16 @@ pub(super) fn find(
     (text, pattern, from, is_plain): (LuaString, LuaString, Option<f64>, bool),
 ) -> mlua::Result<MultiValue> {
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+
+    // Convert `from` to an offset. Lua counts from 1, and a negative position counts from the end.
     let from = from.map_or(1, |it| it as i64);
     let from = if from < 0 {
         from.saturating_add(text.len() as i64)
     } else {
         from - 1
     };
+
+    // `anchored` is the pattern without its leading `^`, if it has one.
     let anchored = pattern.strip_prefix(b"^").filter(|_| !is_plain);
     let mut matcher = Matcher {
         lua,
@@ -49,6 +53,8 @@ pub(super) fn find(
         captures: Vec::new(),
         steps: 0,
     };
+
+    // Try each start in turn. An anchored pattern may only match at the first one.
     for start in from.clamp(0, text.len() as i64) as usize..=text.len() {
         let end = if is_plain {
             matcher.count(1 + pattern.len() / 64)?;
@@ -58,6 +64,7 @@ pub(super) fn find(
         } else {
             matcher.matches(start, anchored.unwrap_or(&pattern), 0)?
         };
+
         if let Some(end) = end {
             let ends = [start + 1, end].map(|it| Ok(Value::Number(it as f64)));
             let captures = matcher.captures.iter().map(|capture| match *capture {
@@ -69,10 +76,12 @@ pub(super) fn find(
             });
             return ends.into_iter().chain(captures).collect();
         }
+
         if anchored.is_some() {
             break;
         }
     }
+
     Ok([Value::Nil].into_iter().collect())
 }
 
@@ -171,18 +180,27 @@ impl Matcher<'_> {
         if depth > MAX_DEPTH {
             return Err(error("pattern too complex"));
         }
+
+        // Match one item of the pattern per iteration. `length` is the number of bytes that the item matches, or `None`
+        // if it fails. Captures and repetitions may have to backtrack, so they match the rest recursively.
         loop {
             self.count(1)?;
             let (length, rest) = match pattern {
                 [] => return Ok(Some(at)),
                 [b'$'] => return Ok((at == self.text.len()).then_some(at)),
+
                 [b'(', b')', rest @ ..] => {
                     return self.open(Capture::Position(at), at, rest, depth);
                 }
                 [b'(', rest @ ..] => return self.open(Capture::Open(at), at, rest, depth),
                 [b')', rest @ ..] => return self.close(at, rest, depth),
+
+                // `%bxy` matches from an `x` to the `y` that balances it.
                 [b'%', b'b', open, close, rest @ ..] => (self.balanced(at, *open, *close)?, rest),
                 [b'%', b'b', ..] => return Err(error("unbalanced pattern")),
+
+                // `%f[set]` matches no bytes, at a place where the previous byte is not in the set and the next one is.
+                // Both ends of the text count as a zero byte.
                 [b'%', b'f', b'[', ..] => {
                     let (set, rest) = split_single(&pattern[2..])?;
                     self.count(set.len())?;
@@ -195,6 +213,8 @@ impl Matcher<'_> {
                     )
                 }
                 [b'%', b'f', ..] => return Err(error("missing '[' after '%f' in pattern")),
+
+                // `%1` to `%9` match the text of an earlier capture again.
                 [b'%', digit @ b'0'..=b'9', rest @ ..] => {
                     let capture = usize::from(digit - b'0')
                         .checked_sub(1)
@@ -210,6 +230,8 @@ impl Matcher<'_> {
                         rest,
                     )
                 }
+
+                // Any other item stands for one byte, and may be followed by a repetition.
                 _ => match split_single(pattern)? {
                     (single, [how @ (b'*' | b'+' | b'?' | b'-'), rest @ ..]) => {
                         return self.repeat(at, single, *how, rest, depth);
@@ -217,6 +239,7 @@ impl Matcher<'_> {
                     (single, rest) => (self.has(at, single)?.then_some(1), rest),
                 },
             };
+
             let Some(length) = length else {
                 return Ok(None);
             };

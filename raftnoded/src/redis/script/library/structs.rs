@@ -66,6 +66,8 @@ impl<'a> Format<'a> {
                 b'c' => (Field::Chars, self.number(1)),
                 b's' => (Field::Terminated, 0),
                 b'x' => (Field::Padding, 1),
+                // These options set the byte order or the alignment for later fields, and are no fields. A space is
+                // ignored.
                 b'>' | b'<' | b'=' | b'!' | b' ' => {
                     match letter {
                         b'!' => self.alignment = self.number(8),
@@ -81,11 +83,15 @@ impl<'a> Format<'a> {
                     )));
                 }
             };
+
             if field == integer && !(1..=16).contains(&size) {
                 return Err(error(format!(
                     "integral size {size} is not between 1 and 16"
                 )));
             }
+
+            // Align the field to its size, but to no more than the alignment of the format. Characters are never
+            // aligned.
             let alignment = if field == Field::Chars {
                 1
             } else {
@@ -93,6 +99,7 @@ impl<'a> Format<'a> {
             };
             return Ok(Some((field, size, at.next_multiple_of(alignment))));
         }
+
         Ok(None)
     }
 
@@ -139,6 +146,8 @@ fn pack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
 fn unpack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
     let text = arguments.raw_get::<LuaString>(1)?.as_bytes();
     let data = arguments.raw_get::<LuaString>(2)?.as_bytes();
+
+    // The optional third argument is the position of the first field, counted from 1.
     let start = arguments
         .raw_get::<Option<usize>>(3)?
         .unwrap_or(1)
@@ -146,11 +155,15 @@ fn unpack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
     let mut at = start
         .filter(|it| *it <= data.len())
         .ok_or_else(|| error("offset is out of range"))?;
+
     let (mut format, mut returned) = (Format::new(&text), Returned::new(lua)?);
     let too_short = || error("data string too short");
     while let Some((field, mut size, aligned)) = format.next(at)? {
         limits::spend(lua, 4)?;
         let rest = data.get(aligned..).ok_or_else(too_short)?;
+
+        // Two fields have no fixed size. `s` ends at a zero byte. `c0` takes its size from the previous value, which is
+        // then no longer returned.
         if field == Field::Terminated {
             size = rest
                 .iter()
@@ -165,6 +178,8 @@ fn unpack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
         }
         let bytes = rest.get(..size).ok_or_else(too_short)?;
         at = aligned + size + usize::from(field == Field::Terminated);
+
+        // Convert the bytes to a value. `raw` reads them as an unsigned number in the byte order of the format.
         let raw = || {
             format
                 .ordered(bytes)
@@ -175,6 +190,7 @@ fn unpack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
         match field {
             Field::Integer { is_signed: false } => returned.push(raw() as f64)?,
             Field::Integer { is_signed: true } => {
+                // Shift left and back to extend the sign.
                 let unused = 128 - 8 * size;
                 returned.push(((raw() << unused) as i128 >> unused) as f64)?;
             }
@@ -184,6 +200,7 @@ fn unpack(lua: &Lua, arguments: &Table, _: usize) -> mlua::Result<Returned> {
             Field::Padding => {}
         }
     }
+
     returned.push(at + 1).map(|()| returned)
 }
 

@@ -43,16 +43,20 @@ impl Host<'_, '_, '_> {
         to: &Bytes,
         replaces: bool,
     ) -> Result<bool, Stop> {
+        // Read the source key with its type and its date of expiry. The date stays in `results` until the copy exists.
         let date = Step::GetDate(Get::new(source, from.clone()));
         let mut results = self.take(read_typed(source, from).into_iter().chain([date]))?;
         let Some((entry, value_type)) = typed(&mut results)? else {
             return Ok(false);
         };
+
         if !replaces && self.command("exists", &[to])? != Reply::Integer(0) {
             return Ok(false);
         }
+
+        // Write the copy.
         let steps = match entry.collection() {
-            // Its blocks then stay out of the log.
+            // Copy a bitmap within a namespace as an OR of one source, so that its blocks stay out of the log.
             Some(it) if it.kind == CollectionKind::Bitmap && source == self.namespace => {
                 vec![
                     On(it.kind, source, to)
@@ -74,6 +78,8 @@ impl Host<'_, '_, '_> {
         for step in steps {
             self.take([step])?.next()?;
         }
+
+        // Give the copy the expiry of the source: its date if one is stored, or else its remaining TTL.
         match (results.next()?, entry.ttl) {
             (StepResult::Date(Some(date)), _) => {
                 self.command("pexpireat", &[to, &date.to_string().into()])?
@@ -90,6 +96,8 @@ impl Host<'_, '_, '_> {
         Ok(found(&mut self.take([on.lookup(lookup)])?)?)
     }
 
+    /// Returns the steps that copy a collection to a key in the selected database. `from` has the kind, the namespace
+    /// and the key of the source.
     fn steps_to_copy(&mut self, from: On<'_>, to: &Bytes) -> Result<Vec<Step>, Stop> {
         let load = |elements, is_first| Mutation::Load {
             elements,
@@ -101,14 +109,18 @@ impl Host<'_, '_, '_> {
                 Lifetime::Keep
             },
         };
+
+        // Copy the elements.
         let mut mutations = Vec::new();
         if from.1 == self.namespace && self.stage.has(Feature::Copies) {
-            // The elements then stay out of the log.
+            // Let each member copy them from its own state, so that they stay out of the log.
             mutations.push(Mutation::StoreCopy(from.2.clone()));
         } else {
             let all = elements(self.look_up(from, Lookup::Select(Span::ALL.into()))?);
             mutations.push(load(all, true));
         }
+
+        // A stream also has counters and consumer groups.
         if from.0 == CollectionKind::Stream
             && let Answer::Stream(_, counters) = self.look_up(from, Lookup::Describe)?
         {
@@ -117,13 +129,15 @@ impl Host<'_, '_, '_> {
                 Lookup::Groups(GroupLookup::Details { limit: u64::MAX }),
             )?);
             for row in &mut rows {
-                // The copy has the same counters, so `read` still holds.
+                // Clear the lag, so that the load keeps `read` instead of deriving it. The copy has the same counters,
+                // so `read` still holds.
                 if let Element::OfGroup(row) = row
                     && let GroupRow::Group(group) = &mut **row
                 {
                     group.lag = None;
                 }
             }
+
             mutations.push(Mutation::SetCounters {
                 last: counters.last,
                 added: Some(counters.added),
@@ -131,6 +145,7 @@ impl Host<'_, '_, '_> {
             });
             mutations.extend((!rows.is_empty()).then(|| load(rows, false)));
         }
+
         let on = On(from.0, &self.namespace, to);
         Ok(mutations.into_iter().map(|it| on.mutation(it)).collect())
     }
