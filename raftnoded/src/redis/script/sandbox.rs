@@ -103,16 +103,20 @@ fn split_shebang(text: &[u8]) -> Result<(&[u8], bool), Reply> {
     let Some(rest) = text.strip_prefix(b"#!") else {
         return Ok((text, false));
     };
+
     let length = rest.iter().position(|it| *it == b'\n');
-    // The line break stays, so that errors have the right line.
+    // Keep the line break in the body, so that errors have the right line numbers.
     let (line, body) = rest.split_at(length.ok_or_else(|| Reply::error("Invalid script shebang"))?);
     let line = String::from_utf8_lossy(&line[..line.len().min(256)]);
+
     let mut words = line.split_ascii_whitespace();
     if words.next() != Some("lua") {
         return Err(Reply::error(format!(
             "Unexpected engine in script shebang: #!{line}"
         )));
     }
+
+    // Only `no-writes` has an effect. The other flags of Redis are accepted and ignored.
     let mut only_reads = false;
     for word in words {
         let flags = word.strip_prefix("flags=");
@@ -130,6 +134,7 @@ fn split_shebang(text: &[u8]) -> Result<(&[u8], bool), Reply> {
             }
         }
     }
+
     Ok((body, only_reads))
 }
 
@@ -244,8 +249,10 @@ impl Sandbox {
         let lua = &self.lua;
         limits::reset(lua);
         library::reset(lua);
+
         let script = self.compiled.get(&invocation.id).map(|(script, _)| script);
         let ran = lua.scope(|scope| {
+            // `call` runs one command for the script, and converts the reply to a Lua value.
             let call = scope.create_function_mut(
                 |lua, (arguments, count, is_resp3): (Table, usize, bool)| {
                     limits::spend(lua, CALL_INSTRUCTIONS + count as u64)?;
@@ -258,16 +265,21 @@ impl Sandbox {
                     values::to_lua(lua, reply, is_resp3)
                 },
             )?;
+
             let strings =
                 |all: &[Bytes]| values::sequence(lua, all.iter().cloned().map(Reply::Bytes), false);
             let (keys, arguments) = (strings(invocation.keys)?, strings(invocation.arguments)?);
             self.run
                 .call::<(Value, Option<Table>, bool)>((script, call, keys, arguments))
         });
+
+        // The outer result has the errors of Lua itself. The inner one has the error that the script threw.
         let encoded = ran.and_then(|(value, error, is_resp3)| match error {
             None => values::encode(lua, &value, invocation.version, is_resp3).map(Ok),
             Some(error) => values::failure(&error, &hex(invocation.id)).map(Err),
         });
+
+        // An exceeded limit takes precedence over any other result.
         match (encoded, limits::exceeded(lua)) {
             (_, Some(limit)) => Err(limit.into()),
             (Ok(reply), None) => reply.map_err(Failure::from),

@@ -77,12 +77,14 @@ pub(super) fn sequence(
 /// Converts the reply to a command of a script.
 pub(super) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Value> {
     let nested = |(one, other)| Reply::Array(vec![one, other]);
+
     match reply {
         Reply::Text(text) => tagged(lua, "ok", text),
         Reply::Error(message) => tagged(lua, "err", message),
         Reply::Integer(number) => Ok(Value::Number(number as f64)),
         Reply::Bytes(bytes) | Reply::Encoded(bytes) => {
-            // Lua hashes only some bytes of a long string, so many similar ones take quadratic time.
+            // Lua hashes only some bytes of a long string, so many similar strings take quadratic time. Check the
+            // limits for each one.
             limits::spend(lua, 1)?;
             lua.create_string(bytes).map(Value::String)
         }
@@ -90,6 +92,8 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
         Reply::Null | Reply::NullArray | Reply::EncodedArray(..) => Ok(Value::Boolean(false)),
         Reply::Double(score) if is_resp3 => tagged(lua, "double", f64::from(score)),
         Reply::Double(score) => score.to_string().into_lua(lua),
+
+        // In RESP3, a set or a map becomes a table under a field that names its type.
         Reply::Set(members) if is_resp3 => {
             let table = lua.create_table()?;
             members
@@ -104,6 +108,8 @@ pub(super) fn to_lua(lua: &Lua, reply: Reply, is_resp3: bool) -> mlua::Result<Va
             }
             tagged(lua, "map", table)
         }
+
+        // All other collections become sequences. Their pairs are either nested or flattened.
         Reply::Pairs(pairs) if is_resp3 => sequence(lua, pairs.into_iter().map(nested), true),
         Reply::Groups(pairs) => sequence(lua, pairs.into_iter().map(nested), false),
         Reply::Map(pairs) | Reply::Pairs(pairs) => {
@@ -208,6 +214,8 @@ impl Encoder<'_> {
     fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         let is_three = self.version == Version::Three;
         let field = |name: &str| table.raw_get::<Value>(name);
+
+        // A field such as `err` or `map` selects the type of the reply. A table without one is an array.
         if let Some(text) = message(&field("err")?) {
             self.line(b'-', &text);
         } else if let Some(text) = message(&field("ok")?) {
@@ -228,7 +236,7 @@ impl Encoder<'_> {
                 if is_three { b'%' } else { b'*' },
                 if is_three { count } else { 2 * count },
             );
-            // `for_each` is a C call, and Lua nests fewer of them than a reply may nest tables.
+            // Avoid `for_each`: it is a C call, and Lua nests fewer of those than a reply may nest tables.
             for pair in map.pairs::<Value, Value>() {
                 let (key, value) = pair?;
                 self.value(&key, depth)?;
@@ -248,6 +256,7 @@ impl Encoder<'_> {
                 .sequence_values()
                 .try_for_each(|item| self.value(&item?, depth))?;
         }
+
         limits::spend(self.lua, 1)
     }
 }

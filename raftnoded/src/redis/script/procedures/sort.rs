@@ -77,6 +77,8 @@ impl Host<'_, '_, '_> {
     ) -> Result<Reply, Stop> {
         let (key, mut options) = (&request[1], Options::parse(&request[2..], may_store)?);
         let (first, last) = (&"0".into(), &"-1".into());
+
+        // Read all elements, with the command that suits the type of the key. A missing key is an empty list.
         let Reply::Text(kind) = self.command("type", &[key])? else {
             return Err(syntax_error().into());
         };
@@ -90,9 +92,12 @@ impl Host<'_, '_, '_> {
             return Err(Reply::Error(WRONG_TYPE.to_owned()).into());
         };
         let mut all = all.into_iter().filter_map(bytes_of).collect::<Vec<_>>();
+
+        // `left` is the remaining allowance, which each use of a pattern reduces.
         let mut left = self.allowance();
+
+        // A BY pattern without `*` turns the sorting off. But a set has no order to keep, so it is sorted as text.
         let mut keeps_order = options.by.as_ref().is_some_and(|it| !it.contains(&b'*'));
-        // A set has no order to keep.
         if keeps_order && kind == "set" {
             (keeps_order, options.by, options.is_text) = (false, None, true);
         }
@@ -102,6 +107,8 @@ impl Host<'_, '_, '_> {
         if options.is_descending {
             all.reverse();
         }
+
+        // Apply LIMIT, and replace each element with the values of the GET patterns, if there are any.
         let mut result = Vec::new();
         for element in all
             .into_iter()
@@ -113,9 +120,12 @@ impl Host<'_, '_, '_> {
             }
             result.extend(options.gets.is_empty().then_some(Some(element)));
         }
+
         let Some(target) = &options.target else {
             return Ok(Reply::Array(result.into_iter().map(Reply::maybe).collect()));
         };
+
+        // STORE replaces the target with a list, in which a missing value is an empty string.
         let values: Vec<_> = result.into_iter().map(Option::unwrap_or_default).collect();
         if self.stage.has(Feature::SortedLists) {
             let (count, on) = (
@@ -126,6 +136,8 @@ impl Host<'_, '_, '_> {
                 .next()?;
             return Ok(Reply::count(count));
         }
+
+        // A lower feature level has no single step for that, so use two commands.
         self.command("del", &[target])?;
         if !values.is_empty() {
             self.command(
