@@ -121,29 +121,36 @@ impl WithoutAuthority {
     /// Returns the headers without `:authority`.
     fn rewrite(&mut self, mut block: &[u8]) -> Option<Vec<u8>> {
         let mut output = Vec::with_capacity(block.len());
+
         while let Some(&first) = block.first() {
-            // The bits of the first byte that have a number, and the strings that follow unless it is 0.
+            // The first byte gives the kind of the field. `mask` has its bits that start the number of a table entry.
+            // `strings` is 1 if a literal value follows, and 0 if the entry has the value, too.
             let (mask, strings) = match first {
                 0x80.. => (0x7f, 0),
                 0x40.. => (0x3f, 1),
                 0x20.. => {
-                    // The size of the table.
+                    // This changes the size of the table, and is no header. Pass it on.
                     put_number(&mut output, (0x20, 0x1f), take_number(&mut block, 0x1f)?);
                     continue;
                 }
                 _ => (0x0f, 1),
             };
+
+            // Find the end of the field. With the number 0, a literal name precedes the value.
             let (number, rest) = (take_number(&mut block, mask)?, block);
             for _ in 0..strings * (1 + usize::from(number == 0)) {
                 let length = take_number(&mut block, 0x7f)?;
                 block = block.get(length..)?;
             }
             let strings = &rest[..rest.len() - block.len()];
+
+            // `kept` is the number under which `h2` knows the entry, or `None` if the header is `:authority`.
             let kept = match number {
                 0 if NAMES.iter().any(|it| strings.starts_with(it)) => None,
                 AUTHORITY => None,
                 ..NEWEST => Some(number),
                 _ => {
+                    // The table of `h2` lacks the removed entries, so each newer one of them lowers the number.
                     let bit = 1u128.checked_shl(u32::try_from(number - NEWEST).ok()?)?;
                     let newer = (self.removed & (bit - 1)).count_ones() as usize;
                     (self.removed & bit == 0).then_some(number - newer)
@@ -153,10 +160,13 @@ impl WithoutAuthority {
                 put_number(&mut output, (first & !mask, mask), number);
                 output.extend_from_slice(strings);
             }
+
+            // This kind of field adds an entry to the client's table. Record whether `h2` lacks that entry.
             if mask == 0x3f {
                 self.removed = self.removed << 1 | u128::from(kept.is_none());
             }
         }
+
         Some(output)
     }
 }

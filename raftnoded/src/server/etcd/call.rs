@@ -82,22 +82,28 @@ impl Call {
             Encoding::Json => "grpc-metadata-hasleader",
         });
         let needs_leader = needs_leader.is_some_and(|it| it == "true");
+
         let (sender, namespace) = connection.log_in(headers).await?;
+
         let service = connection.service();
         let waiting = Waiting {
             service: Arc::clone(service),
             stay: Stay::until(timeout.map(|it| Instant::now().into_std() + it)),
             reports_no_leader: match route {
-                // The library for Go always asks for a leader there.
+                // The library for Go always asks for a leader here, and that error would end its keep-alive
+                // permanently.
                 Route::KeepAlive => false,
-                // One that ran at a fit member moves first. The next member tells it if none has a leader.
+                // A stream that started at a fit member should move to another one first. That member reports the error
+                // if no member has a leader.
                 Route::Watch | Route::Observe => {
                     needs_leader && service.fitness().unfit().is_some()
                 }
                 _ => true,
             },
         };
-        // The client would rather have an error than wait at a member without a leader.
+
+        // A client that asks for a leader prefers an error to a wait at a member without one. Only a member that is
+        // starting lets it wait.
         match needs_leader.then(|| service.fitness().unfit()).flatten() {
             Some(_) if service.is_in_contact() => {}
             // Boxed to keep the request's future small.
@@ -105,6 +111,7 @@ impl Call {
             Some(unfit) => return Err(waiting.status(Dismissal::Unfit(unfit))),
             None => {}
         }
+
         Ok(Self {
             connection,
             encoding,

@@ -72,33 +72,38 @@ pub(in crate::server) async fn serve(
     newcomer: Newcomer<'_>,
     gateway: &Arc<Gateway>,
 ) -> io::Result<()> {
-    // Clients learn it before the member refuses calls, so they send the next ones elsewhere.
+    // This signal comes before the member refuses calls, so clients send their next calls elsewhere.
     let stopping = gateway.service.stopping();
     if stopping.is_cancelled() {
         return Ok(());
     }
+
     let caller = Caller::new(&socket, Protocol::Etcd);
     let (capacity, account) = (newcomer.capacity, newcomer.account);
     let state = Connection::new(gateway, Peer::new(caller, newcomer));
+
     // A connection beyond the limit ends after its first error.
     let is_refused = &CancellationToken::new();
     let service = service_fn(|request| {
         if capacity == Capacity::Exceeded {
             is_refused.cancel();
         }
-        // Boxed, because hyper moves it several times.
+        // Boxed, because hyper moves the future several times.
         let response = Box::pin(super::respond(Arc::clone(&state), request));
         response.map(Ok::<_, Infallible>)
     });
+
+    // Count the bytes in both directions, and remove `:authority` from the input before `h2` sees it.
     let socket = InspectWriter::new(socket, |bytes| account.count(bytes.len()));
     let socket = InspectReader::new(socket, |bytes| account.count(bytes.len()));
     let (input, output) = tokio::io::split(socket);
     let input = StreamReader::new(FramedRead::new(input, WithoutAuthority::default()));
     let socket = tokio::io::join(input, output);
+
     let streams = gateway.service.bounds().max_in_flight;
     let connection = http2::Builder::new(TokioExecutor::new())
         .max_concurrent_streams(u32::try_from(streams).ok())
-        // A client may cancel all its calls at once.
+        // A client may cancel all its calls at once, so allow a reset for each stream.
         .max_pending_accept_reset_streams(streams)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
@@ -107,6 +112,8 @@ pub(in crate::server) async fn serve(
         .auto_date_header(false)
         .serve_connection(TokioIo::new(socket), service);
     let mut connection = pin!(connection);
+
+    // Serve until the connection ends, or until there is a reason to close it.
     let shed = async {
         if gateway.service.fitness().sheds_connections() {
             tokio::time::sleep(MIN_STAY).await;
@@ -115,12 +122,14 @@ pub(in crate::server) async fn serve(
     };
     tokio::select! {
         biased;
-        // A client must get GOAWAY before the errors of its streams, or it would retry them here.
+        // Check this first. A client must get GOAWAY before the errors of its streams, or it would retry them here.
         () = shed => {}
         ended = &mut connection => return ended.map_err(io::Error::other),
         () = stopping.cancelled() => {}
         () = is_refused.cancelled(), if capacity == Capacity::Exceeded => {}
     }
+
+    // Send GOAWAY, and let the open calls finish.
     connection.as_mut().graceful_shutdown();
     connection.await.map_err(io::Error::other)
 }

@@ -195,8 +195,11 @@ async fn enter(
             ..first_of(&name, None)
         })
     };
+
+    // The put runs only if `field` of the key equals `seen`. At first, that requires that the key does not exist.
     let (mut field, mut seen) = (Field::Revision, 0_u64);
     loop {
+        // Try the put. The same transaction reads the key and the oldest contender.
         let txn = Txn(vec![
             only_if((key.clone(), field, seen.cast_signed()), 1),
             put(key.clone(), value.clone(), lease),
@@ -208,10 +211,12 @@ async fn enter(
             return Err(mismatch());
         };
         let is_first = oldest.pairs().first().is_some_and(|pair| pair.key == key);
+
+        // Return if the put ran. Otherwise retry, with a condition that matches the key as it is now.
         (field, seen) = match found.pairs().first() {
             Some(pair) if *holds => {
                 let own = LeaderKey {
-                    // The name must not keep the buffer of the request.
+                    // Take the name from the key, so that it does not keep the buffer of the request in memory.
                     name: key.slice(..name.len()),
                     key,
                     rev: pair.create_revision.cast_signed(),
@@ -407,6 +412,7 @@ struct Observer {
 impl Observer {
     async fn next(&mut self) -> Result<Bytes, Status> {
         loop {
+            // Wait for the next changes of the contenders. A transaction may have several with one revision.
             if self.changes.is_empty()
                 && let Some(watches) = &mut self.watches
             {
@@ -414,6 +420,9 @@ impl Observer {
                 self.changes.dedup();
                 self.changes.reverse();
             }
+
+            // Read the winner at the oldest of those revisions. At the start and after a compaction, read the current
+            // winner instead, and watch from there.
             let wanted = self.changes.pop().unwrap_or(0);
             let (revision, found, memory) = match winner(&self.call, &self.name, wanted).await {
                 Err(status) if status == status::COMPACTED => {
@@ -426,6 +435,8 @@ impl Observer {
                 self.watches =
                     Some(watch(&self.call, contenders(&self.name), revision, false).await?);
             }
+
+            // Most changes concern only the waiters, so send the winner only if it has changed.
             let is_new = |it: &Pair| self.last != Some((it.key.clone(), it.revision));
             if let Some(pair) = found.filter(is_new) {
                 self.last = Some((pair.key.clone(), pair.revision));

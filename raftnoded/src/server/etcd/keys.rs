@@ -194,6 +194,8 @@ fn flatten(
     if *parts > MAX_ETCD_PARTS {
         return Err(status::TOO_MANY_OPERATIONS);
     }
+
+    // The branch precedes its operations. Its lengths are filled in at the end, because they include nested branches.
     let compare = request.compare.into_iter().map(comparison_of);
     let place = flat.len();
     flat.push(Operation::Branch(Branch {
@@ -201,6 +203,7 @@ fn flatten(
         then: 0,
         otherwise: 0,
     }));
+
     let mut lengths = [0; 2];
     for (length, operations) in lengths.iter_mut().zip([request.success, request.failure]) {
         let before = flat.len();
@@ -227,6 +230,7 @@ fn flatten(
         }
         *length = (flat.len() - before) as u32;
     }
+
     if let Operation::Branch(branch) = &mut flat[place] {
         [branch.then, branch.otherwise] = lengths;
     }
@@ -237,7 +241,8 @@ fn flatten(
 ///
 /// Like etcd, it overlooks a delete without an end. Programs use that to replace all keys.
 fn check_writes(operations: &[Operation]) -> Result<(), Status> {
-    // Each write with the place of its outermost operation in this list. Those within one operation are checked there.
+    // Collect each write with its `place`: the index of the outermost operation in this list that contains it. Writes
+    // with the same place are left to the recursive calls.
     let (mut puts, mut deletes, mut place) = (Vec::new(), Vec::new(), 0);
     while let Some(first) = operations.get(place) {
         let mut length = 1;
@@ -248,9 +253,12 @@ fn check_writes(operations: &[Operation]) -> Result<(), Status> {
             check_writes(otherwise)?;
             length += then.len() + otherwise.len();
         }
+
+        // A list with only one outermost operation needs no further check.
         if length == operations.len() {
             return Ok(());
         }
+
         for operation in &operations[place..place + length] {
             match operation {
                 Operation::Put(put) => puts.push((&put.key, place)),
@@ -260,8 +268,10 @@ fn check_writes(operations: &[Operation]) -> Result<(), Status> {
         }
         place += length;
     }
+
+    // Sort the puts by key. A run is a series of neighbors with the same place, and `ends` has the index after each run
+    // but the last. A key is repeated if it ends one run and starts the next.
     puts.sort_unstable();
-    // The ends of the runs of puts that come from one operation.
     let (mut ends, mut is_repeated) = (Vec::new(), false);
     for (end, pair) in (1..)
         .zip(puts.windows(2))
@@ -270,6 +280,9 @@ fn check_writes(operations: &[Operation]) -> Result<(), Status> {
         ends.push(end);
         is_repeated |= pair[0].0 == pair[1].0;
     }
+
+    // `first..end` are the puts that a delete covers. They conflict with it unless they are all in one run that has the
+    // place of the delete.
     let deletes_a_put = |&(keys, place): &(&Keys, usize)| {
         let first = puts.partition_point(|it| *it.0 < keys.key);
         let end = puts.partition_point(|it| match keys.is_one() {
@@ -279,6 +292,7 @@ fn check_writes(operations: &[Operation]) -> Result<(), Status> {
         let next_run = ends.get(ends.partition_point(|it| *it <= first));
         first < end && (puts[first].1 != place || next_run.is_some_and(|it| *it < end))
     };
+
     match is_repeated || deletes.iter().any(deletes_a_put) {
         true => Err(status::DUPLICATE_KEY),
         false => Ok(()),
@@ -292,6 +306,7 @@ fn response_of(
 ) -> Option<ResponseOp> {
     let (mut response, header) = (ResponseOp::default(), header.clone());
     let pairs = |pairs: Vec<_>| pairs.into_iter().map(KeyValue::from).collect();
+
     match answers.next()? {
         Answer::Range(page) => {
             response.response_range = Some(RangeResponse {
@@ -316,6 +331,7 @@ fn response_of(
             holds,
             answers: own,
         } => {
+            // The next `own` answers belong to this branch, including nested ones. `later` answers remain after them.
             let (later, mut responses) = (answers.len().checked_sub(own as usize)?, Vec::new());
             while answers.len() > later {
                 responses.push(response_of(answers, &header)?);
@@ -328,5 +344,6 @@ fn response_of(
         }
         Answer::Lease(_) | Answer::Revoked(_) => return None,
     }
+
     Some(response)
 }

@@ -66,6 +66,7 @@ fn is_grpc(request: &Request<Incoming>) -> bool {
 
 /// Answers a request with HTTP/2, or one with HTTP/1 that [belongs here](takes).
 pub(super) async fn respond(connection: Arc<Connection>, request: Request<Incoming>) -> Response {
+    // Find the route. If there is none, tell the client which version of HTTP the request needs.
     let (path, is_grpc) = (request.uri().path(), is_grpc(&request));
     let found = match request.version() == Version::HTTP_2 && is_grpc {
         true => Some(routes::of_grpc(path)),
@@ -80,6 +81,7 @@ pub(super) async fn respond(connection: Arc<Connection>, request: Request<Incomi
         let advice = "only etcd's API has HTTP/2; send this request with HTTP/1.1\n";
         return (StatusCode::HTTP_VERSION_NOT_SUPPORTED, advice).into_response();
     };
+
     let is_probe = matches!(route, Route::Health | Route::Version);
     if !is_probe && request.method() != Method::POST {
         let mut response = encoding.fail(&Status::own(
@@ -89,17 +91,21 @@ pub(super) async fn respond(connection: Arc<Connection>, request: Request<Incomi
         *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
         return response;
     }
-    // The connection of HTTP/1 has counted it.
+
+    // Count the request, unless it came with HTTP/1. The server for HTTP/1 has already counted it then.
     connection
         .peer
         .visit
         .count((request.version() == Version::HTTP_2).into());
+
+    // A connection beyond the limit gets only the probes.
     if !is_probe && connection.peer.capacity == Capacity::Exceeded {
         let limit = connection.service().bounds().max_connections;
         let message =
             format!("this member has its limit of {limit} connections (--max-connections)");
         return encoding.fail(&Status::own(Code::Unavailable, message));
     }
+
     let answered = answer(connection, request, route, encoding).await;
     answered.unwrap_or_else(|status| encoding.fail(&status))
 }

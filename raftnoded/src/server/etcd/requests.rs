@@ -39,9 +39,12 @@ pub(super) async fn whole(
     let limit = encoding.max_body(limit);
     let declared = body.size_hint().exact();
     let declared = declared.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
-    // Most requests arrive in one part, which is not copied.
+
+    // Most requests arrive in one part, which stays in `first` without a copy. A second part moves all bytes to
+    // `joined`. `upload` has the memory of a large request.
     let (mut first, mut joined, mut upload) = (Bytes::new(), Vec::new(), None);
     loop {
+        // Check the size as far as it is known. HTTP may declare it, and the prefix of a gRPC message announces it.
         let received = if joined.is_empty() {
             &first[..]
         } else {
@@ -55,12 +58,15 @@ pub(super) async fn whole(
         if announced.is_some_and(|announced| announced < size) {
             return Err(Status::malformed("it has more than one message"));
         }
+
+        // Reserve the memory of a large request before reading more of it. If its size is unknown, assume the limit.
         if size > ALLOWANCE && upload.is_none() {
             let most = GROWTH * announced.unwrap_or(limit);
             // Boxed to keep the request's future small.
             let memory = Box::pin(connection.reserve_upload(most, deadline)).await?;
             upload = Some((memory.transfer(), memory));
         }
+
         if body.is_end_stream() {
             break;
         }
@@ -79,11 +85,14 @@ pub(super) async fn whole(
             }
         }
     }
+
     let bytes = if joined.is_empty() {
         first
     } else {
         joined.into()
     };
+
+    // Free the memory that was reserved in excess.
     let (_, mut memory) = upload.unwrap_or_default();
     memory.shrink(GROWTH * bytes.len());
     Ok((bytes, memory))

@@ -114,14 +114,18 @@ impl From<Error> for Status {
                 TOO_MANY_REQUESTS
             }
             Error::ShuttingDown => STOPPED,
+
             Error::Unauthenticated { .. } => INVALID_TOKEN,
             Error::Forbidden { .. } => PERMISSION_DENIED,
+
             Error::RevisionUnavailable {
                 is_future: true, ..
             } => FUTURE_REVISION,
             Error::RevisionUnavailable { .. }
             | Error::Compacted { .. }
             | Error::ValueNotKept { .. } => COMPACTED,
+
+            // etcd's error for a large request would mislead for a reply or a key, so these keep our text.
             Error::TooLarge { ref what, .. } if what == "reply" => {
                 Self::own(Code::ResourceExhausted, error)
             }
@@ -134,16 +138,18 @@ impl From<Error> for Status {
                 ..
             }) => TOO_LARGE,
             Error::ReadOnly { .. } | Error::Rejected(Rejection::QuotaExceeded { .. }) => NO_SPACE,
+
             Error::Rejected(Rejection::ConditionFailed { .. }) => KEY_NOT_FOUND,
             Error::Rejected(Rejection::LeaseNotFound { .. }) => LEASE_NOT_FOUND,
             Error::Rejected(Rejection::NamespaceNotFound { namespace }) => {
-                // A name has no quotes, but may have spaces.
+                // A name cannot contain quotes, but may contain spaces. Quote it for the shell in that case.
                 let quote = if namespace.contains(' ') { "'" } else { "" };
                 let message = format_args!(
                     "there is no etcd namespace {namespace:?}; create it with `raftctl ns create {quote}{namespace}{quote} --etcd`"
                 );
                 Self::own(Code::FailedPrecondition, message)
             }
+
             Error::UpgradeRequired { .. } => Self::own(Code::FailedPrecondition, error),
             Error::Invalid { .. } | Error::Rejected(Rejection::ReplyTooLarge { .. }) => {
                 Self::own(Code::InvalidArgument, error)

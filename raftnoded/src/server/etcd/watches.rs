@@ -150,10 +150,12 @@ impl Stream {
 
     /// Creates a watch, or returns why not. An error ends the stream.
     async fn create(&mut self, create: WatchCreateRequest) -> Result<Result<(), String>, Status> {
-        // The keys must not keep the buffer of their request.
+        // Copy the keys, so that they do not keep the buffer of their request in memory.
         let [key, end] = [create.key, create.range_end].map(|it| Bytes::copy_from_slice(&it));
         let key = if key.is_empty() { Keys::OPEN } else { key };
         let keys = Keys { key, end };
+
+        // Refuse a negative start, an empty range, and an id that is reserved or in use.
         let Ok(start) = create.start_revision.try_into() else {
             return Ok(Err(status::COMPACTED.message.into()));
         };
@@ -167,11 +169,14 @@ impl Stream {
                 "mvcc: duplicate watch ID provided on the WatchStream".to_owned()
             ));
         }
+
         let size = WATCH_BYTES + 2 * keys.key.len() + keys.end.len();
         let memory = match self.call.connection.charge(size) {
             Ok(memory) => memory,
             Err(status) => return Ok(Err(reason_of(&status))),
         };
+
+        // The id 0 leaves the choice to the member.
         let watch_id = match create.watch_id {
             0 => self.unused_id(),
             chosen => chosen,
@@ -188,6 +193,7 @@ impl Stream {
             Err(error @ Error::Forbidden { .. }) => return Ok(Err(reason_of(&error.into()))),
             added => added?,
         };
+
         let form = Form {
             previous: create.prev_kv,
             takes_fragments: create.fragment,
@@ -223,6 +229,7 @@ impl Stream {
 
     async fn tell(&mut self, update: Update) -> Result<(), Status> {
         let mut response = WatchResponse::default();
+
         match update {
             Update::Progress { id, revision } => {
                 response.watch_id = id.unwrap_or(NO_WATCH);
@@ -245,6 +252,8 @@ impl Stream {
                 let Some(&(form, _)) = self.open.get(&id) else {
                     return Ok(());
                 };
+
+                // Many or large events are encoded on another thread.
                 (response.header, response.watch_id) = (self.call.header(revision), id);
                 let (encoding, size) =
                     (self.call.encoding, events.iter().map(|it| it.size()).sum());
@@ -253,6 +262,7 @@ impl Stream {
                 self.responses = self.call.account().compute(size, encode).await??;
             }
         }
+
         Ok(())
     }
 }
@@ -271,6 +281,7 @@ fn responses(
     (form, encoding): (Form, Encoding),
     memory: Reserved,
 ) -> Result<VecDeque<Bytes>, Error> {
+    // Fill `response` with events. Whenever it is large enough and more events follow, encode it and start another.
     let (mut encoded, mut response, mut size) = (Vec::new(), empty.clone(), 0);
     for (number, event) in events.iter().enumerate() {
         let (pair, previous) = event.read_pairs(form.previous)?;
@@ -284,11 +295,14 @@ fn responses(
         let Some(next) = events.get(number + 1).filter(|_| size >= RESPONSE_BYTES) else {
             continue;
         };
+
+        // Only a client that takes fragments can get one revision in several responses.
         let splits_revision = next.revision == event.revision;
         if form.takes_fragments || !splits_revision {
             let mut full = std::mem::replace(&mut response, empty.clone());
             full.fragment = splits_revision;
-            // The client takes the header of a joined response from its first fragment, and resumes after it.
+            // The client takes the header of a joined response from its first fragment, and resumes after that
+            // revision. So the header must have the revision of the last event here.
             full.header
                 .iter_mut()
                 .for_each(|it| it.revision = event.revision.cast_signed());
@@ -296,6 +310,8 @@ fn responses(
             size = 0;
         }
     }
+
+    // The last response goes to the watch and to each of its twins.
     debug_assert!(twins.is_empty() || encoded.is_empty());
     match encoding {
         Encoding::Grpc if !twins.is_empty() => encoded.push(for_twins(response, twins)),
@@ -306,6 +322,9 @@ fn responses(
             }
         }
     }
+
+    // Put all responses into one buffer that owns the reservation, and return slices of it. So the memory stays
+    // reserved until the last of them is dropped.
     let lengths = encoded.iter().map(Vec::len).collect::<Vec<_>>();
     let joined = if encoded.len() == 1 {
         encoded.swap_remove(0)
