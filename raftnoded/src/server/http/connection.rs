@@ -102,13 +102,16 @@ impl Server {
         stopping: CancellationToken,
     ) -> io::Result<()> {
         let caller = Caller::new(&socket, Protocol::Http);
-        // With TLS, the certificate prevents DNS rebinding.
+        // Only a plain connection to a loopback address gets the check for DNS rebinding. With TLS, the certificate
+        // prevents that attack.
         let is_local = !caller.is_encrypted() && socket.tcp().local_addr()?.ip().is_loopback();
         let (account, peer) = (newcomer.account, Peer::new(caller, newcomer));
         let service = service_fn(|mut request: Request<Incoming>| {
             request.extensions_mut().insert(account.clone());
             self.respond(request, is_local, &peer)
         });
+
+        // Count the bytes in both directions. `received` tells the timer that a request has begun to arrive.
         let received = Arc::new(AtomicBool::new(true));
         let socket = {
             let received = Arc::clone(&received);
@@ -120,6 +123,7 @@ impl Server {
                 }
             })
         };
+
         let mut connection = http1::Builder::new()
             .timer(HeadTimer { received })
             .header_read_timeout(HEAD)
@@ -128,6 +132,8 @@ impl Server {
             // Most responses are short, and one buffer is faster for those.
             .writev(false)
             .serve_connection(TokioIo::new(socket), service);
+
+        // Serve until the connection ends. The socket stays open, so that `close` can drain it.
         let mut stopped = false;
         loop {
             tokio::select! {
@@ -141,13 +147,14 @@ impl Server {
                 }
             }
         }
+
         let socket = connection
             .into_parts()
             .io
             .into_inner()
             .into_inner()
             .into_inner();
-        // The client may be gone; then nobody waits for this.
+        // Ignore the result: if the client is gone, nobody waits for the last response.
         let _ = tokio::time::timeout(LINGER, close(socket)).await;
         Ok(())
     }
@@ -175,28 +182,35 @@ impl Server {
             "",
         );
         visit.count(1);
+
         let allowed = self.guard.check(&request, is_local);
-        // That API has its own login and its own errors.
+        // etcd's API has its own login and its own errors, so it skips the rest of this function.
         if allowed.is_ok() && !self.is_public && etcd::takes(&request) {
             return self.respond_as_etcd(request, peer.clone());
         }
-        // Browsers ask without credentials what a website may do, and so do health checks.
+
+        // Browsers use OPTIONS without credentials to ask what a website may do, and so do some health checks. Note the
+        // method now, because a probe is turned into a GET.
         let is_options = request.method() == Method::OPTIONS;
         let is_probe = health::translate_probe(&mut request);
         let conditions = match *request.method() {
             Method::GET | Method::HEAD if !is_probe => Conditions::of_read(request.headers()),
             _ => Conditions::default(),
         };
+
+        // A connection beyond the limit gets only the paths for monitoring.
         let allowed = allowed.and_then(|()| {
             match capacity == Capacity::Exceeded && !ALWAYS_SERVED.contains(&request.uri().path()) {
                 true => Err(Problem::too_many_connections(self.gateway.service.bounds())),
                 false => Ok(()),
             }
         });
+
         let mut router = self.router.clone();
         let gateway = Arc::clone(&self.gateway);
         let is_public = self.is_public;
         Box::pin(async move {
+            // Identify the sender. OPTIONS needs no login, and neither does a health check over TLS.
             let authenticated = match is_public {
                 true => Ok(Identity::Cluster),
                 false => {
@@ -218,14 +232,18 @@ impl Server {
                 Err(error) if !is_public => Err(Problem::from(error)),
                 _ => Ok(()),
             });
+
             let mut response = match allowed {
                 Ok(()) => conditions.apply(router.call(request.map(Body::new)).await?),
                 Err(problem) => problem.into_response(),
             };
             if is_probe {
-                // A stranger learns only the status.
+                // A probe needs no login, so it gets only the status.
                 response = response.status().into_response();
             }
+
+            // Add the common headers. Close the connection if it is beyond the limit, has no login, or should move to
+            // another member.
             let is_shed = is_shed(&gateway, &response);
             let headers = response.headers_mut();
             headers.insert(

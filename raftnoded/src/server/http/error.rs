@@ -209,7 +209,8 @@ impl IntoResponse for Problem {
             conflict: cause.and_then(Conflict::of),
             history: cause.and_then(HistoryFailure::of),
         };
-        // Strings and numbers can always be encoded.
+
+        // Strings and numbers can always be encoded, so the default is never used.
         let json = serde_json::to_vec(&body).unwrap_or_default();
         let mut response = (self.status, json).into_response();
         let headers = response.headers_mut();
@@ -217,6 +218,8 @@ impl IntoResponse for Problem {
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/problem+json"),
         );
+
+        // Some statuses have a header that tells the client when or how to try again.
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
             let wait = match cause {
                 Some(Error::Overloaded { retry_after, .. }) => *retry_after,
@@ -234,6 +237,7 @@ impl IntoResponse for Problem {
             let basic = HeaderValue::from_static("Basic realm=\"raftnode: token as password\"");
             headers.insert(header::WWW_AUTHENTICATE, basic);
         }
+
         response
     }
 }

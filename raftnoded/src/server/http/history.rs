@@ -95,7 +95,9 @@ pub(super) async fn list(
     if let Some(page) = &options.page {
         request = request.page(page.position.clone());
     }
+
     let found = read.fetch(JSON_GROWTH, || request.clone().into_future());
+
     let with_values = options.values;
     let encode = move |reply: types::HistoryPage| {
         let change = |change| json::PastChange::new(&namespace, change, with_values);
@@ -108,6 +110,7 @@ pub(super) async fn list(
         };
         Ok(with_age(Json(page).into_response(), reply.staleness))
     };
+
     read.encode(found.await?, encode).await
 }
 

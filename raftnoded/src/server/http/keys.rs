@@ -352,6 +352,7 @@ pub(super) async fn list(
     let options = &read.options;
     let page = options.page.as_ref();
     let mut moment = read.moment(options.revision, options.at)?;
+
     if options.count {
         if options.start.is_some() || options.end.is_some() || page.is_some() {
             return Err(Problem::invalid(
@@ -360,6 +361,8 @@ pub(super) async fn list(
         }
         return count(namespace, moment, &read).await;
     }
+
+    // A list of a past state continues at the revision in its page token.
     if let Some(page) = page {
         moment = page.moment(moment)?;
     }
@@ -374,6 +377,7 @@ pub(super) async fn list(
         keys_only: options.keys_only,
         view: None,
     };
+
     let keys_only = options.keys_only;
     let encode = move |reply: ListReply| {
         let object = |entry| {
@@ -383,6 +387,8 @@ pub(super) async fn list(
             }
             object
         };
+
+        // The next token has the revision only if this is a list of a past state.
         let past = moment.and(Some(reply.revision));
         let page = Page {
             entries: reply.entries.iter().map(object).collect(),
@@ -392,6 +398,7 @@ pub(super) async fn list(
         let response = Json(PageOrCount::Page(page)).into_response();
         Ok(with_age(response, reply.staleness))
     };
+
     read.encode(read.run_at(list, moment, JSON_GROWTH).await?, encode)
         .await
 }

@@ -58,7 +58,7 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
             get(keys::list).delete(keys::delete_prefix),
         )
         .route("/v1/kv/{namespace}/{*key}", keys::methods())
-        // An empty key, which is an error with a better explanation than "not found".
+        // An empty key reaches the handlers, so that it gets a better error than "not found".
         .route("/v1/kv/{namespace}/", keys::methods())
         .route("/v1/elements/{namespace}/{*key}", get(elements::list))
         .route("/v1/txn", post(transactions::run))
@@ -90,10 +90,11 @@ fn router(gateway: Arc<Gateway>, origins: &[HeaderValue]) -> Router {
             get(locks::holder).post(locks::acquire),
         )
         .route("/v1/members", get(members::list))
-        // Not on the health port, which needs no token: it shows the names of namespaces.
+        // This shows the names of namespaces, so it is not on the health port, which needs no token.
         .route("/metrics/namespaces", get(health::namespace_metrics))
         .route("/v1/status", get(health::status))
         .route("/v1/openapi.json", get(openapi::document));
+
     let router = with_fallbacks(router);
     let router = match origins.is_empty() {
         true => router,

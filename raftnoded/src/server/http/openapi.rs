@@ -103,20 +103,24 @@ static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| match describe() {
 fn describe() -> serde_json::Result<Value> {
     let mut document = serde_json::to_value(Api::openapi())?;
     correct(&mut document);
+
     let operations = document["paths"].as_object_mut().into_iter().flatten();
     let operations = operations
         .filter_map(|(_, path)| path.as_object_mut())
         .flatten();
     for (_, operation) in operations {
-        // Functions have unique names only within their module.
+        // The id is the name of the handler, which is unique only within its module. So prefix it with the tag.
         let names = [&operation["tags"][0], &operation["operationId"]].map(Value::as_str);
         if let [Some(tag), Some(name)] = names {
             operation["operationId"] = format!("{tag}_{name}").into();
         }
+
         let parameters = operation
             .get_mut("parameters")
             .and_then(Value::as_array_mut);
         parameters.into_iter().flatten().for_each(correct_parameter);
+
+        // Every operation can fail in these two ways.
         let problem = json!({"schema": {"$ref": "#/components/schemas/Problem"}});
         operation["responses"]["default"] = json!({
             "description": "The request failed",
@@ -125,8 +129,10 @@ fn describe() -> serde_json::Result<Value> {
         let oversized = json!({"description": "The URL and headers exceed 32 KiB"});
         operation["responses"]["431"] = oversized;
     }
+
+    // Add the schemas and fields that are not generated from types.
     document["components"]["schemas"]["Transaction"] = serde_json::from_str(TRANSACTION)?;
-    // A schema of `namespaces::Described` would rename and nest the released one.
+    // The fields of `namespaces::Described` are added here, because its schema would rename and nest the released one.
     let namespace = &mut document["components"]["schemas"]["Namespace"]["properties"];
     namespace["history"] = json!({
         "$ref": "#/components/schemas/History",
@@ -139,12 +145,15 @@ fn describe() -> serde_json::Result<Value> {
         "$ref": "#/components/schemas/Collection",
         "description": "The type and length, if the key is a collection.",
     });
+
+    // The empty alternative in `security` makes the token optional.
     document["components"]["securitySchemes"]["token"] = json!({
         "type": "http",
         "scheme": "bearer",
         "description": "A token from `raftctl user add`. Only a secured cluster requires it.",
     });
     document["security"] = json!([{}, {"token": []}]);
+
     Ok(document)
 }
 

@@ -240,14 +240,17 @@ pub(super) async fn run(
     Extension(account): Extension<Account>,
     Document(document, _reservation): Document,
 ) -> Result<Json<Done>, Problem> {
+    // A large body is parsed on another thread.
     let size = document.len();
     let items = account.compute(size, move || Items::parse(&document));
     let items = items.await??;
     options.check(&items)?;
+
     let namespace = steps.main().namespace(&name);
     Ok(Json(match options.op {
         OperationName::Incr => Done::Counter(increment(&namespace, key, &options).await?),
         OperationName::HllAdd => {
+            // The first `await` builds the request, on another thread if it is large. The second one sends it.
             let add = account.compute(size, move || namespace.hll_add(key, items));
             Done::Merged(add.await?.await?.into())
         }

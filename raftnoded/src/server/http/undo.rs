@@ -104,6 +104,7 @@ pub(super) async fn undo(
     let (space, dry_run) = (steps.main().namespace(&namespace), options.dry_run);
     let mut request = space.undo_of(target(&options.prefix, &options.key)?);
     options.check()?;
+
     if let Some(revision) = options.revision {
         request = request.revision(revision);
     }
@@ -119,6 +120,8 @@ pub(super) async fn undo(
     if options.merge {
         request = request.merge();
     }
+
+    // The size of the reply is not known in advance, so reserve memory for the largest one.
     let _result = reserve(&account, Purpose::Results, MAX_REPLY).await?;
     let reply = match dry_run {
         false => {
@@ -126,11 +129,12 @@ pub(super) async fn undo(
             Reply::Effects(request.await?, evictions.count().await)
         }
         true => match request.preview().await {
-            // An older cluster reports only the effects.
+            // An older cluster has no previews, so fall back to a dry run, which reports only the effects.
             Err(Error::UpgradeRequired { .. }) => Reply::Effects(request.dry_run().await?, None),
             preview => Reply::Preview(preview?),
         },
     };
+
     let size = size::encoded(&reply);
     let encode = move || {
         let undone = match &reply {

@@ -168,6 +168,7 @@ pub(super) async fn watch(
     let client = client.with_timeout(TIMEOUT);
     let wanted = options.watch(&namespace, last_id(&headers)?)?;
     let (service, stay) = (&gateway.service, Stay::until(None));
+
     if wants_stream(&headers) {
         if options.wait.is_some() {
             return Err(Problem::invalid(
@@ -187,6 +188,8 @@ pub(super) async fn watch(
         };
         return stream.respond().await;
     }
+
+    // This is a poll, so refuse the options that only a stream has.
     if options.initial {
         return Err(Problem::invalid(
             "initial needs the header `Accept: text/event-stream`; or list the keys, then watch \
@@ -199,6 +202,8 @@ pub(super) async fn watch(
              `compacted`",
         ));
     }
+
+    // The poll ends early if the member becomes unfit.
     let polling = Box::pin(poll(namespace, &options, client.watch(wanted), &account));
     service
         .fitness()

@@ -82,17 +82,22 @@ async fn read(
     let (parts, mut body) = request.into_parts();
     let announced = body.size_hint().exact();
     let announced = announced.map(|size| usize::try_from(size).unwrap_or(usize::MAX));
+
     let (mut bytes, mut upload) = (Vec::new(), None);
     loop {
+        // Without an announced length, the size is what has arrived so far.
         let size = announced.unwrap_or(bytes.len());
         if size > limit {
             return Err(too_large(size));
         }
+
+        // Reserve the memory of a large body before reading more of it. If its length is unknown, assume the limit.
         if size > ALLOWANCE && upload.is_none() {
             let most = announced.unwrap_or(limit);
             let memory = reserve(&account(&parts)?, Purpose::Uploads, most * growth).await?;
             upload = Some((memory.transfer(), memory));
         }
+
         bytes.reserve_exact(size - bytes.len());
         match timeout(PAUSE, body.frame()).await {
             Ok(None) => break,
@@ -107,6 +112,8 @@ async fn read(
             }
         }
     }
+
+    // Free the memory that was reserved in excess.
     let (_, mut reserved) = upload.unwrap_or_default();
     reserved.shrink(bytes.capacity() * growth);
     Ok((bytes.into(), reserved))
