@@ -211,9 +211,11 @@ impl Stream {
         if self.backlog.needs_block() {
             self.backlog.parts.push_back(BytesMut::with_capacity(BLOCK));
         }
+
         let read = if self.backlog.len >= BLOCK
             && let Some(last) = self.backlog.parts.back_mut()
         {
+            // A large backlog grows in blocks, so read directly into the last one.
             let wanted = wanted.min(last.capacity() - last.len());
             debug_assert!(
                 wanted > 0,
@@ -223,7 +225,8 @@ impl Stream {
             self.backlog.len += count;
             Poll::Ready(Ok(count))
         } else if wanted <= SMALL_READ {
-            // The stack is in the CPU's cache, and a command then keeps only its own bytes.
+            // Read a small amount through the stack. The stack is in the CPU's cache, and after the copy, a command
+            // keeps only its own bytes in memory.
             let mut buffer = [MaybeUninit::uninit(); SMALL_READ];
             let mut buffer = ReadBuf::uninit(&mut buffer);
             ready!(socket.poll_read(cx, &mut buffer))?;
@@ -237,6 +240,7 @@ impl Stream {
                 poll_read_buf(socket, cx, &mut chunk.limit(wanted))
             })
         };
+
         self.has_ended = matches!(read, Poll::Ready(Ok(0)));
         read
     }

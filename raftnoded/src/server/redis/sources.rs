@@ -64,14 +64,17 @@ pub(super) fn of(
     kind: TopicKind,
     name: &Bytes,
 ) -> Vec<Source> {
+    // `prefix` is the text with which every matching channel starts.
     let prefix = match kind {
         TopicKind::Channel => name.clone(),
         TopicKind::Pattern => Pattern::new(name.clone()).prefix(),
         TopicKind::Shard => return Vec::new(),
     };
+
+    // A subscription that matches a channel of a Sentinel has only that source.
     let is_pattern = kind == TopicKind::Pattern;
     let is_meant = |channel: &[u8]| match is_pattern {
-        // A pattern that starts with `*` is hardly meant for a Sentinel.
+        // A pattern that starts with `*` is unlikely to be meant for a Sentinel, so it does not count.
         true if name.starts_with(b"*") => false,
         true => Pattern::new(name.clone()).matches(channel).unwrap_or(false),
         false => name == channel,
@@ -79,6 +82,8 @@ pub(super) fn of(
     if [sentinel::SWITCH, sentinel::DOWN].into_iter().any(is_meant) {
         return vec![of_sentinel(kind, name)];
     }
+
+    // A prefix such as `__keyspace@0__:` names one database, which is then the only source.
     if let Some((start, database, rest)) = split(&prefix) {
         let namespace = databases.parse(database).ok();
         let of = |namespace: String| {
@@ -92,13 +97,17 @@ pub(super) fn of(
         };
         return namespace.map(of).into_iter().collect();
     }
+
+    // Of the rest, only `*` and patterns whose prefix fits a notification get sources. Other patterns without a prefix
+    // are unlikely to be meant for notifications, and each source takes memory.
     let may_match = |start: &[u8]| start.starts_with(&prefix) || prefix.starts_with(start);
-    // Other patterns without a prefix are hardly meant for notifications, and each source takes memory.
     if !is_pattern
         || !(name == "*" || (!prefix.is_empty() && (may_match(KEYSPACE) || may_match(KEYEVENT))))
     {
         return Vec::new();
     }
+
+    // Such a pattern gets a source for each numbered database, and for the selected one.
     let mut namespaces = databases.all();
     namespaces.push(selected.to_owned());
     namespaces.sort_unstable();

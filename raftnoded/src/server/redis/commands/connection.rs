@@ -54,18 +54,23 @@ pub(super) fn hello(session: &mut Session, request: Request) -> Plan<Reply> {
             return Err(Reply::Error(message.to_owned()));
         }
     };
+
     let mut name = session.settings.name.clone();
     while let Some(argument) = options.next() {
         match &*option(argument) {
             "auth" => {
                 check_user(options.next().ok_or_else(syntax_error)?)?;
+                // The password must be present, but is not checked here.
                 options.next().ok_or_else(syntax_error)?;
             }
             "setname" => name = client_name(options.next().ok_or_else(syntax_error)?)?,
             _ => return Err(syntax_error()),
         }
     }
+
+    // Change the session only after all options have proved valid.
     (session.settings.version, session.settings.name) = (version, name);
+
     let entry = |name: &'static str, value| (Reply::text(name), value);
     Ok(Reply::Map(vec![
         entry("server", Reply::text("redis")),
@@ -95,7 +100,7 @@ pub(super) fn client(session: &mut Session, request: Request) -> Plan<Reply> {
             session.settings.name = client_name(name)?;
             Reply::OK
         }
-        // A list gets here only in a transaction, which has no room for all connections.
+        // LIST gets here only in a transaction, which has no room for all connections. So it shows only this one.
         ("info" | "list", []) => Reply::text(own_line(session)),
         ("setinfo", [attribute, value]) => {
             let (service, id) = (&session.gateway.service, session.origin.id as u64);

@@ -108,6 +108,7 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
     if subcommand != "get" || request.len() < 3 {
         return Err(unsupported("CONFIG", &subcommand));
     }
+
     let max_value_bytes = session.bounds.max_value_bytes.to_string();
     let service = &session.gateway.service;
     let max_memory = service.details().max_memory_bytes.to_string();
@@ -123,6 +124,8 @@ pub(super) fn config(session: &mut Session, request: Request) -> Plan<Reply> {
         ("save", ""),
         ("timeout", "0"),
     ];
+
+    // Return each setting once, even if several patterns match it.
     let mut patterns: Vec<_> = request[2..]
         .iter()
         .map(|pattern| ignoring_case(pattern))
@@ -187,6 +190,7 @@ pub(in crate::server::redis) fn info(
 ) -> Result<String, common::Error> {
     let service = &session.gateway.service;
     let summary = service.summary(&session.settings.namespace)?;
+
     let port = service
         .client_address()
         .rsplit(':')
@@ -208,6 +212,7 @@ pub(in crate::server::redis) fn info(
         status.uptime.as_secs(),
         status.uptime.as_secs() / (24 * 3600),
     );
+
     let details = service.details();
     let mut memory = String::new();
     for (name, bytes) in [
@@ -221,6 +226,8 @@ pub(in crate::server::redis) fn info(
         memory += &format!("{name}:{bytes}\r\n{name}_human:{}\r\n", human(bytes));
     }
     memory += &format!("maxmemory_policy:{}\r\n", policy(summary.cache));
+
+    // As in Redis, empty databases are omitted.
     let mut keyspace = String::new();
     for (number, name) in session.databases.all().iter().enumerate() {
         let found = all.iter().find(|space| space.name == *name);
@@ -228,7 +235,8 @@ pub(in crate::server::redis) fn info(
             keyspace += &format!("db{number}:keys={},expires=0,avg_ttl=0\r\n", space.keys);
         }
     }
-    // Monitoring tools stay in database 0.
+
+    // Monitoring tools stay in database 0. So if the selected database is no cache, report the sum of all caches.
     let CacheInfo {
         evicted,
         hits,
@@ -240,6 +248,7 @@ pub(in crate::server::redis) fn info(
          keyspace_hits:{hits}\r\nkeyspace_misses:{misses}\r\n",
         summary.traffic.connections, summary.traffic.requests,
     );
+
     let replication = match &session.asker().replica_of() {
         Some([host, port]) => format!(
             "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:up\r\n\
@@ -247,6 +256,8 @@ pub(in crate::server::redis) fn info(
         ),
         None => "role:master\r\nconnected_slaves:0\r\n".to_owned(),
     };
+
+    // Join the sections that the client has asked for.
     let texts = [
         ("Server", &*server),
         (
