@@ -181,10 +181,11 @@ impl Scheduler {
 
     /// Claims a backup and makes it, unless another member was faster.
     async fn back_up(&self, name: &str, due: u64, is_manual: bool) {
-        // A member that stops waits until the upload is aborted.
+        // Count the backup as a request, so that a member that stops waits until the upload is aborted.
         let Ok(_admitted) = self.lifecycle.begin_request() else {
             return;
         };
+
         let member = self.replica.consensus.node_id();
         let claim = ScheduleChange::Claim { member, due };
         let Ok(schedule) = self.change_schedule(name, claim).await else {
@@ -194,13 +195,17 @@ impl Scheduler {
             return;
         };
         tracing::info!(schedule = name, "backup started");
+
         let (sent, stop) = (AtomicU64::new(0), self.lifecycle.stopping().child_token());
-        // `object_store` panics at some replies and credentials.
+        // `object_store` panics at some replies and credentials. Turn such a panic into a failed backup.
         let making = AssertUnwindSafe(self.make(&schedule, &running, is_manual, &sent, &stop));
         let panicked = |_| Err("an internal error occurred; see the log of the member".to_owned());
         let mut making =
             std::pin::pin!(making.catch_unwind().map(|it| it.unwrap_or_else(panicked)));
-        // A log may be useless until it has this base.
+
+        // Make the backup while renewing the claim. If the renewal ends first, stop the backup, and give the upload
+        // time to remove its parts. A schedule that keeps a log is urgent, because the log may be useless until it has
+        // this base.
         let is_urgent =
             state_machine::kept_log(&*self.replica.engine, name).is_ok_and(|log| log.is_some());
         let made = tokio::select! {
@@ -211,6 +216,7 @@ impl Scheduler {
                 Err(reason)
             }
         };
+
         let claim = running.claim;
         let result = match made {
             Ok((file, warning)) => {
@@ -226,8 +232,9 @@ impl Scheduler {
                 ScheduleChange::Fail { claim, reason }
             }
         };
-        // There may be no leader now. If the result was stored and only the reply was lost, the next
-        // attempt is rejected.
+
+        // Store the result, and retry, because there may be no leader now. If the result was stored and only the reply
+        // was lost, the next attempt is rejected.
         while !self.lifecycle.stopping().is_cancelled() {
             match self.change_schedule(name, result.clone()).await {
                 Ok(_) | Err(Error::Rejected(_)) => return,
@@ -270,6 +277,7 @@ impl Scheduler {
         sent: &AtomicU64,
         stop: &CancellationToken,
     ) -> Result<(BackupFile, Option<String>), String> {
+        // Wait until this member has applied its claim, so that the backup has all writes before the claim.
         let until = Instant::now() + CATCH_UP;
         if !self
             .replica
@@ -279,9 +287,12 @@ impl Scheduler {
         {
             return Err("the member is too far behind the leader".to_owned());
         }
+
         let describe = |error: StorageError| error.to_string();
         let storage = self.storages.open_folder(schedule, RETRY_TIMEOUT);
         let storage = storage.await.map_err(describe)?;
+
+        // Pin the state to upload, and check that the settings are still those of the claim.
         let Pinned {
             writer,
             revision,
@@ -296,13 +307,21 @@ impl Scheduler {
         if records.schedule.settings != schedule.settings {
             return Err("the schedule was changed".to_owned());
         }
+
+        // The base of a kept log has the whole state. A plain backup omits past values.
         let (mut writer, kind) = match records.policy.keep_log {
             Some(_) => (writer, Kind::Base(hash_at(&self.replica, revision).await?)),
             None => (writer.for_backup(), Kind::Plain),
         };
+
+        // `is_proven` says whether a local storage has the last backup, which proves that it is the right one.
         let is_proven = self.sharing.check_before_backup(&records, &storage).await?;
-        // They may take the space that this backup needs.
+
+        // Remove unfinished files first, because they may take the space that this backup needs. A failure to do so
+        // only becomes a warning.
         let cleaned = storage.remove_unfinished(revision).await;
+
+        // Encode the state on another thread, and upload the chunks as they come.
         let name = backup::file_name(date, revision, &self.node.name, kind, is_manual);
         let (sender, chunks) = mpsc::channel(CHUNKS);
         let encoding = tokio::task::spawn_blocking(move || {
@@ -315,8 +334,10 @@ impl Scheduler {
         });
         let uploading = storage.upload(&name, estimated_bytes, chunks, sent, stop);
         uploading.await.map_err(describe)?;
+
+        // Read the file back, and check that it is the one that was uploaded.
         let checking = async {
-            // After an error, the storage has a truncated file.
+            // Check the encoder first. If it has failed, the storage has a truncated file.
             let encoded = encoding.await.map_err(|error| error.to_string())?;
             encoded.map_err(|error| error.to_string())?;
             read_backup(&storage, &name)
@@ -340,6 +361,8 @@ impl Scheduler {
             Ok(_) => Err("the storage returned a different file than the upload".to_owned()),
             Err(error) => Err(error),
         };
+
+        // Unless the storage is proven, check that other members can find the file, too.
         let accepting = async {
             let file = BackupFile {
                 name: name.clone(),
@@ -353,6 +376,8 @@ impl Scheduler {
             }
             Ok(file)
         };
+
+        // Delete old backups only if the new one is accepted. Otherwise delete the new one.
         match accepting.await {
             Ok(file) => {
                 let deleting = self.cleanup.clean_up(&storage, &records, &file);
@@ -434,11 +459,13 @@ pub(crate) fn problems(replica: &Replica) -> Vec<Problem> {
     for info in all(replica) {
         let schedule = info.schedule;
         let name = &schedule.name;
+
         if schedule.paused {
             let message = format!("the backup schedule {name} is paused");
             problems.push(Problem::new(ProblemCode::BackupPaused, message));
             continue;
         }
+
         if let Some(failure) = schedule.failures.last() {
             let mut members = replica.consensus.members().into_iter();
             let member = members.find(|member| member.id == failure.member);
@@ -447,10 +474,12 @@ pub(crate) fn problems(replica: &Replica) -> Vec<Problem> {
             let remedy = format!("`raftctl backup run {name}` tries again");
             problems.push(Problem::new(ProblemCode::BackupFailed, message).with_remedy(remedy));
         }
+
         if let Some(warning) = schedule.last.as_ref().and_then(|it| it.warning.as_ref()) {
             let message = format!("old backups of {name} were not deleted: {warning}");
             problems.push(Problem::new(ProblemCode::BackupRetentionFailed, message));
         }
+
         if info.overdue {
             let last = schedule.last.as_ref();
             let last = last.map_or("there is none yet".to_owned(), |last| {
@@ -463,6 +492,7 @@ pub(crate) fn problems(replica: &Replica) -> Vec<Problem> {
             problems.push(Problem::new(ProblemCode::BackupOverdue, message));
         }
     }
+
     problems
 }
 

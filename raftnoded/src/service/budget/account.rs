@@ -306,7 +306,7 @@ impl Account {
     pub async fn evicted(&self) -> io::Error {
         let transferred = || self.0.transferred.load(Relaxed);
         loop {
-            // A connection with small requests never gets past this, and has no timer.
+            // Wait until the connection holds memory. One with only small requests stays here, and needs no timer.
             poll_fn(|context| {
                 self.0.holding.register(context.waker());
                 match self.holds_any() {
@@ -315,6 +315,9 @@ impl Account {
                 }
             })
             .await;
+
+            // Add up the time for which the client keeps others waiting. Start again when it has made enough progress,
+            // or the connection holds no more memory.
             let (mut waited, before) = (Duration::ZERO, transferred());
             loop {
                 sleep(TICK).await;
@@ -322,12 +325,14 @@ impl Account {
                 if !self.holds_any() || transferred().wrapping_sub(before) >= MIN_PROGRESS {
                     break;
                 }
+
                 if self.keeps_others_waiting() {
                     waited += TICK;
                 } else {
-                    // Short waits must not add up over the life of an idle connection.
+                    // Let the sum decay, so that short waits do not add up over the life of an idle connection.
                     waited = waited.saturating_sub(TICK / 8);
                 }
+
                 let is_spared = self.0.is_spared.load(Relaxed);
                 if waited >= if is_spared { LONG_PATIENCE } else { PATIENCE } {
                     self.0.budget.evictions.fetch_add(1, Relaxed);

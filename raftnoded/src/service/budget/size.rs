@@ -81,6 +81,7 @@ pub(crate) fn of_reply(reply: &QueryReply) -> usize {
         | QueryReply::Blocks(_)
         | QueryReply::Sender(_) => 0,
     };
+
     encoded(reply) + parts * PART_BYTES
 }
 

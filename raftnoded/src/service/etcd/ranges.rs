@@ -255,11 +255,14 @@ impl Ranges {
         (account, growth): (&Account, usize),
     ) -> Result<Reply, Error> {
         let memory = self.replica.consensus.free_space().memory();
+
         loop {
-            // Writes may add to it until the next attempt.
+            // Leave a margin, because writes may enlarge the reply before the next attempt.
             request.max_bytes = size.saturating_add(size / 8);
             let needed = (request.max_bytes as usize).saturating_mul(growth);
-            // The allocator may keep what the read has taken, so writes and the engine need the other half.
+
+            // A reply may take its pool and half of the free memory. The allocator may keep what the read has taken, so
+            // writes and the engine need the other half.
             let limit = (memory.current_pools().replies as u64 + memory.free() / 2) / growth as u64;
             if size > limit.min(MAX_ETCD_REPLY) {
                 return Err(Error::TooLarge {
@@ -269,13 +272,15 @@ impl Ranges {
                     setting: "the free memory of the member; read the keys in pages".to_owned(),
                 });
             }
+
             let deadline = request.deadline.into();
             let mut reserved = account
                 .reserve_until(Purpose::Replies, needed, deadline)
                 .await?;
             match self.read_recent(call, consistency, &request).await {
                 Err(Error::Rejected(Rejection::ReplyTooLarge { size: larger, .. })) => {
-                    // A transaction learns the size of one range at a time.
+                    // A transaction learns the size of only one range at a time. Grow by at least half, so that few
+                    // attempts are needed.
                     size = larger.max(size + size / 2);
                 }
                 result => {

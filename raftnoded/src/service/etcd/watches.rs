@@ -273,17 +273,22 @@ impl Watches {
             sieve: None,
         };
         self.check_rights(&subject).await?;
+
         if subject.options.start > 0 {
-            // The client may have compacted it. A member that lags for longer sends the events instead.
+            // The client may have compacted the start, so let this member catch up first. If that takes longer than a
+            // tick, the watch gets the events instead of the error.
             let _ = self
                 .streams
                 .revisions
                 .await_announced(&Call::new(self.sender, TICK))
                 .await;
         }
+
+        // Find the current revision and the start of the watch. Retry once if the error may only mean that this member
+        // lags.
         let find_start = || {
             let state = self.replica.engine.snapshot();
-            // The state may be a little ahead of the applied index.
+            // The state may be a little ahead of the applied index, so take the higher revision.
             let revision = state_machine::revision(&*state)?.max(self.streams.revisions.latest());
             let wanted = Some(subject.options.start).filter(|it| *it > 0);
             let start =
@@ -302,6 +307,8 @@ impl Watches {
             }
             found => found?,
         };
+
+        // The watch gets its first events in the next round.
         let watch = Watch {
             is_resuming: subject.options.start > 0,
             sifted: None,
@@ -334,6 +341,8 @@ impl Watches {
 
     /// Waits until a round may have something to do, and starts it. Dropping the future loses nothing.
     pub(crate) async fn wait(&mut self) {
+        // Wait at most until the next tick. A recent request for progress shortens that: to a short poll while the
+        // member has yet to publish the revision that it needs, and otherwise to nothing.
         let until = match self.requested {
             Some(it) if it.at.elapsed() < TICK => {
                 let is_new = self.replica.hub.published() > self.target;
@@ -342,6 +351,8 @@ impl Watches {
             Some(_) | None => self.next_tick,
         };
         let is_answerable = self.requested.is_some() && until <= Instant::now();
+
+        // Sleep only if there is nothing to do. Otherwise just give other tasks a chance to run.
         if self.due.is_empty() && !is_answerable {
             let first = self.behind.front().map(|id| self.all.get_mut(id));
             tokio::select! {
@@ -351,16 +362,20 @@ impl Watches {
                 () = sleep_until(until) => {}
             }
         } else if std::mem::take(&mut self.had_twins) {
-            // Other streams send the same events before the twins park.
+            // Yield, so that other streams send the same events before the twins park.
             tokio::task::yield_now().await;
         } else {
             tokio::task::coop::consume_budget().await;
         }
-        // In this order, the queue has each watch with an event up to the target.
+
+        // Note the target before draining the queue. In this order, the queue has each watch with an event up to the
+        // target.
         self.target = self.replica.hub.published();
         while let Ok(woken) = self.woken.try_recv() {
             self.wake(woken);
         }
+
+        // The first watch that needs the history joins the round if its sieve is ready.
         let first = self.behind.front().map(|id| self.all.get_mut(id));
         self.scanning = sifted(first)
             .now_or_never()
@@ -465,7 +480,10 @@ impl Watches {
         let Some(watch) = self.all.get_mut(&id).filter(|it| it.parked.is_none()) else {
             return Ok(None);
         };
+
         let from = watch.from;
+        // Read a page from the hub. If that is not possible, only the `scanning` watch may read the history. Any other
+        // one queues for its turn, and requests a sieve unless it has one.
         let reader = PageReader {
             watcher: &self.streams.watcher,
             replica: &self.replica,
@@ -473,7 +491,7 @@ impl Watches {
         };
         let (Found { mut events, next }, memory) =
             match reader.collect(watch, HISTORY_PAGE, false).await? {
-                // These events share the memory of the hub.
+                // These events share the memory of the hub, so none is reserved yet.
                 Some(found) => (found, None),
                 None if self.scanning == Some(id) => reader.scan(watch, &self.account).await?,
                 None => {
@@ -489,16 +507,22 @@ impl Watches {
                 }
             };
         (watch.from, watch.is_resuming) = (next.revision, false);
+
+        // Leave the events after the target to a later round. `due` is the number of the others.
         let due = events.partition_point(|it| it.revision <= self.target);
         if let Some(later) = events.get(due) {
             watch.from = later.revision;
             events.truncate(due);
             unpark(&self.replica, watch);
         }
+
+        // A watch that is not parked continues in the next round. A parked one has caught up, and needs no sieve.
         match watch.parked {
             None => self.due.push_back(id),
             Some(_) => watch.subject.sieve = None,
         }
+
+        // The deletion of the namespace ends the watch like a compaction.
         if let Some(end) = events
             .iter()
             .find(|it| it.kind == EventKind::NamespaceDeleted)
@@ -506,6 +530,7 @@ impl Watches {
             let oldest = end.revision + 1;
             return Err(Error::Compacted { oldest });
         }
+
         let options = &watch.subject.options;
         events.retain(|event| match event.kind == EventKind::Put {
             true => !options.skips_puts,
@@ -514,10 +539,13 @@ impl Watches {
         if events.is_empty() {
             return Ok(None);
         }
+
         watch.is_quiet = false;
         let (until, subject) = (watch.from, watch.subject.clone());
-        // After the read, so that no event is newer than the rights.
+        // Check the rights after the read, so that no event is newer than the rights.
         self.check_rights(&subject).await?;
+
+        // Share the events with the twins of the watch, and reserve the memory to send them to all.
         let size = size_of_all(&events);
         let twins = self.take_twins(&subject.options, from..until, MAX_TWIN_BYTES / size);
         let bytes = GROWTH * size * (1 + twins.len());
@@ -628,9 +656,11 @@ impl PageReader<'_> {
         let (hub, subject) = (&self.replica.hub, watch.subject.clone());
         let (mut events, mut next, mut bytes) = (Vec::new(), Cursor::at(watch.from), 0);
         let mut may_skip_hub = watch.is_resuming;
+
         loop {
+            // Search the hub, unless a resuming watch is far behind. Thousands of searches of the hub would then take
+            // longer than one scan of the history.
             let selection = subject.selection();
-            // Thousands of searches of the hub would take longer than one scan of the history.
             let skips_hub = may_skip_hub && hub.is_far(next.revision);
             let found = match skips_hub {
                 true => Err(Compacted {
@@ -642,6 +672,8 @@ impl PageReader<'_> {
                 }
             };
             watch.parked = found.as_ref().ok().and_then(|(_, parked)| *parked);
+
+            // Fall back to the history if the hub was skipped, or lacks the events or their values.
             let found = match subject.usable(hub, found.map(|(found, _)| found)) {
                 Ok(found) => found,
                 Err(compacted) => {
@@ -652,7 +684,7 @@ impl PageReader<'_> {
                     let reading = self.watcher.read_events(&subject, next, compacted);
                     // Boxed to keep the future of each stream small.
                     match Box::pin(reading).await {
-                        // The hub may reach back further than a small history.
+                        // The hub may reach back further than a small history, so try the hub after all.
                         Err(Error::Compacted { .. }) if skips_hub => {
                             may_skip_hub = false;
                             continue;
@@ -661,15 +693,20 @@ impl PageReader<'_> {
                     }
                 }
             };
+
             bytes += size_of_all(&found.events);
             next = found.next;
             events.extend(found.events);
+
+            // Return only whole revisions. `whole` is the number of their events.
             let whole = events.partition_point(|it| it.revision < next.revision);
             if next.seen == 0 || whole > 0 {
                 events.truncate(whole);
                 let next = Cursor::at(next.revision);
                 return Ok(Some(Found { events, next }));
             }
+
+            // The events so far are only a part of one revision, so read on.
             watch.from = next.revision;
             unpark(self.replica, watch);
             if bytes >= limit {

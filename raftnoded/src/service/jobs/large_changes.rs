@@ -42,19 +42,23 @@ struct Shared {
 /// Runs a large change until it is complete, or another member leads. Returns its revision.
 async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
     let mut restoring = None;
+    // `may_copy` becomes false once the change is known to copy no values to a history.
     let mut may_copy = true;
+
     while let Some(current) = due(replica)
         .into_iter()
         .find(|large| large.revision == revision)
     {
         let space = replica.consensus.free_space();
         let step = match current.unplanned() {
-            // A delete copies its values to the history faster than compactions free them.
+            // A delete copies its values to the history faster than compactions free them. If the space does not
+            // suffice, stop keeping them.
             None if may_copy && !space.can_keep(current.removed_bytes(), 0) => {
                 if !state_machine::is_recorded_delete(&*replica.engine, &current).unwrap_or(false) {
                     may_copy = false;
                     continue;
                 }
+
                 tracing::warn!(
                     revision,
                     "no space to keep a large delete: its history ends"
@@ -70,22 +74,27 @@ async fn run(replica: &Replica, revision: u64, shared: &Shared) -> u64 {
             },
             Some(revert) => {
                 let decided = decide(replica, revert, current.user, shared, &mut restoring).await;
-                // Clients would retry such a refusal, and get the same one each time.
+                // Plan again instead of logging a retryable refusal. Clients would retry it, and get the same one each
+                // time.
                 if decided.as_ref().is_err_and(Error::is_retryable) {
                     sleep(CHECK_EVERY).await;
                     continue;
                 }
+
                 Upkeep::Decide {
                     revision,
                     decision: Box::new(decided.unwrap_or_else(Decision::Refuse)),
                 }
             }
         };
+
+        // The large changes take turns, so only one of them proposes a step at a time.
         let _turn = shared.proposing.lock().await;
         if replica.raft.proposals().propose_step(step).await.is_err() {
             sleep(CHECK_EVERY).await;
         }
     }
+
     revision
 }
 

@@ -110,8 +110,9 @@ fn measure(
     let access = access_list(view, now)?;
     let [leases, sessions] = count_leases_and_sessions(view);
     let caches = caches(view)?;
+
     let nearly_full = all.iter().flat_map(|space| match caches.get(&space.name) {
-        // A cache is meant to be full, but not of keys that it cannot evict.
+        // A cache is meant to be full, so count only the keys that it cannot evict.
         Some(cache) if cache.kept_keys == 0 => Vec::new(),
         Some(cache) => notices(&NamespaceInfo {
             keys: cache.kept_keys,
@@ -122,9 +123,11 @@ fn measure(
     });
     let (mut notices, near_limit) = first(nearly_full, "quotas are almost used up");
     let (mut alarms, _) = first(access.tokens.iter().filter_map(alarm), "tokens expire soon");
+
     let found = histories::check(view, date)?;
     alarms.extend(first(found.alarms.into_iter(), "histories are too short").0);
     notices.extend(first(found.notices.into_iter(), "histories end early").0);
+
     let usage = Usage {
         namespaces: all.len(),
         leases,

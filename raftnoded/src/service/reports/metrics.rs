@@ -86,6 +86,7 @@ impl MetricsReport {
         });
         let (namespaces, caches) = reading.await?;
         let (mut namespaces, caches) = (namespaces?, caches?);
+
         namespaces.retain(|namespace| namespace.name.starts_with(prefix));
         let mut metrics = Metrics::default();
         samples!(metrics.gauge {
@@ -93,6 +94,8 @@ impl MetricsReport {
             raftnode_namespaces_omitted = namespaces.len().saturating_sub(MAX_NAMESPACES);
         });
         namespaces.truncate(MAX_NAMESPACES);
+
+        // Report sizes and quotas. A namespace without a quota has no sample for it.
         let mut add = |name, help, value: fn(&NamespaceInfo) -> Option<u64>| {
             let mut metric = metrics.gauge(name, help);
             for namespace in &namespaces {
@@ -113,6 +116,8 @@ impl MetricsReport {
         add("raftnode_namespace_quota_bytes", "Size quota.", |it| {
             it.settings.max_bytes
         });
+
+        // The counters of caches and requests cover only the namespaces that are shown above.
         let is_shown = |name: &str| {
             namespaces
                 .binary_search_by_key(&name, |it| &it.name)
@@ -139,6 +144,7 @@ impl MetricsReport {
             "Reads that have not found their key in the cache, on all members.",
             |it| it.misses,
         );
+
         let mut requests = metrics.counter(
             "raftnode_namespace_requests_total",
             "Requests that this member ran.",
@@ -151,6 +157,7 @@ impl MetricsReport {
                     .add(&[("namespace", name), ("kind", "write")], counts.writes);
             }
         }
+
         Ok(metrics.into_text())
     }
 
@@ -158,6 +165,7 @@ impl MetricsReport {
     pub(crate) fn of_member(&self) -> String {
         let (status, problems) = self.status.status_and_problems();
         let mut metrics = Metrics::default();
+
         self.add_cluster(&mut metrics, &status);
         add_problems(&mut metrics, &problems);
         self.add_upgrade(&mut metrics);
@@ -166,6 +174,7 @@ impl MetricsReport {
         self.add_memory(&mut metrics);
         self.add_requests(&mut metrics);
         self.add_backups(&mut metrics);
+
         let mut expiry = metrics.gauge(
             "raftnode_certificate_expiry_timestamp_seconds",
             "Expiry of the certificate in --tls-cert, in seconds since 1970.",
@@ -178,6 +187,7 @@ impl MetricsReport {
         {
             expiry.add(&[], seconds);
         }
+
         let mut expiry = metrics.gauge(
             "raftnode_ca_expiry_timestamp_seconds",
             "Expiry of the certificate authority in --ca, in seconds since 1970.",
@@ -185,6 +195,7 @@ impl MetricsReport {
         if let Some(seconds) = self.node.keys.as_ref().and_then(|keys| keys.expiry()) {
             expiry.add(&[], seconds);
         }
+
         metrics.add_process(status.uptime);
         metrics.into_text()
     }
@@ -194,6 +205,7 @@ impl MetricsReport {
         let replica = self.lifecycle.joined();
         let elections = replica.map(|replica| replica.consensus.election_totals());
         let elections = elections.unwrap_or_default();
+
         metrics
             .gauge("raftnode_build_info", "Version and store of the member.")
             .add(&[("version", &status.version), ("store", &status.store)], 1);
@@ -215,6 +227,7 @@ impl MetricsReport {
             /// Time since the last contact with a leader, or as the leader with a majority.
             raftnode_leader_contact_age_seconds = status.since_leader.unwrap_or(status.uptime).as_secs_f64();
         });
+
         samples!(metrics.counter {
             /// Time without a leader, in seconds. It grows when there is one again.
             raftnode_leaderless_seconds_total = elections.leaderless.as_secs_f64();
@@ -226,12 +239,14 @@ impl MetricsReport {
             )
             .add(&[("cause", "failure")], elections.failures)
             .add(&[("cause", "transfer")], elections.transfers);
+
         let voters = status.members.iter().filter(|member| member.voter);
         let voters = voters.count();
         metrics
             .gauge("raftnode_members", "Members that this one knows.")
             .add(&[("kind", "voter")], voters)
             .add(&[("kind", "learner")], status.members.len() - voters);
+
         let mut tolerated = metrics.gauge(
             "raftnode_failures_tolerated",
             "Voters that can fail now without an outage. Only the leader reports it.",
@@ -276,6 +291,8 @@ impl MetricsReport {
             /// Memory of the writes that wait for replication, in bytes.
             raftnode_proposals_waiting_bytes = replica.map_or(0, |replica| replica.consensus.waiting_bytes());
         });
+
+        // The metrics of other members have their names as labels.
         let name = |id| {
             let member = status.members.iter().find(|member| member.id == id);
             member.map_or("", |member| &member.name)
@@ -287,6 +304,7 @@ impl MetricsReport {
         for peer in &status.lags {
             lag.add(&[("peer", name(peer.id))], peer.behind.as_secs_f64());
         }
+
         let mut lag = metrics.gauge(
             "raftnode_peer_lag_entries",
             "Log entries that another member has not acknowledged. Only the leader reports it.",
@@ -295,6 +313,7 @@ impl MetricsReport {
             let entries = status.last_log.saturating_sub(peer.matched.unwrap_or(0));
             lag.add(&[("peer", name(peer.id))], entries);
         }
+
         let mut differs = metrics.gauge(
             "raftnode_peer_data_differs",
             "1 for each member whose data is known to differ from that of others.",
@@ -309,6 +328,7 @@ impl MetricsReport {
         for id in known.unwrap_or_default() {
             differs.add(&[("peer", name(id))], 1);
         }
+
         let applies = replica.map(|replica| replica.consensus.apply_durations());
         metrics
             .histogram(
@@ -333,6 +353,7 @@ impl MetricsReport {
             /// Memory that the data may take (--max-memory), in bytes.
             raftnode_memory_max_bytes = details.max_memory_bytes;
         });
+
         let pools = self.budget.gauges();
         let mut add = |name, help, value: fn(&Gauges) -> usize| {
             let mut metric = metrics.gauge(name, help);
@@ -355,6 +376,7 @@ impl MetricsReport {
             "Requests that have been waiting for memory for more than a second.",
             |it| it.delayed,
         );
+
         samples!(metrics.counter {
             /// Clients that were disconnected because they were slow while others waited for their memory.
             raftnode_evicted_clients_total = self.budget.evictions();
@@ -370,6 +392,7 @@ impl MetricsReport {
             let name = kind.as_str().replace(' ', "_");
             requests.add_latencies(&[("operation", &name)], &latencies);
         }
+
         let mut errors = metrics.counter(
             "raftnode_request_errors_total",
             "Requests that the member answered with an error. A forwarded request counts at both members.",
@@ -377,6 +400,7 @@ impl MetricsReport {
         for code in ErrorCode::ALL.iter() {
             errors.add(&[("code", code.as_str())], self.statistics.errors(*code));
         }
+
         let mut connections = metrics.gauge("raftnode_connections", "Open client connections.");
         for protocol in Protocol::VARIANTS {
             connections.add(
@@ -384,6 +408,7 @@ impl MetricsReport {
                 self.clients.count(*protocol),
             );
         }
+
         let usage = self.usage.get();
         samples!(metrics.gauge {
             /// Namespaces.
@@ -414,6 +439,8 @@ impl MetricsReport {
     fn add_backups(&self, metrics: &mut Metrics) {
         let leader = self.lifecycle.leading();
         let schedules = leader.map_or_else(Vec::new, |replica| schedules::all(replica));
+
+        // `add` adds a gauge with a sample for each schedule that has a value.
         let mut add = |name, help: &str, value: fn(&ScheduleInfo) -> Option<u64>| {
             let mut metric = metrics.gauge(name, &format!("{help} Only the leader reports it."));
             for info in &schedules {
@@ -422,6 +449,7 @@ impl MetricsReport {
                 }
             }
         };
+
         add(
             "raftnode_backup_overdue",
             "1 if two scheduled times have passed without a backup.",
@@ -447,6 +475,7 @@ impl MetricsReport {
                 Some((!schedule.paused && failed).into())
             },
         );
+
         add(
             "raftnode_backup_last_success_timestamp_seconds",
             "The date of the last verified backup, in seconds since 1970.",
@@ -465,6 +494,7 @@ impl MetricsReport {
             "Size of the last backup, in bytes.",
             |info| Some(info.schedule.last.as_ref()?.file.bytes),
         );
+
         let mut reach = metrics.gauge(
             "raftnode_backup_restorable_timestamp_seconds",
             "How far a restore with the kept log would reach, in seconds since 1970. Only the leader reports it.",

@@ -31,6 +31,7 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
         audit: Some(audit),
         ..needing(Grant::Operate)
     };
+
     match request {
         ControlRequest::Status {}
         | ControlRequest::Details {}
@@ -39,9 +40,9 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
             needs_cluster: false,
             ..needing(Grant::Monitor)
         },
-        // Members ask each other, after they have checked the rights of their client.
+        // Only members send this, after they have checked the rights of their client. So it needs the highest grant.
         ControlRequest::Topics { .. } => needing(Grant::Admin),
-        // Only the leader sends it.
+        // Only the leader sends this request.
         ControlRequest::ShipLog { request } => ControlRules {
             limits: check_name(&request.schedule).and_then(|()| check_url(&request.url)),
             ..needing(Grant::Admin)
@@ -81,7 +82,7 @@ pub(crate) fn rules(request: &ControlRequest) -> ControlRules {
         ControlRequest::TriggerSnapshot {} | ControlRequest::Compare { .. } => {
             needing(Grant::Operate)
         }
-        // Opening a backup writes its own audit line, and only when it gets to read the state.
+        // These have no audit line here. Opening a backup writes its own, and only when it gets to read the state.
         ControlRequest::OpenBackup { .. }
         | ControlRequest::ReadBackup { .. }
         | ControlRequest::CloseBackup { .. }

@@ -176,6 +176,7 @@ impl Shipper {
                 self.lacks_base = *lacks_base;
                 self.must_list = false;
                 self.listed = now;
+                // A listing that succeeds clears only the failure about a foreign log.
                 self.failure.take_if(|it| matches!(it, Failure::Foreign(_)));
             }
             Event::Uploaded {
@@ -189,6 +190,8 @@ impl Shipper {
                 });
                 self.complete_at = Some(*complete_at);
                 self.failure = None;
+
+                // While the log is behind, the next upload follows at once.
                 self.next_upload = match has_caught_up {
                     true => *complete_at + UPLOAD_EVERY,
                     false => now,
@@ -197,10 +200,11 @@ impl Shipper {
             Event::Purged => self.tail = self.tail.map(|tail| skip_purged(tail, facts)),
             Event::BaseGone => self.list_first(now),
             Event::Requested(true) => {
-                // A quiet time shows that the storage keeps up again.
+                // A long time without a request shows that the storage keeps up again, so reset the pause.
                 if now >= self.next_request + MAX_REQUEST_PAUSE {
                     self.request_pause = MIN_REQUEST_PAUSE;
                 }
+
                 self.next_request = now + self.request_pause;
                 self.request_pause = MAX_REQUEST_PAUSE.min(2 * self.request_pause);
             }
