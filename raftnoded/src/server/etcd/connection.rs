@@ -72,7 +72,7 @@ pub(in crate::server) async fn serve(
     newcomer: Newcomer<'_>,
     gateway: &Arc<Gateway>,
 ) -> io::Result<()> {
-    // This signal comes before the member refuses calls, so clients send their next calls elsewhere.
+    // A member that stops refuses calls. So it closes its connections, and clients send their next calls elsewhere.
     let stopping = gateway.service.stopping();
     if stopping.is_cancelled() {
         return Ok(());
