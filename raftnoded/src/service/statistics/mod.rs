@@ -145,18 +145,22 @@ impl Counters {
 }
 
 impl Counts {
+    /// Counts a request by its kind, and in the namespaces of its keys.
     fn add(&self, took: Duration, work: Work<'_>, exists: impl Fn(&str) -> bool) {
         let add =
             |kind: OperationKind, count| self.operations[kind as usize].record_many(took, count);
         let Label {
             kind, footprint, ..
         } = work.label();
+
         match footprint {
             Footprint::Cluster | Footprint::Namespace(_) | Footprint::Keys(_, []) => add(kind, 1),
             Footprint::Keys(name, _) => {
                 add(kind, 1);
                 self.add_to(name, is_write(kind), 1, &exists);
             }
+
+            // A transaction counts as one write in each of its namespaces.
             Footprint::Txn(txn) => {
                 add(kind, 1);
                 let mut names: Vec<&str> = Footprint::all_in(txn)
@@ -168,6 +172,8 @@ impl Counts {
                     self.add_to(name, true, 1, &exists);
                 }
             }
+
+            // Each step counts as a request. Consecutive steps of one kind and namespace are added together.
             Footprint::Steps(steps) => {
                 for steps in steps.chunk_by(|a, b| counted_in(a) == counted_in(b)) {
                     let (kind, name) = counted_in(&steps[0]);
@@ -177,6 +183,7 @@ impl Counts {
                     }
                 }
             }
+
             Footprint::Gets(gets) => {
                 add(OperationKind::Get, gets.len());
                 for gets in gets.chunk_by(|a, b| a.namespace == b.namespace) {
