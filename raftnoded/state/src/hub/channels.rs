@@ -157,6 +157,9 @@ impl Channels {
             let Some(space) = state.spaces.get(&message.namespace) else {
                 continue;
             };
+
+            // Find the subscribers of the channel, and all that have a pattern. Patterns do not apply to sharded
+            // channels.
             let kind = kind_of(message.is_sharded);
             let named = space.topics.get(&(kind, message.channel.clone()));
             let matching = space
@@ -164,6 +167,8 @@ impl Channels {
                 .values()
                 .filter(|_| kind == TopicKind::Channel);
             let inboxes = named.into_iter().flat_map(Inboxes::values);
+
+            // All inboxes share one letter, so its size counts once.
             state.delivered += 1;
             let letter = Arc::new(Letter {
                 message,
@@ -171,6 +176,9 @@ impl Channels {
                 used: Arc::clone(used),
             });
             used.fetch_add(letter.size(), Relaxed);
+
+            // A subscriber with both the channel and a pattern appears twice here. `last` makes sure that it gets the
+            // letter once.
             for inbox in inboxes.chain(matching.map(|(inbox, _)| inbox)) {
                 let mut queue = inbox.queue.lock();
                 if !queue.is_lost && queue.last != state.delivered {
@@ -180,6 +188,8 @@ impl Channels {
                     inbox.filled.notify_one();
                 }
             }
+
+            // Drop this reference first. Otherwise the letter would still count after its last inbox is emptied.
             drop(letter);
             self.make_room(state);
         }
