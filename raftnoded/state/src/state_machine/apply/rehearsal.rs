@@ -94,6 +94,7 @@ impl Stage<'_, '_> {
         let shorter = self.without_missing_keys(steps);
         let shorter = self.or_halt(shorter)?;
         let steps = shorter.as_ref().map_or(steps, std::slice::from_ref);
+
         let taken = execute(
             self.store,
             steps,
@@ -106,11 +107,16 @@ impl Stage<'_, '_> {
                 Ok(())
             },
         );
+
+        // Check the total work of the script, but do not let that hide a fault of the engine.
         if !matches!(taken, Err(StoreError::Engine(_))) {
             self.store.check_cost().map_err(|_| Halt::TooMuchWork)?;
         }
         let results = self.or_halt(taken)?;
         debug_assert_eq!(results.len(), steps.len());
+
+        // Record the steps for the log entry. Leave out reads, failed steps and deletes that found nothing, because the
+        // members need not repeat them.
         for (step, result) in steps.iter().zip(&results) {
             if !step.only_reads()
                 && !matches!(result, StepResult::Rejected(_) | StepResult::Failed(_))
@@ -122,6 +128,7 @@ impl Stage<'_, '_> {
         if self.steps.len() > self.limits().effects {
             return Err(Halt::TooManyEffects);
         }
+
         Ok(results)
     }
 
@@ -240,8 +247,9 @@ impl<'a> Rehearsal<'a> {
     ) -> Result<Result<Vec<u8>, Error>, EngineError> {
         let mut proposal = decode(entry)?;
         let mut scratch = self.applier.scratch(self.index, &proposal)?;
+
         if let Action::Write { command, tag, .. } = &mut proposal.action {
-            // A retry gets the first reply, and must not hold up the cluster again.
+            // A retry gets the first reply. Do not run it again, because that would hold up the cluster.
             let is_retry = tag.map_or(Ok(false), |tag| retry::is_answered(&scratch, tag))?;
             if let Command::Run(run) = command
                 && run.has_scripts()
@@ -252,22 +260,26 @@ impl<'a> Rehearsal<'a> {
                 };
                 debug_assert!(!run.has_scripts(), "no script is in the log");
             } else if !is_retry {
+                // Run the command only to learn its net effect, which decides whether the cluster has room.
                 match net::as_whole(&mut scratch, |store| commands::run(store, command)) {
                     Ok((_, effect)) => {
                         if let Err(error) = interpreter.admit(effect) {
                             return Ok(Err(error));
                         }
                     }
-                    // The members will refuse it, too.
+                    // Log the command unchanged. The members will refuse it, too.
                     Err(StoreError::Refused(_)) => {}
                     Err(StoreError::Engine(error)) => return Err(error),
                 }
             }
         }
+
         let entry = proposal::encode_rehearsed(&proposal, self.index);
         if entry.len() <= MAX_ENTRY {
             return Ok(Ok(entry));
         }
+
+        // The entry is too large for the log, so remove the steps of the run.
         if let Action::Write {
             command: Command::Run(run),
             ..
@@ -331,15 +343,19 @@ fn replace_scripts(
     }
 }
 
+/// Takes the steps of a run, and returns those that ran, with each script replaced by its effects.
 fn take_all(
     scratch: &mut Store<'_>,
     run: &Run,
     interpreter: &mut dyn Interpreter,
     has_time: impl Fn(Option<Scale>) -> bool,
 ) -> Result<Vec<Step>, StoreError> {
+    // `bytes` is the size of the effects and replies of the scripts so far, and `scripts` is their number.
     let (mut steps, mut bytes, mut scripts) = (Vec::with_capacity(run.steps.len()), 0, 0);
     let mut joiner = run::Joiner::default();
+
     run::take_all(scratch, run, |store, rest, results| {
+        // Other steps go into the log as they are. The joiner may take several at once.
         let Step::Script(script) = &rest[0] else {
             let done = results.len();
             joiner.take(store, rest, results)?;
@@ -349,6 +365,9 @@ fn take_all(
             steps.extend_from_slice(&rest[..results.len() - done]);
             return Ok(());
         };
+
+        // End the run before this script if the earlier ones have used up the size or the time. Returning without a
+        // result does that. The first script always runs.
         let is_full = match run.all_or_none {
             true => bytes > MAX_REPLY * store.policy.scale.get(),
             false => bytes > RUN_BYTES,
@@ -356,6 +375,9 @@ fn take_all(
         if scripts > 0 && (is_full || !has_time(run.all_or_none.then_some(store.policy.scale))) {
             return Ok(());
         }
+
+        // Run the script. The caller admits or refuses an atomic run as a whole. In any other run, each script is
+        // admitted separately, and a refusal becomes its reply.
         let mut texts = TextChange::Keep;
         let mut play = |store: &mut Store<'_>, interpreter: &mut dyn Interpreter| {
             perform(store, script, interpreter, &mut texts)
@@ -368,13 +390,17 @@ fn take_all(
             Err(StoreError::Refused(refusal)) if !run.all_or_none => refused(interpreter, refusal),
             played => played?,
         };
+
+        // The change of the stored texts holds even if this script alone was refused.
         script::change_texts(store, &texts)?;
+
         bytes += (effects.steps.len() + effects.reply.len()) as u64;
         scripts += 1;
         results.push(StepResult::Scripted(effects.reply.clone()));
         steps.push(Step::Effects(Effects { texts, ..effects }));
         Ok(())
     })?;
+
     Ok(steps)
 }
 

@@ -27,7 +27,8 @@ pub(crate) fn records(
     stored: &[u8],
     judge: Judge<'_>,
 ) -> Result<Vec<Record>, EngineError> {
-    // Each reply, after the offset of its end.
+    // Collect the replies in this record, each as the offset of its end and its bytes. A reply that is stored in pieces
+    // is blanked as a whole, at its first piece.
     let mut replies = Vec::new();
     match key {
         Key::Outcome(_) | Key::Reply(..) => replies.push((stored.len(), stored)),
@@ -48,13 +49,17 @@ pub(crate) fn records(
             if piece == 0 {
                 return in_pieces(state, key, judge);
             }
-            // Upkeep has removed the start of this expired reply.
+
+            // If the first piece is missing, upkeep has removed the start of this expired reply. The rest cannot be
+            // decoded, so empty this piece.
             if state.get(&key(0).encode())?.is_none() {
                 return Ok(vec![(key(piece).encode(), Slice::from([]))]);
             }
         }
         _ => {}
     }
+
+    // Overwrite the replies in a copy of the record. A blank reply has the same length, so the offsets stay valid.
     let mut changed = None;
     for (end, reply) in replies {
         if let Some(blank) = blank(key, reply, judge)? {
@@ -62,6 +67,7 @@ pub(crate) fn records(
                 .copy_from_slice(&blank);
         }
     }
+
     Ok(Vec::from_iter(changed.map(|it| (key.encode(), it.into()))))
 }
 

@@ -26,6 +26,7 @@ pub(crate) struct Value<'a> {
 impl<'a> Values<'a> {
     pub fn of(outcome: &'a mut Outcome) -> Self {
         let mut values = Self::default();
+
         match outcome {
             Outcome::Put(reply) => {
                 values.revision = reply.revision;
@@ -58,6 +59,8 @@ impl<'a> Values<'a> {
                     values.add(number, Some(&pair.key), &mut pair.value);
                 }
             }
+
+            // These outcomes have no stored values.
             Outcome::Touched(_)
             | Outcome::Incremented(_)
             | Outcome::Edited(_)
@@ -78,6 +81,7 @@ impl<'a> Values<'a> {
             | Outcome::Misplaced
             | Outcome::Started(_) => {}
         }
+
         values
     }
 
@@ -86,6 +90,7 @@ impl<'a> Values<'a> {
             StepResult::Entry(entry) => self.add_entries(number, entry),
             StepResult::Put(reply) => self.add_entries(number, &mut reply.previous),
             StepResult::Deleted(reply) => self.add_entries(number, &mut reply.previous),
+
             StepResult::Found(answer) | StepResult::Mutated(answer) => match answer {
                 Answer::Elements(all) | Answer::Numbered(_, all) => {
                     all.iter_mut().for_each(|it| self.add_element(number, it));
@@ -117,8 +122,10 @@ impl<'a> Values<'a> {
                 | Answer::Fields(_)
                 | Answer::Shrunk(..) => {}
             },
+
             StepResult::Scripted(reply) => {
-                // Locks and rate limits reply with a number, a boolean, nil or OK.
+                // Locks and rate limits reply with a number, a boolean, nil or OK. Those do not count as values, but
+                // any other reply may contain one.
                 if !matches!(
                     &reply[..],
                     [b':' | b'#' | b'_', ..] | b"$-1\r\n" | b"+OK\r\n"
@@ -126,6 +133,7 @@ impl<'a> Values<'a> {
                     self.add(number, None, reply);
                 }
             }
+
             StepResult::Touched(_)
             | StepResult::Incremented(_)
             | StepResult::Edited(_)

@@ -26,7 +26,7 @@ pub(crate) fn expire(
     Ok(())
 }
 
-/// Does that for one index, whose time is `now`. Returns how much of the limit it has used.
+/// Removes what is due in one index, whose time is `now`. Returns how much of the limit it has used.
 fn sweep(
     store: &mut Store<'_>,
     sessions: &mut Sessions,
@@ -34,10 +34,12 @@ fn sweep(
     now: u64,
     limit: usize,
 ) -> Result<usize, EngineError> {
-    // One more than is removed, to learn whether more are left. Removing something never makes
-    // something else due.
+    // Read one more deadline than may be removed, to learn whether more are left. The list stays complete, because
+    // removing something never makes something else due.
     let due = index.due(&store.batch, now)?.take(limit + 1);
     let due = due.collect::<Result<Vec<_>, _>>()?;
+
+    // `left` is the time of the first deadline that stays for a later log entry.
     let mut removed = 0;
     let mut left = None;
     for (place, _) in &due {
@@ -46,19 +48,22 @@ fn sweep(
             left = Some(at);
             break;
         }
+
         match what {
             Due::Entry(id, key) => {
+                // A key that an undo has locked gets more time, because its owner cannot renew it.
                 let postponed = match index {
                     Index::Clock => postpone::instead_of_expiry(store, (id, key), at)?,
                     Index::Dates => None,
                 };
                 match postponed {
-                    // That copies its value, so a large one counts as several.
+                    // Postponing copies the value, so each KiB counts as one more removal.
                     Some(bytes) => removed += (bytes >> 10) as usize,
                     None => write::remove_ended(store, id, key)?,
                 }
                 removed += 1;
             }
+
             Due::Lease(id) => {
                 let (entries, gone) = match layout::lease::require(&store.batch, id)?.etcd {
                     None => lease::remove_lease(store, id, limit - removed, true)?,
@@ -66,7 +71,7 @@ fn sweep(
                     Some(_) if is_small(store, id, limit - removed)? => {
                         lease::remove_lease(store, id, limit - removed, false)?
                     }
-                    // Its keys go together, so it gets the next log entry for itself.
+                    // The keys of an etcd lease must go together, so this lease waits for the next log entry.
                     Some(_) => (0, false),
                 };
                 removed += entries + usize::from(gone);
@@ -75,20 +80,25 @@ fn sweep(
                     break;
                 }
             }
+
             Due::Session(id) => {
                 retry::session::expire(store, sessions, id)?;
                 removed += 1;
             }
+
             Due::Token(id) => {
                 access::remove_token(store, id)?;
                 removed += 1;
             }
         }
     }
+
+    // Record how far the index is swept, so that the next scan starts there.
     if removed > 0 {
         let swept = left.unwrap_or(now);
         record::put(&mut store.batch, index.swept(), &swept);
     }
+
     Ok(removed)
 }
 

@@ -134,17 +134,22 @@ fn reclaim_from(
 
 /// Removes dropped parts, at most `limit`, lowest id first.
 pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), EngineError> {
+    // Each mark names the id of dropped parts, and the last record that was removed from them.
     let marks = scan(&store.batch, keys::all(keys::DROPPED_PARTS), false).take(limit);
     let mut left = limit;
     for (place, state) in marks.collect::<Result<Vec<_>, _>>()? {
         if left == 0 {
             break;
         }
+
         let key = Key::decode(&place)?;
         let Key::DroppedParts(id) = key else {
             return Err(record::corrupt(key, "it is among the dropped parts"));
         };
         let state: DroppedRecord = record::decode(key, &state)?;
+
+        // Read the next records. A record may own other parts: those of a consumer group, or of a collection that a
+        // history keeps.
         let ranges = keys::parts(id, state.reclaimed_to.as_deref()).into_iter();
         let doomed = ranges
             .flat_map(|range| scan(&store.batch, range, false))
@@ -155,15 +160,19 @@ pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), E
                 Ok((group.or(kept::id_in(&place)?), place))
             })
             .collect::<Result<Vec<_>, EngineError>>()?;
+
         match doomed.last() {
-            // There may be more.
+            // The limit has ended the scan, so there may be more. Keep the mark, and note where to resume.
             Some((_, last)) if doomed.len() == left => {
                 parts::store_dropped(store, id, Some(Bytes::copy_from_slice(last)));
             }
             _ => store.batch.delete(place.clone()),
         }
-        // The mark counts, too.
+
+        // The mark counts against the limit, too.
         left -= (doomed.len() + 1).min(left);
+
+        // Remove the records, and mark the parts that they own for a later call.
         for (owned, place) in doomed {
             if let Some(id) = owned {
                 parts::store_dropped(store, id, None);
@@ -171,5 +180,6 @@ pub(crate) fn reclaim_parts(store: &mut Store<'_>, limit: usize) -> Result<(), E
             store.batch.delete(place);
         }
     }
+
     Ok(())
 }

@@ -151,9 +151,12 @@ fn shares_of_caches(
     needed: u64,
 ) -> Result<Vec<(u64, NamespaceId)>, EngineError> {
     let amounts = Vec::from_iter(caches.iter().map(Amount::evictable));
+    // `paid` has the share of each cache so far. Below, `at` is the position of a cache.
     let mut paid = vec![0; caches.len()];
     let mut left = needed;
-    // A single cache needs no scan.
+
+    // Visit the keys of all caches, oldest first, and charge each to its cache. A single cache pays everything, so it
+    // needs no scan.
     if caches.len() > 1 {
         let indexes = caches.iter().filter_map(|it| it.cache.as_deref());
         let mut sections = Vec::from_iter(indexes.map(|it| cache::section(it, reader, BY_AGE)));
@@ -161,10 +164,13 @@ fn shares_of_caches(
             let found = sections[at].next().transpose();
             found.map(|it| it.map(|(time, _)| Reverse((time, at))))
         };
+
+        // The heap has the oldest remaining key of each cache.
         let mut oldest = BinaryHeap::new();
         for at in 0..caches.len() {
             oldest.extend(next(at)?);
         }
+
         for _ in 0..MAX_EVICTED {
             let Some(Reverse((_, at))) = oldest.pop().filter(|_| left > 0) else {
                 break;
@@ -174,7 +180,9 @@ fn shares_of_caches(
             oldest.extend(next(at)?);
         }
     }
-    // A longer scan would be slow. The caches with the oldest keys pay the rest, as far as they can, and then the largest.
+
+    // Divide the rest by size, because a longer scan would be slow. The caches with the oldest keys pay first, as far
+    // as they can, and then the largest of all.
     for payers_only in [true, false] {
         let payers = (0..caches.len()).filter(|at| !payers_only || paid[*at] > 0);
         let sizes = payers.map(|at| (amounts[at].memory().saturating_sub(paid[at]), at));
@@ -182,30 +190,39 @@ fn shares_of_caches(
             (paid[at], left) = (paid[at] + share, left.saturating_sub(share));
         }
     }
+
     let all = paid.into_iter().zip(caches.iter().map(|it| it.id));
     Ok(all.filter(|(share, _)| *share > 0).collect())
 }
 
+/// Adds the steps that take about `needed` bytes from histories.
 fn take_from_histories(
     reader: &dyn Reader,
     needed: u64,
     is_urgent: bool,
     steps: &mut Vec<Upkeep>,
 ) -> Result<(), EngineError> {
+    // Find the histories that get a share. If the shortage is urgent, only those that can pay get one.
     let mut histories = Vec::new();
     for found in history::all(reader) {
         let (id, history) = found?;
+
+        // `is_free` says whether the oldest changes can be trimmed now. If not, an urgent shortage gives up the oldest
+        // large change that the history spares: `unspared`.
         let is_free = trimmable(reader, id)? > 0;
         let unspared = match is_urgent && !is_free {
             true => first_spared(reader, id, &history)?,
             false => None,
         };
-        // A running undo needs its history, however urgent the shortage is.
+
+        // A running undo needs its history, so its kept collections stay, however urgent the shortage is.
         let has_parts = history.kept.bytes > 0 && !kept::is_pinned(reader, id)?;
         if is_free || unspared.is_some() || has_parts || !is_urgent {
             histories.push((history.size(), (id, history, is_free, unspared)));
         }
     }
+
+    // Take a little more than is needed, but leave the reserve.
     let total = histories.iter().map(|(size, _)| size).sum::<u64>();
     if !can_shrink(total) {
         return Ok(());
@@ -213,6 +230,8 @@ fn take_from_histories(
     let taken = needed
         .saturating_add(SLACK_BYTES.min(total / 16))
         .min(total - RESERVED_HISTORY_BYTES);
+
+    // Divide that among the histories, and each share between the kept collections and the changes.
     for (bytes, (namespace, history, is_free, unspared)) in shares(histories, taken) {
         let holders = vec![(history.kept.bytes, true), (history.bytes, false)];
         for (bytes, is_parts) in shares(holders, bytes) {
@@ -220,6 +239,7 @@ fn take_from_histories(
                 take_parts(reader, (namespace, &history), bytes, is_urgent, steps)?;
                 continue;
             }
+
             steps.extend(unspared.map(|revision| Upkeep::Unspare {
                 namespace,
                 revision,
@@ -228,6 +248,7 @@ fn take_from_histories(
             steps.extend(can_trim.then_some(Upkeep::Trim { namespace, bytes }));
         }
     }
+
     Ok(())
 }
 

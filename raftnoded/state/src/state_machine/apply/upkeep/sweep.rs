@@ -36,32 +36,41 @@ fn pass_records(store: &mut Store<'_>, sweep: &mut Sweep) -> Result<bool, Engine
     let last = sweep.after.as_deref().map(RawKey::from);
     let rest = keys::resume(keys::replies_and_marks(), last);
     let state = &store.batch;
+
+    // A value may be erased if its reply is older than the sweep, and a later mark covers its key. A value without a
+    // key cannot be checked, so it needs no mark.
     let may_be_erased = |revision: u64, key: Option<&[u8]>| {
         Ok(revision < sweep.revision
             && (key.is_none()
                 || Mark::Anywhere(None).is_after(state, revision)?
                 || Mark::Anywhere(key).is_after(state, revision)?))
     };
+
+    // Collect the changes first, because the batch cannot change during the scan.
     let (mut blanked, mut marks, mut bytes, mut is_complete) = (Vec::new(), Vec::new(), 0, true);
     for (count, found) in (0..).zip(scan(state, rest, false)) {
         if count == SWEEP_RECORDS || bytes >= SWEEP_BYTES {
             is_complete = false;
             break;
         }
+
         let (place, stored) = found?;
         let key = Key::decode(&place)?;
         blanked.extend(blank::records(state, key, &stored, &may_be_erased)?);
         if matches!(key, Key::Erased(_)) && record::decode::<u64>(key, &stored)? <= sweep.revision {
             marks.push(place.clone());
         }
+
         bytes += stored.len();
         sweep.after = Some(Bytes::from_owner(place));
     }
+
     for (place, stored) in blanked {
         store.batch.put(place, stored);
     }
     for place in marks {
         store.batch.delete(place);
     }
+
     Ok(is_complete)
 }
