@@ -89,12 +89,14 @@ pub fn has_token(
     }))
 }
 
-/// Returns all users, roles and tokens.
+/// Returns all users and roles, and the tokens that have not expired at `now`.
 pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineError> {
     let mut list = AccessList::default();
+
     for found in scan(reader, keys::access(), false) {
         let (place, bytes) = found?;
         let key = Key::decode(&place)?;
+
         #[expect(clippy::wildcard_enum_match_arm, reason = "any other key is damage")]
         let grantee = match key {
             Key::User(name) => Grantee::User(name.to_owned()),
@@ -114,6 +116,8 @@ pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineEr
             }
             other => return Err(record::corrupt(other, "it is among the users")),
         };
+
+        // Users and roles have the same kind of record.
         let GranteeRecord { id, grants } = record::decode(key, &bytes)?;
         list.grantees.push(GranteeInfo {
             grantee,
@@ -121,6 +125,7 @@ pub fn access_list(reader: &dyn Reader, now: u64) -> Result<AccessList, EngineEr
             grants,
         });
     }
+
     Ok(list)
 }
 

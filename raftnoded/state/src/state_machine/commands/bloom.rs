@@ -40,6 +40,8 @@ pub(crate) fn add(store: &mut Store<'_>, add: &AddItems) -> Result<AddItemsReply
         None => draft(store, &add.filter)?,
     };
     charge(store, &add.items)?;
+
+    // Change the blocks in memory first, so that a full filter refuses the command without any write.
     let filter = &mut record.filter;
     let mut blocks = Blocks::new(&store.batch, record.id);
     let mut added = Vec::with_capacity(add.items.len());
@@ -50,6 +52,8 @@ pub(crate) fn add(store: &mut Store<'_>, add: &AddItems) -> Result<AddItemsReply
         if !is_new {
             continue;
         }
+
+        // A new item goes into the last layer. Add a layer if that one is full.
         let is_full = |layer: &BloomLayer| layer.items >= layer.capacity;
         if filter.layers.last().is_none_or(is_full) && !filter.grow() {
             return Err(StoreError::from(Rejection::FilterFull {
@@ -58,6 +62,7 @@ pub(crate) fn add(store: &mut Store<'_>, add: &AddItems) -> Result<AddItemsReply
                 capacity: filter.capacity(),
             }));
         }
+
         let number = (filter.layers.len() - 1) as u8;
         if let Some(layer) = filter.layers.last_mut() {
             layer.items += 1;
@@ -65,10 +70,13 @@ pub(crate) fn add(store: &mut Store<'_>, add: &AddItems) -> Result<AddItemsReply
             item.bits(layer).for_each(|(byte, mask)| bits[byte] |= mask);
         }
     }
+
+    // An existing filter that already had all items is not written again.
     let changed = blocks.changed;
     if found.is_none() || !changed.is_empty() {
         save(store, (name, key), &record, changed, Lifetime::Keep)?;
     }
+
     Ok(AddItemsReply {
         revision: store.index,
         added,

@@ -30,18 +30,22 @@ use crate::state_machine::store::write::{self, Fate};
 pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteReply, StoreError> {
     let name = &delete.namespace;
     let mut space = namespace::require(&store.batch, name)?;
-    // Sorting is work, too.
+
+    // Sort the keys and remove duplicates, so that a key given twice counts once. The sort is charged as work.
     store.charge(delete.keys.len() as u64 * INDEX_WORK)?;
-    // A key given twice counts once.
     let mut keys: Vec<&Bytes> = delete.keys.iter().collect();
     keys.sort_unstable();
     keys.dedup();
+
+    // Check all keys before the first write. `bytes` is the size of a reply with their entries, and `no_value` is the
+    // error for the first key whose content no reply can have, such as a list.
     let mut doomed = Vec::new();
     let (mut bytes, mut no_value) = (0, None);
     for key in keys {
         let found = lookup::find_live(store, Key::Entry(space.id, key))?;
         entry::check(delete.condition, name, key, found.as_ref())?;
         let Some(found) = found else { continue };
+
         match found.bitmap() {
             Some(bitmap) => bytes += key.len() as u64 + bitmap.counters.added,
             None => {
@@ -49,13 +53,18 @@ pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteRep
                 no_value = no_value.or_else(|| found.value(name, key).err());
             }
         }
-        // Entries that no reply can hold are read again, so that they are not in memory together.
+
+        // Keep only as many entries as a reply can hold. The others are read again below, so that they are not in
+        // memory together.
         doomed.push((key, (bytes <= MAX_REPLY).then(|| Box::new(found))));
     }
+
+    // If the client wants the previous entries, all must have a value and fit in the reply.
     let mut previous = Vec::new();
     if delete.previous {
         no_value.map_or_else(|| check_reply(bytes), Err)?;
     }
+
     for (key, found) in &mut doomed {
         let found = match found.take() {
             Some(found) => *found,
@@ -74,6 +83,7 @@ pub(crate) fn delete(store: &mut Store<'_>, delete: &Delete) -> Result<DeleteRep
     if !doomed.is_empty() {
         store.store_namespace(name, &space);
     }
+
     Ok(DeleteReply {
         deleted: doomed.len() as u64,
         revision: store.index,

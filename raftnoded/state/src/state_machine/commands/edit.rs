@@ -24,6 +24,7 @@ type Edited = (Option<(Vec<u8>, Content<'static>)>, i64);
 pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, StoreError> {
     let (namespace, key) = (&edit.namespace, &edit.key);
     let limit = store.policy.max_value_bytes;
+
     let result = match &edit.change {
         ValueChange::Append(bytes) => rewrite(store, edit, |_, old| {
             Ok(splice(old, length(old), bytes, limit)?)
@@ -34,7 +35,8 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
                 false => Ok(splice(old, *offset, bytes, limit)?),
             })
         }
-        // A released command without fields stores the object again.
+
+        // Without fields, store the object again unchanged, because the released command does so.
         ValueChange::SetFields {
             fields,
             only_new: false,
@@ -43,6 +45,7 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
             put::check_size(json.len() as u64, length(old), limit)?;
             Ok((Some((json, Content::Value(Some(ValueType::Hash)))), 0))
         }),
+
         ValueChange::SetFields { fields, only_new } => {
             hash::change(store, namespace, key, |hash| {
                 let mut added = 0;
@@ -61,6 +64,8 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
             let sum = put::add(namespace, key, hash.get(field)?.as_deref(), *by)?;
             hash.set(field, sum.to_string().into()).map(|_| sum)
         }),
+
+        // These merge HyperLogLogs.
         ValueChange::Merge(other) => rewrite(store, edit, |store, old| {
             merge(store, edit, old, parse(edit, key, other))
         }),
@@ -69,6 +74,7 @@ pub(crate) fn edit(store: &mut Store<'_>, edit: &Edit) -> Result<EditReply, Stor
             rewrite(store, edit, |store, old| merge(store, edit, old, others))
         }
     };
+
     Ok(EditReply {
         revision: store.index,
         result: result?,

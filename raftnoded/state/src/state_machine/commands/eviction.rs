@@ -62,8 +62,13 @@ fn choose(
     cache: &CacheRecord,
     memory: u64,
 ) -> Result<(Victims, [u64; 3]), EngineError> {
+    // The cache must free `needed` to be within its quotas. `useful` is a little more, so that most writes need no
+    // scan.
     let needed = Amount::excess(space, |limit| limit);
     let useful = Amount::excess(space, |limit| limit - limit / EVICT_AHEAD_DIVISOR);
+
+    // Open the three sections of the index, and read the next key of each into `firsts`. Their times are the floors, at
+    // which later scans start.
     let reader = &store.batch;
     let mut sections = [BY_END, BY_DATE, BY_AGE]
         .map(|it| prefetched(reader.base(), space, cache::section(cache, reader, it)));
@@ -74,6 +79,8 @@ fn choose(
     let floors = firsts
         .each_ref()
         .map(|it| it.as_ref().map_or(u64::MAX, |(time, _)| *time));
+
+    // `own` has the keys that this log entry has written.
     let (mut victims, mut own) = (Victims::default(), Vec::new());
     loop {
         let freed = victims.freed;
@@ -83,6 +90,9 @@ fn choose(
         {
             return Ok((victims, floors));
         }
+
+        // Only the index of feature level 2 has sections for the keys that expire. Those keys go first, the earliest
+        // one first. Otherwise take the oldest key.
         let section = match &firsts {
             [Some((end, _)), Some((date, _)), _] if store.epoch.clock(*date) < *end => BY_DATE,
             [Some(_), ..] => BY_END,
@@ -93,13 +103,17 @@ fn choose(
         let Some((_, key)) = std::mem::replace(&mut firsts[section], next) else {
             break;
         };
+
         let found = lookup::require(store, Key::Entry(space.id, &key))?;
-        // A client expects to find what it has just written.
+        // A client expects to find what it has just written, so put such a key aside.
         match found.head.revision == store.index {
             true => own.push(key),
             false => victims.add(key, found),
         }
     }
+
+    // The index has no other keys. Evict the new ones only as far as the quotas require, and only if all keys are
+    // indexed.
     for key in own.into_iter().filter(|_| cache.unindexed.is_none()) {
         if victims.is_full() || victims.freed.covers(needed) {
             break;
@@ -107,6 +121,7 @@ fn choose(
         let found = lookup::require(store, Key::Entry(space.id, &key))?;
         victims.add(key, found);
     }
+
     Ok((victims, floors))
 }
 

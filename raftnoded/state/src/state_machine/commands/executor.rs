@@ -51,10 +51,12 @@ pub(crate) fn execute<O, R>(
     let mut in_order = |store: &mut Store<'_>| {
         let mut results = Vec::with_capacity(operations.len());
         let (mut size, start) = (0, store.cost.work());
+
         while results.len() < operations.len() {
             let done = results.len();
             match take(store, &operations[done..], &mut results) {
-                // No result can carry this refusal. It must not hide the effects of the earlier operations.
+                // No result can carry this refusal, and an error would hide the effects of the earlier operations. So
+                // end here, and return their results.
                 Err(StoreError::Refused(Refusal::Other(_)))
                     if mode == Mode::Partial && done > 0 && store.has(Feature::Etcd) =>
                 {
@@ -63,9 +65,12 @@ pub(crate) fn execute<O, R>(
                 taken => taken?,
             }
             debug_assert!((done..=operations.len()).contains(&results.len()));
+
             if results.len() == done {
                 break;
             }
+
+            // At a limit, an atomic command fails, and a partial one ends early.
             size += results[done..].iter().map(&size_of).sum::<u64>();
             match mode {
                 Mode::Atomic => {
@@ -76,8 +81,10 @@ pub(crate) fn execute<O, R>(
                 Mode::Partial => {}
             }
         }
+
         Ok(results)
     };
+
     match mode {
         Mode::Atomic => net::as_whole(store, in_order).map(|(results, _)| results),
         Mode::Partial => in_order(store),

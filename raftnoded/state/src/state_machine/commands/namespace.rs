@@ -66,29 +66,38 @@ pub(crate) fn delete(
     let name = &delete.name;
     let space = namespace::require(&store.batch, name)?;
     store.locks.require_none(space.id)?;
+
+    // Expired keys that are still stored do not count as content.
     let hidden = quota::hidden(&store.batch, space.id, store.clock, usize::MAX)?;
     let keys = space.keys.saturating_sub(hidden.keys);
     if delete.only_if_empty && keys > 0 {
         let namespace = name.clone();
         return Err(Rejection::NamespaceNotEmpty { namespace, keys }.into());
     }
+
+    // Remove the name and the settings.
     store.remove_namespace(name);
     store.batch.delete(Key::Name(space.id).encode());
     if hash::has_setting(&store.batch, name)? {
         store.batch.delete(Key::LargeHashes(name).encode());
     }
-    // The leases of its etcd clients expire.
+    // The leases of its etcd clients are not removed here. They expire.
     if store.has(Feature::Etcd) {
         store.batch.delete(Key::Etcd(name).encode());
     }
     cache::forget(store, name, &space);
+
+    // Note the erasure, and tell the watches and the history.
     erasure::note(&mut store.cx, &mut store.events, name, None)?;
     let (cx, kind, place) = (&store.cx, EventKind::NamespaceDeleted, RawKey::default());
     store.events.emit(cx, kind, name, place, [None, None]);
     store.recorder.skip(space.id);
+
+    // Upkeep removes the entries later, including the expired ones.
     if space.keys > 0 {
         namespace::store_dropped(&mut store.batch, space.id, None);
     }
+
     Ok(DeleteReply {
         deleted: keys,
         revision: store.index,

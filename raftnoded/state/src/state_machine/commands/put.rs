@@ -86,7 +86,7 @@ pub(crate) fn touch(store: &mut Store<'_>, touch: &Touch) -> Result<TouchReply, 
     touch_with(store, touch, None)
 }
 
-/// The same, but a `life` replaces the lifetime in the command.
+/// Like `touch`, but a `life` replaces the lifetime in the command.
 pub(crate) fn touch_with(
     store: &mut Store<'_>,
     touch: &Touch,
@@ -95,6 +95,7 @@ pub(crate) fn touch_with(
     let (name, key) = (&touch.namespace, &touch.key);
     let space = namespace::require(&store.batch, name)?;
     store.refuse_in_etcd(name, space.id, ONLY_PLAIN)?;
+
     let place = Key::Entry(space.id, key);
     let found = lookup::find_live(store, place)?;
     let mut changed = false;
@@ -104,7 +105,8 @@ pub(crate) fn touch_with(
             Some(life) => life,
             None => write::life(store, touch.lifetime, before, &space.settings)?,
         };
-        // Nothing expires later than never.
+
+        // Check the condition. A key without an expiry counts as the last to expire.
         let end = |at: Option<u64>| at.unwrap_or(u64::MAX);
         let (old, new) = (found.expires(), entry::end_of(&store.batch, life)?);
         changed = match touch.when {
@@ -114,10 +116,12 @@ pub(crate) fn touch_with(
             TouchWhen::Later => end(new) > end(old),
             TouchWhen::Earlier => end(new) < end(old),
         };
+
         if changed {
             write::touch(store, (name, space), key, found, life)?;
         }
     }
+
     Ok(TouchReply {
         revision: store.index,
         found: found.is_some(),

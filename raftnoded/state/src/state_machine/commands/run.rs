@@ -156,6 +156,7 @@ fn as_result(attempt: Result<StepResult, StoreError>) -> Result<StepResult, Stor
     }
 }
 
+/// Passes a step to its part. A refusal is an error here.
 fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError> {
     Ok(match step {
         Step::Get(get) => {
@@ -174,6 +175,7 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
         Step::Move(step) => StepResult::Put(moves::move_key(store, step)?),
         Step::AddItems(add) => StepResult::ItemsAdded(bloom::add(store, add)?),
         Step::Lookup(lookup) => {
+            // The work of the read counts even if the read fails.
             let meter = store.cost.of_read(store.policy);
             let result = collections::look_up(State::of(store, &meter), lookup, store.clock);
             store.cost.add(meter.work());
@@ -212,10 +214,12 @@ fn attempt(store: &mut Store<'_>, step: &Step) -> Result<StepResult, StoreError>
             store.events.note_bookmark(bookmark.clone());
             StepResult::Published
         }
+        // This step only marks the run as one that has taken a job, which matters for the quotas.
         Step::Requeue(_) => {
             store.quotas.count_taken(true);
             StepResult::Requeued
         }
+        // The leader replaces each script by its effects, so no script runs here.
         Step::Script(_) => return Err(Fault::Unsupported.into()),
         Step::Effects(effects) => StepResult::Scripted(apply_effects(store, effects)?),
     })

@@ -111,6 +111,8 @@ pub(crate) fn change(
     ChangeSchedule { name, change }: &ChangeSchedule,
 ) -> Result<Box<Schedule>, StoreError> {
     let date = store.date;
+
+    // Only `Set` can create a missing schedule.
     let mut schedule = match (schedule(&store.batch, name), change) {
         (
             Err(StoreError::Refused(Refusal::Rejected(Rejection::ScheduleNotFound { .. }))),
@@ -118,6 +120,8 @@ pub(crate) fn change(
         ) => new(name, settings, date),
         (found, _) => found?,
     };
+
+    // `Set` and `Delete` end a kept log. Resuming a paused schedule starts its log again, from a new backup.
     if let Some(log) = kept_log(&store.batch, name)? {
         if matches!(change, ScheduleChange::Set(_) | ScheduleChange::Delete) {
             store.batch.delete(Key::KeptLog(name).encode());
@@ -126,6 +130,7 @@ pub(crate) fn change(
             record::put(&mut store.batch, Key::KeptLog(name), &log);
         }
     }
+
     match change {
         ScheduleChange::Set(settings) => {
             schedule = set(schedule, settings, date, level(&store.batch)?);
@@ -133,17 +138,20 @@ pub(crate) fn change(
         ScheduleChange::Pause => schedule.paused = true,
         ScheduleChange::Resume => {
             schedule.paused = false;
+            // Skip the times that have passed during the pause.
             schedule.done_until = date;
         }
         ScheduleChange::Delete => {
             store.batch.delete(Key::Schedule(name).encode());
-            // Earlier levels have no inventory, and their writes must stay the same.
+            // Delete the inventory only if it exists. Earlier levels have none, and their writes must stay the same.
             if inventory(&store.batch, name)?.is_some() {
                 store.batch.delete(Key::Inventory(name).encode());
             }
             return Ok(Box::new(schedule));
         }
         ScheduleChange::Run => schedule.requested = Some(date),
+
+        // A member sends the remaining changes while it makes a backup.
         ScheduleChange::Claim { member, due } => {
             if !is_wanted(&schedule, *due, date) || !is_free(&schedule, *member, store.clock) {
                 return Err(Rejection::BackupTaken.into());
@@ -170,7 +178,8 @@ pub(crate) fn change(
             warning,
         } => {
             let due = claimed(&mut schedule, *claim)?.due;
-            // After a wrong clock, this returns to real dates.
+
+            // A wrong clock may have left `done_until` in the future, so limit it to the current date first.
             schedule.done_until = schedule.done_until.min(date).max(due);
             schedule.requested = schedule.requested.filter(|requested| *requested > due);
             schedule.failures.clear();
@@ -183,6 +192,8 @@ pub(crate) fn change(
         }
         ScheduleChange::Fail { claim, reason } => {
             let RunningBackup { member, due, .. } = claimed(&mut schedule, *claim)?;
+
+            // Keep only the latest failure of each member.
             schedule.failures.retain(|failure| failure.member != member);
             schedule.failures.push(FailedBackup {
                 member,
@@ -192,6 +203,7 @@ pub(crate) fn change(
             });
         }
     }
+
     record::put(&mut store.batch, Key::Schedule(name), &schedule);
     Ok(Box::new(schedule))
 }
@@ -201,26 +213,32 @@ pub(crate) fn change_log(
     ChangeKeptLog { name, change }: &ChangeKeptLog,
 ) -> Result<Box<Schedule>, StoreError> {
     let (date, old_log) = (store.date, kept_log(&store.batch, name)?);
+
     let (schedule, log) = match change {
         KeptLogChange::Set { settings, keep } => {
             let old: Option<Schedule> = record::find(&store.batch, Key::Schedule(name))?;
             let old = old.unwrap_or_else(|| new(name, settings, date));
             let (has_moved, was_paused) = (old.settings.url != settings.url, old.paused);
             let mut schedule = set(old, settings, date, level(&store.batch)?);
+
+            // The log continues unless the schedule has another URL or was resumed. Otherwise it starts at this entry.
             let log = match old_log {
                 Some(log) if !has_moved && was_paused == schedule.paused => {
                     KeptLogRecord { keep: *keep, ..log }
                 }
                 _ => start_log(store, &mut schedule, *keep),
             };
-            // Its first backup waits until it is resumed.
+
+            // A paused schedule makes no backup for a new log. It requests the first one when it is resumed.
             if schedule.paused && old_log.is_none() {
                 schedule.requested = None;
             }
             (schedule, log)
         }
+
         KeptLogChange::RequestBase => {
             let mut schedule = schedule(&store.batch, name)?;
+            // A schedule that is paused or keeps no log ignores the request.
             let Some(mut log) = old_log.filter(|_| !schedule.paused) else {
                 return Ok(Box::new(schedule));
             };
@@ -228,6 +246,7 @@ pub(crate) fn change_log(
             (schedule, log)
         }
     };
+
     record::put(&mut store.batch, Key::Schedule(name), &schedule);
     record::put(&mut store.batch, Key::KeptLog(name), &log);
     Ok(Box::new(schedule))

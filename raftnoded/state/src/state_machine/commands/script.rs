@@ -23,28 +23,34 @@ pub(crate) fn text(reader: &dyn Reader, id: ScriptId) -> Result<Option<Slice>, E
     reader.get(&Key::Script(id).encode())
 }
 
+/// Stores a text or removes all. A new text evicts others if there is no room.
 pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result<(), EngineError> {
     let new = match change {
         TextChange::Keep => return Ok(()),
         TextChange::Store(new) => Some((script_id(new), new)),
         TextChange::Clear => None,
     };
+
+    // `bytes` is the size of all texts, and `room` is its limit. A limit of 0 makes the loop below remove all.
     let mut bytes: u64 = record::find(&store.batch, Key::ScriptBytes)?.unwrap_or(0);
     let room = match (new, store.policy.room) {
         (None, _) => 0,
-        // The texts must not take the overdraft of a full cluster.
+        // Limit the texts by the free memory, because they must not take the overdraft of a full cluster.
         (_, Some(free)) if store.has(Feature::NetEffects) => bytes
             .saturating_add(free)
             .clamp(MIN_STORED_SCRIPTS, MAX_STORED_SCRIPTS),
         _ => MAX_STORED_SCRIPTS,
     };
+
     if let Some((id, new)) = new {
         if text(&store.batch, id)?.is_some() {
             return Ok(());
         }
         bytes += SCRIPT_OVERHEAD + new.len() as u64;
     }
-    // The texts after the new one make room, which is a random choice.
+
+    // Evict the texts whose ids follow the new one, and wrap around. Ids are hashes, so that is a random choice, but
+    // the same on all members.
     let ranges = keys::scripts_around(new.map_or([0; 20], |(id, _)| id)).into_iter();
     let mut texts = ranges.flat_map(|range| scan(&store.batch, range, false));
     let mut evicted = Vec::new();
@@ -56,6 +62,7 @@ pub(crate) fn change_texts(store: &mut Store<'_>, change: &TextChange) -> Result
     }
     drop(texts);
     evicted.into_iter().for_each(|it| store.batch.delete(it));
+
     if let Some((id, new)) = new {
         store.put_value(Key::Script(id).encode(), new[..].into());
     }

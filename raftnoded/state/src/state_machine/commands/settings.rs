@@ -95,6 +95,8 @@ pub fn preview_settings(
     date: u64,
 ) -> Result<SettingsPreview, StoreError> {
     let (name, mut store) = (change.name(), Store::new(view)?);
+
+    // Refuse the change if the cluster lacks the feature level for one of its parts.
     let parts = change.parts();
     let levels = parts
         .iter()
@@ -107,26 +109,33 @@ pub fn preview_settings(
         );
         return Err(Error::UpgradeRequired { reason }.into());
     }
+
+    // Act as the next log entry. The batch of this store is never written.
     store.index = revision(view)? + 1;
     store.date = date;
     store.events.limit(0);
     store.recorder.begin(0, None);
+
     let mut losses = Losses::default();
     if change.ends_history() && !change.creates() {
-        // Erasing would visit the whole history.
+        // Report the size of the history, and delete only its record. Erasing would visit the whole history.
         let id = namespace::require(view, name)?.id;
         losses.erases_history_bytes = history::find(view, id)?.map_or(0, |history| history.bytes);
         store.batch.delete(Key::History(id).encode());
     }
+
     apply_parts(&mut store, change)?;
     if change.names_history() {
         trim(&mut store, name, &mut losses)?;
     }
+
+    // Evict as much as one log entry would, and estimate the rest.
     let before = usage::describe(&store.batch, name)?;
     let mut after = evict_and_describe(&mut store, name)?;
     losses.is_estimate |= evict_rest(&mut after);
     losses.evicts_keys = before.keys.saturating_sub(after.info.keys);
     losses.evicts_bytes = before.bytes.saturating_sub(after.info.bytes);
+
     Ok(SettingsPreview { after, losses })
 }
 

@@ -30,6 +30,8 @@ fn change<T>(
     range: std::ops::Range<u64>,
     change: impl FnOnce(&mut [u8]) -> T,
 ) -> Result<T, StoreError> {
+    // Join the blocks that overlap the range in `bytes`, which starts at the position `first`. `stored` has the start
+    // and the old element of each block.
     let (first, blocks) = (block_of(range.start), bitmap.read());
     let (mut bytes, mut stored) = (Vec::new(), Vec::new());
     for start in (first..range.end).step_by(BITMAP_BLOCK_BYTES as usize) {
@@ -38,21 +40,28 @@ fn change<T>(
         bytes.extend_from_slice(content(old.as_ref()));
         stored.push((start, old));
     }
+
+    // `length` is the new length of the bitmap, and `own` is the range within `bytes`.
     let (length, end) = (
         blocks.record.counters.added.max(range.end),
         (range.end - first) as usize,
     );
     bytes.resize(bytes.len().max(end), 0);
     let own = &mut bytes[(range.start - first) as usize..end];
+
+    // Save the old bytes before they change. The history and the events of a short bitmap have only those.
     if !bitmap.is_new() && range.start < blocks.record.short_limit() {
         patch::add_span(&mut bitmap.overwritten, range.start, own);
     }
     let result = change(own);
+
+    // Write the blocks that have changed.
     for ((start, old), mut new) in stored
         .into_iter()
         .zip(bytes.chunks(BITMAP_BLOCK_BYTES as usize))
     {
-        // The last block keeps its zeros, because an export has only the blocks.
+        // Leave out trailing zeros, but never shorten a block. The last block keeps its zeros, because an export has
+        // only the blocks, and they must give the length.
         if start + (new.len() as u64) < length {
             let used = new
                 .iter()
@@ -60,12 +69,14 @@ fn change<T>(
                 .map_or(0, |last| last + 1);
             new = &new[..used.max(content(old.as_ref()).len())];
         }
+
         if new != content(old.as_ref()) {
             let new = Element::Field(start.to_string().into(), Bytes::copy_from_slice(new));
             bitmap.overwrite(old.as_ref(), &new)?;
             bitmap.counters().added = length;
         }
     }
+
     Ok(result)
 }
 

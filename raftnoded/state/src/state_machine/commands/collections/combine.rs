@@ -93,9 +93,12 @@ pub(super) fn combine(
     let (how, others) = (combination.aggregate, &combination.others);
     let mut sources = sources(state, first, kind, others, &combination.weights)?;
     if combination.operator != SetOperator::Difference {
-        // The smallest set limits an intersection. Sums are then rounded as in Redis, too.
+        // Start with the smallest set, because it limits an intersection. In this order, sums are also rounded as in
+        // Redis.
         sources.sort_by_key(|source| source.0.len());
     }
+
+    // `add` puts a member into the result, or aggregates its score with the one that is already there.
     let mut scores = BTreeMap::new();
     let mut add = |member: Result<(Bytes, f64), StoreError>| {
         let (name, score) = member?;
@@ -108,6 +111,7 @@ pub(super) fn combine(
         }
         Ok::<_, StoreError>(())
     };
+
     match combination.operator {
         SetOperator::Union => sources.iter().flat_map(Source::members).try_for_each(add)?,
         SetOperator::Intersection => common(&sources, how).try_for_each(add)?,
@@ -123,6 +127,8 @@ pub(super) fn combine(
             }
         }
     }
+
+    // The map is ordered by name, and the sort is stable. So members with equal scores stay in that order.
     let element = |(name, score): (Bytes, f64)| match kind == CollectionKind::SortedSet {
         true => Element::Scored(name, score.try_into().unwrap_or_default()),
         false => Element::Plain(name),

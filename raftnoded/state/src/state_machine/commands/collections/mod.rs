@@ -68,6 +68,9 @@ pub(crate) fn look_up(
 ) -> Result<StepResult, StoreError> {
     let (namespace, key, kind) = (&step.namespace, &step.key, step.kind);
     let found = state.find(namespace, key)?;
+
+    // A small hash is stored as a value. So if a read of a hash finds a value, return the whole entry to the caller.
+    // That includes a bitmap that counts as a value.
     if let Some(found) = &found
         && kind == CollectionKind::Hash
     {
@@ -79,6 +82,8 @@ pub(crate) fn look_up(
             return Ok(StepResult::Entry(bits::entry(state.reader, found, key, 0)?));
         }
     }
+
+    // `first` is the key of the step, as the first source of a combination.
     let first = (namespace.as_str(), key);
     let elements = || state.elements(found.as_ref(), kind);
     let answer = match &step.operation {
@@ -115,6 +120,7 @@ pub(crate) fn look_up(
             Answer::Stream(record.length, record.counters)
         }
     };
+
     check_answer(&answer, state.meter.max_reply())?;
     Ok(StepResult::Found(answer))
 }
@@ -162,12 +168,14 @@ fn metered<T>(
     result
 }
 
+/// Passes a mutation to the code for its type of collection.
 fn run(
     store: &mut Store<'_>,
     target: Target<'_>,
     mutation: &Mutation,
 ) -> Result<Answer, StoreError> {
     match mutation {
+        // These change lists. A pop also applies to sorted sets.
         Mutation::Push {
             end,
             values,
@@ -193,6 +201,8 @@ fn run(
             target.change(store, |list| list::remove(list, value, *from, *limit))
         }
         Mutation::Keep(first, last) => target.change(store, |list| list::keep(list, *first, *last)),
+
+        // These change sets and sorted sets.
         Mutation::Add(elements, rule) => target.change(store, |set| set::add(set, elements, *rule)),
         Mutation::AddScore(name, by, rule) => {
             target.change(store, |set| set::add_score(set, name, *by, *rule))
@@ -204,6 +214,8 @@ fn run(
             net::as_whole(store, |store| set::move_member(store, target, name, to))
                 .map(|(answer, _)| answer)
         }
+
+        // These replace the key by elements from other keys.
         Mutation::StoreSelection(source, selection) => {
             let source = target.with_key(source).read(store)?;
             let elements = source.select(selection)?;
@@ -219,6 +231,8 @@ fn run(
             let elements = combine::combine(state, first, target.kind, combination)?;
             save(store, target, &elements)
         }
+
+        // These change streams.
         Mutation::Append {
             id,
             fields,
@@ -229,12 +243,15 @@ fn run(
                 if *only_existing && stream.is_new() {
                     return Ok((Answer::Missing, false));
                 }
+
+                // The append adds one item. So if the stream has not grown, it was trimmed.
                 let before = stream.len();
                 Ok((
                     stream::append(stream, *id, fields, *trim)?,
                     stream.len() <= before,
                 ))
             })?;
+
             if has_trimmed {
                 store
                     .notifications
@@ -253,6 +270,8 @@ fn run(
         } => target.change(store, |stream| {
             stream::set_counters(stream, *last, *added, *last_removed)
         }),
+
+        // The first part of a load replaces the key. Later parts add to it, so it must still exist.
         Mutation::Load {
             elements,
             is_first,
@@ -268,15 +287,19 @@ fn run(
             }
             load(writer, elements, *last_id, *lifetime)
         }
+
         Mutation::SetBits(fields) => bitmap::set(store, target, fields),
         Mutation::CombineBits(operator, sources) => {
             bitmap::combine(store, target, *operator, sources)
         }
+
         Mutation::StoreSorted(values) => save(
             store,
             target,
             &Vec::from_iter(values.iter().cloned().map(Element::Plain)),
         ),
+
+        // A delivery may read several streams, so it opens each one itself.
         Mutation::Group(name, GroupChange::Deliver(delivery)) => {
             group::change::deliver(store, target, name, delivery)
         }

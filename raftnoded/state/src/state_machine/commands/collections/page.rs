@@ -74,6 +74,8 @@ pub fn read_elements(
     let Some(elements @ Elements { record, .. }) = elements else {
         return Ok(page);
     };
+
+    // Scan the ordered records if the collection has an order, and otherwise the named ones.
     let (mut start, end) = match record.has_order() {
         true => record.edges(),
         false => (
@@ -81,7 +83,8 @@ pub fn read_elements(
             record.place(collection::ORDERED, &[]),
         ),
     };
-    // The token is the key of the next record.
+
+    // The token is the key of the next record, so resume there. It must have the id and the section of this scan.
     if let Some(token) = &read.page {
         let section = &start[..start.len() - collection::rest_of(&start).len()];
         if !token.starts_with(section) {
@@ -89,6 +92,8 @@ pub fn read_elements(
         }
         start = start.max(RawKey::from(&token[..]));
     }
+
+    // A page has at least one element, however large that is.
     let mut bytes = 0;
     for found in elements.between(start, end, End::Front) {
         let (place, stored) = found?;
@@ -102,5 +107,6 @@ pub fn read_elements(
         }
         page.elements.push(element);
     }
+
     Ok(page)
 }

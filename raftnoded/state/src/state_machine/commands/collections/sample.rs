@@ -57,9 +57,11 @@ fn count_of(sample: Sample, length: u64) -> u64 {
     }
 }
 
+/// Returns random elements of a set.
 pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>, StoreError> {
     let (meter, length, count) = (set.state.meter, set.len(), count_of(sample, set.len()));
     meter.hold(count, 0)?;
+
     let mut random = Random(sample.seed);
     let mut chosen = Vec::new();
     let mut add = |place: &[u8], stored: &[u8]| {
@@ -68,8 +70,12 @@ pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>,
         chosen.push(element);
         Ok::<_, StoreError>(())
     };
+
+    // If the set is short, or the sample is a large part of it, choose ranks. All elements are then equally likely.
     if length <= SHORT_SAMPLE.max(count * SAMPLE_NEIGHBOURS) {
         let ranks = random.ranks(length, count, sample.repeats);
+
+        // Read the records in one scan, in the order of their ranks. `next` is the rank that the scan has reached.
         let (mut records, mut found, mut next) = (set.named_from(&[]), BTreeMap::new(), 0);
         for rank in ranks.iter().copied().collect::<BTreeSet<_>>() {
             skip(&mut records, rank - next)?;
@@ -79,11 +85,16 @@ pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>,
             found.extend(record.map(|record| (rank, record)));
             next = rank + 1;
         }
+
+        // Return them in the order in which they were chosen.
         for (place, stored) in ranks.iter().filter_map(|rank| found.get(rank)) {
             add(place, stored)?;
         }
         return Ok(chosen);
     }
+
+    // Otherwise, seek to a random hash for each element, and wrap around at the end. That favours elements after wide
+    // gaps, so also skip a random number of neighbours.
     let (mut seen, mut left) = (BTreeSet::new(), count);
     while left > 0 {
         let onwards = set.named_from(&random.next().to_be_bytes());
@@ -93,10 +104,12 @@ pub(super) fn choose(set: &Elements<'_>, sample: Sample) -> Result<Vec<Element>,
         let Some((place, stored)) = records.next().transpose()? else {
             break;
         };
+
         if sample.repeats || seen.insert(place.clone()) {
             add(&place, &stored)?;
             left -= 1;
         }
     }
+
     Ok(chosen)
 }

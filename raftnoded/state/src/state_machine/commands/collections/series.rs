@@ -32,6 +32,8 @@ pub(crate) fn mutate_series(
     let [Step::Mutate(first), Step::Mutate(second), ..] = steps else {
         return Ok(Vec::new());
     };
+
+    // A step belongs to the series if it has the collection and the kind of operation of the first one.
     let belongs = |step: &OnCollection<Mutation>| {
         (&step.key, &step.namespace, step.kind) == (&first.key, &first.namespace, first.kind)
             // Quotas see only the sum of a series, so it must not both grow and shrink. The steps of
@@ -42,12 +44,15 @@ pub(crate) fn mutate_series(
     if !belongs(second) {
         return Ok(Vec::new());
     }
+
     let series = steps.iter().map_while(|step| {
         let Step::Mutate(step) = step else {
             return None;
         };
         belongs(step).then_some(&step.operation)
     });
+
+    // Take the steps as one change, until they have done enough work. The caller continues with the rest.
     metered(store, |store, meter| {
         Target::of(first, meter).change(store, |writer| {
             let series = series.take_while(|_| meter.work() < SERIES_WORK);
@@ -58,6 +63,7 @@ pub(crate) fn mutate_series(
             } else {
                 take_all(writer, series)?
             };
+
             answers
                 .iter()
                 .try_for_each(|it| check_answer(it, MAX_REPLY))?;
@@ -109,6 +115,7 @@ fn take_all<'a>(
 /// Changes a collection that has elements. Returns `None` for an operation that must run alone.
 #[expect(clippy::wildcard_enum_match_arm, reason = "any step can run alone")]
 fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answer>, StoreError> {
+    // A step with many elements runs alone. It would gain nothing, and do its work twice if the series fails.
     Ok(Some(match mutation {
         Mutation::Push { end, values, .. } if values.len() <= SERIES_ELEMENTS => {
             list::push(writer, *end, values)?;
@@ -117,7 +124,7 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
         Mutation::Add(elements, rule) if elements.len() <= SERIES_ELEMENTS => {
             set::add(writer, elements, *rule)?
         }
-        // Each change of a value has its own version and event.
+        // Each change of a value needs a version and an event, so it runs alone if the bitmap counts as a value.
         Mutation::SetBits(fields) if fields.len() <= SERIES_ELEMENTS && !writer.is_value() => {
             bitmap::set_in_blocks(writer, fields)?
         }
@@ -131,6 +138,7 @@ fn take(writer: &mut Writer<'_, '_>, mutation: &Mutation) -> Result<Option<Answe
             trim: None,
             ..
         } if fields.len() <= SERIES_ELEMENTS => stream::append(writer, *id, fields, None)?,
+        // A delivery from several streams changes other keys, too, so it runs alone.
         Mutation::Group(name, change @ GroupChange::Deliver(it)) if it.others.is_empty() => {
             group::change::change(writer, name, change)?
         }

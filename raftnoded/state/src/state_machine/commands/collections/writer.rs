@@ -322,6 +322,8 @@ impl<'a, 'b> Writer<'a, 'b> {
     ) -> Result<Vec<Element>, StoreError> {
         let old = self.record;
         let removed = self.read().ranked(ranks.clone())?;
+
+        // Choose the side to move: the ranks `before` or `after` the range. Nothing moves if the length stays the same.
         let (before, after) = (0..ranks.start, ranks.end..old.length);
         let (added, gone) = (new.len() as u64, removed.len() as u64);
         let moves_front = before.end <= after.end - after.start;
@@ -330,12 +332,17 @@ impl<'a, 'b> Writer<'a, 'b> {
             true => before,
             false => after,
         };
+
+        // Read the values that move, before any is overwritten.
         let mut records = Vec::new();
         for found in self.read().listed(moved) {
             let (_, stored) = found?;
             self.target.meter.hold(1, stored.len() as u64)?;
             records.push(stored);
         }
+
+        // `spare` is the number of places that the list no longer needs, and `unused` has their old ranks. `rank` is
+        // the new rank of the first moved value. If the front moves, so does `low`, the position of rank 0.
         let spare = gone.saturating_sub(added);
         let (mut unused, mut rank) = (old.length - spare..old.length, ranks.start + added);
         if moves_front {
@@ -345,6 +352,8 @@ impl<'a, 'b> Writer<'a, 'b> {
                 .into();
             (unused, rank) = (0..spare, 0);
         }
+
+        // Delete by the old ranks, and write by the new ones.
         for rank in unused {
             self.delete(old.ranked(rank))?;
         }
@@ -356,6 +365,7 @@ impl<'a, 'b> Writer<'a, 'b> {
             self.count_added(element);
         }
         removed.iter().for_each(|it| self.count_removed(it));
+
         Ok(removed)
     }
 

@@ -166,6 +166,7 @@ impl<'a> State<'a> {
     pub(super) fn read(&self, request: &Range) -> Result<Page, StoreError> {
         let range = KeyRange::from(&request.keys);
         (self.limits.spend)(ETCD_VISIT_WORK)?;
+
         if request.content == Content::Count {
             let count = self.count(range)?;
             return Ok(Page {
@@ -173,12 +174,16 @@ impl<'a> State<'a> {
                 ..Page::default()
             });
         }
+
+        // `most` is the number of records to scan. In the order of the keys and without filters, one more than the
+        // limit shows whether there are more. Any other request needs the whole range.
         let mut first = First::new(request, self.limits.max_bytes);
         let is_by_key = request.sort_by == Field::Key;
         let most = match is_by_key && request.filters.is_empty() {
             true => first.limit.saturating_add(1),
             false => usize::MAX,
         };
+
         let with_value = request.content == Content::Values || request.sort_by == Field::Value;
         let mut visited = 0;
         for found in self.records(range, is_by_key && request.is_descending, most)? {
@@ -189,11 +194,15 @@ impl<'a> State<'a> {
             }
         }
         let (pairs, has_more) = first.finish()?;
+
+        // The reply has the number of all keys in the range, whatever the limit and the filters. If the scan may have
+        // stopped early, count them separately.
         let count = match (visited < most, request.is_descending) {
             (true, _) => visited as u64,
             (false, true) => self.count(range)?,
             (false, false) => self.counter().count_after(&request.keys, &pairs)?,
         };
+
         Ok(Page {
             pairs,
             count,

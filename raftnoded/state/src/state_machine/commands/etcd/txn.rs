@@ -44,10 +44,15 @@ fn plan<'t>(
     is_early: fn(&Range) -> bool,
 ) -> Result<Vec<Step<'t>>, StoreError> {
     let (space, max_bytes) = (Space::find(reader, name)?, limits.max_bytes);
-    // For each open branch: its step, the end of its chosen operations, and the end of all of them.
+
+    // The operations are a flat list, in which each branch is followed by its `then` and `otherwise` operations. `next`
+    // is the position in that list. For each branch that has not ended, `open` has the position of its step, the end of
+    // its chosen operations, and the end of all of them.
     let mut open: Vec<(usize, usize, usize)> = Vec::new();
     let (mut steps, mut next) = (Vec::new(), 0);
     loop {
+        // Close the innermost branch after its chosen operations: note how many answers belong to it, and skip the
+        // operations that it has not chosen.
         let is_over = |it: &mut (usize, usize, usize)| next >= it.1.min(txn.0.len());
         if let Some((step, _, end)) = open.pop_if(is_over) {
             let inner = steps.len() - step - 1;
@@ -57,29 +62,37 @@ fn plan<'t>(
             next = next.max(end);
             continue;
         }
+
         let Some(operation) = txn.0.get(next) else {
             return Ok(steps);
         };
         next += 1;
+
         steps.push(match operation {
             Operation::Branch(branch) => {
                 let (state, mut holds) = (State::at(reader, &space, (0, newest), limits)?, true);
                 for (keys, test) in &branch.compare {
                     holds = holds && state.holds(keys, test)?;
                 }
+
+                // The `then` operations are `next..middle`, and the `otherwise` operations are `middle..end`.
                 let middle = next.saturating_add(branch.then as usize);
                 let end = middle.saturating_add(branch.otherwise as usize);
                 open.push((steps.len(), if holds { middle } else { end }, end));
                 next = if holds { next } else { middle };
                 Step::Done(Answer::Branch { holds, answers: 0 })
             }
+
             Operation::Range(range) if is_early(range) => {
                 let state = State::at(reader, &space, (range.revision, newest), limits)?;
                 let page = state.read(range);
                 let answer = Answer::Range(page.map_err(|it| with_earlier(it, max_bytes))?);
+
+                // All answers share one limit, so later reads get only what is left.
                 limits.max_bytes = limits.max_bytes.saturating_sub(answer.size());
                 Step::Done(answer)
             }
+
             Operation::Range(range) => Step::Range(range),
             Operation::Put(put) => Step::Put(put),
             Operation::Delete(delete) => Step::Delete(delete),

@@ -85,6 +85,9 @@ pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<b
     let Some(start) = start_of(&store.batch, large)? else {
         return Ok(true);
     };
+
+    // Keys that would expire before `until` are postponed to that time. The first piece fixes it, and later pieces
+    // resume the scan of the deadlines at `next`.
     let (until, range) = match &large.task {
         Task::Postpone { until, next } => {
             let next = Bound::Included(RawKey::join(&[next]));
@@ -95,6 +98,8 @@ pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<b
             keys::since(keys::DEADLINE, start.saturating_add(1)),
         ),
     };
+
+    // Read one more deadline than a piece has, to learn where the next piece starts.
     let deadlines = scan(&store.batch, range, false).take(PIECE_KEYS as usize + 1);
     let mut bytes = 0;
     for (count, (place, _)) in (0..).zip(deadlines.collect::<Result<Vec<_>, _>>()?) {
@@ -107,13 +112,15 @@ pub(crate) fn finish(store: &mut Store<'_>, large: &mut LargeChange) -> Result<b
             large.task = Task::Postpone { until, next };
             return Ok(false);
         }
+
         if let Due::Entry(id, key) = due
             && large.has_key(id, key)
         {
-            // Expiry does not look before its last sweep.
+            // Never postpone to a time in the past, because expiry does not look before its last sweep.
             bytes += write::postpone(store, id, key, until.max(store.clock))?;
         }
     }
+
     store
         .batch
         .delete(Key::LargeChangeStart(large.revision).encode());

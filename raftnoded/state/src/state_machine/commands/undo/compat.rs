@@ -60,11 +60,15 @@ fn revision_of(log: &Log<'_>, undo: &Undo) -> Result<Option<u64>, StoreError> {
 /// Returns the keys that an undo reverts, and a reply that names its revision.
 fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoReply), StoreError> {
     let (namespace, range) = (undo.namespace.clone(), KeyRange::from(&undo.target));
+
+    // Collect the keys that the revision has changed, and look for a later change of one of them. `last` is the head of
+    // the last change to revert.
     let (mut keys, mut last, mut conflict) = (BTreeMap::<Bytes, Changed>::new(), None, None);
     if let Some(undone) = revision_of(log, undo)? {
         log.after(undone - 1, |change| {
             let (head, is_expiry) = (change.head, change.head.kind == EventKind::Expire);
             if head.revision == undone && range.contains(change.key) {
+                // The first change of a key gives its old entry, and the last one says whether it exists.
                 let first = Changed {
                     old: change.old,
                     had_expired: is_expiry,
@@ -75,6 +79,7 @@ fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoRep
                     .exists = head.leaves_key();
                 last = Some(head);
             } else if let Some(changed) = keys.get_mut(change.key) {
+                // A later expiry only removes the key. Any other later change is a conflict.
                 if !is_expiry {
                     conflict = Some((Bytes::copy_from_slice(change.key), head.revision));
                     return STOP;
@@ -84,6 +89,7 @@ fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoRep
             CONTINUE
         })?;
     }
+
     let Some(head) = last else {
         let revision = undo.revision;
         return Err(Error::ChangeNotFound {
@@ -92,6 +98,7 @@ fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoRep
         }
         .into());
     };
+
     let undone = head.revision;
     if let Some((key, later)) = conflict {
         return Err(Error::UndoConflict {
@@ -102,12 +109,14 @@ fn find(log: &Log<'_>, undo: &Undo) -> Result<(BTreeMap<Bytes, Changed>, UndoRep
         }
         .into());
     }
+
     let mut reply = UndoReply::default();
     (reply.undone, reply.at_ms, reply.revision) = (undone, head.date, log.newest);
     reply.user = user::user_names(log.reader, [head.user])?.remove(&head.user);
     Ok((keys, reply))
 }
 
+/// Decides what an undo does to each key. It writes nothing.
 fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
     let (keys, reply) = find(log, undo)?;
     let mut plan = Plan {
@@ -116,6 +125,9 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
         puts: Vec::new(),
         bytes: 0,
     };
+
+    // `lost` is the first key whose parts are not kept and may have moved. `overwrites` says whether the undo deletes
+    // or replaces any current entry.
     let mut replaced = Replaced::new(log.space.id);
     let (mut lost, mut overwrites) = (None, false);
     for (key, changed) in keys {
@@ -133,6 +145,8 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
                 if entry::end_of(log.reader, head.life)?.is_some_and(|end| end <= clock) {
                     UndoEffect::SkipExpired
                 } else if head.sketch.is_some() {
+                    // The entry had parts, which are not kept. They may have moved to another key if this one is gone,
+                    // or if they were the elements of a collection.
                     let may_have_moved = !changed.exists || Record::decode(place, value)?.is_some();
                     lost = lost.or(may_have_moved.then(|| (key.clone(), head.revision)));
                     UndoEffect::SkipNotKept
@@ -147,8 +161,12 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
                 }
             }
         };
+
         overwrites |= matches!(effect, UndoEffect::Delete | UndoEffect::Revert);
         plan.bytes += LEVEL1_UNDO_KEY_BYTES + key.len() as u64;
+
+        // The reply counts all keys, but lists only the first changed and the first skipped ones. `such` is the count
+        // for the kind of this key.
         let reply = &mut plan.reply;
         (reply.restored, reply.deleted) = (plan.puts.len() as u64, plan.deletes.len() as u64);
         reply.skipped += u64::from(effect.is_skip());
@@ -161,7 +179,9 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
             reply.keys.push((key, effect));
         }
     }
-    // The revision may have renamed that key, or moved its elements. Another key then has the only copy.
+
+    // The revision may have renamed the lost key, or moved its elements. Another key then has the only copy, so refuse
+    // an undo that overwrites any key.
     if let Some((key, revision)) = lost.filter(|_| overwrites) {
         let namespace = undo.namespace.clone();
         return Err(Error::ValueNotKept {
@@ -171,6 +191,7 @@ fn plan(log: &Log<'_>, undo: &Undo, clock: u64) -> Result<Plan, StoreError> {
         }
         .into());
     }
+
     Ok(plan)
 }
 

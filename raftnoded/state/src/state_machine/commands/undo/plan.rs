@@ -664,13 +664,18 @@ impl Planner<'_> {
             (Before::Missing | Before::Expired, None) => return Ok(None),
             (_, Some(current)) if before.is_same(current) => return Ok(None),
             (Before::Parts(head, _), _) if self.has_ended(head.life)? => UndoEffect::SkipExpired,
-            // Merged elements are in another collection already, and a key with a lease may be a lock.
+
+            // Merged elements are in another collection already, and a key with a lease may be a lock. So neither comes
+            // back.
             (Before::Parts(head, kept), _) if kept.is_merged || head.life.lease().is_some() => {
                 UndoEffect::SkipNewer
             }
-            // A missing queue comes back. Unlike a value, it vanishes without anybody's decision, when its last job
-            // is taken.
+
+            // A missing queue comes back. Unlike a value, it vanishes without anybody's decision, when its last job is
+            // taken.
             (Before::Parts(..), None) => UndoEffect::Recreate,
+
+            // If the user asks for a merge, the kept elements join the newer collection, unless that has a lease.
             (Before::Parts(_, kept), Some(current))
                 if self.newer == Some(Newer::Merge)
                     && current.head.life.lease().is_none()
@@ -684,13 +689,15 @@ impl Planner<'_> {
             {
                 UndoEffect::Merge
             }
-            // The entry had parts, which are not kept.
+
+            // The entry had parts, which are not kept. Note them as lost, and skip the key.
             (Before::Entry(head, Some(_)), _) if head.sketch.is_some() => {
                 self.note_lost(key, head.revision);
                 UndoEffect::SkipNewer
             }
             _ => UndoEffect::SkipNewer,
         };
+
         Ok(Some(effect))
     }
 

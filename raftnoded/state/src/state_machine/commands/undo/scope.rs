@@ -123,7 +123,7 @@ impl Scope {
     /// Visits the changes in the scope, oldest first.
     ///
     /// # Errors
-    /// [`Error::UndoConflict`], unless it `keeps_newer`.
+    /// [`Error::UndoConflict`] if a key has changed again after the scope, unless `keeps_newer` is set.
     pub(super) fn visit(
         self,
         log: &Log<'_>,
@@ -131,6 +131,7 @@ impl Scope {
         keeps_newer: bool,
         mut visit: impl FnMut(&Change<'_>, Role) -> Result<(), EngineError>,
     ) -> Result<(), StoreError> {
+        // The scope has the revisions after `before`, up to and including `last`.
         let (before, last) = match self {
             Self::After(revision) => (revision, u64::MAX),
             Self::Revision(revision) => (revision - 1, revision),
@@ -138,7 +139,9 @@ impl Scope {
                 return Ok(self.scan(log, |change, _| visit(change, Role::First).and(CONTINUE))?);
             }
         };
-        // Whether each created key was visited.
+
+        // The first pass finds the keys that were created after `before`, and the `newer` ones that have changed after
+        // the scope. `created` says for each key whether the second pass has visited it.
         let mut created = BTreeMap::new();
         let mut newer = BTreeSet::new();
         log.after(before, |change| {
@@ -151,6 +154,8 @@ impl Scope {
             }
             CONTINUE
         })?;
+
+        // The second pass visits the changes in the scope, and then looks for a conflict.
         let mut conflict = None;
         log.after(before, |change| {
             let (head, is_named) = (change.head, range.contains(change.key));
@@ -158,6 +163,9 @@ impl Scope {
                 true => created.get_mut(&hash(change.key)),
                 false => None,
             };
+
+            // A change after the scope is a conflict if its key has changed in the scope. For a created key, the mark
+            // says so. For any other, the change has replaced an entry that the scope wrote.
             if head.revision > last {
                 if keeps_newer {
                     return STOP;
@@ -169,6 +177,9 @@ impl Scope {
                 }
                 return CONTINUE;
             }
+
+            // The matched value says whether the key has an earlier change in the scope. A created key gets its mark
+            // here.
             let role = match mark
                 .map_or(head.old_revision > before, |it| std::mem::replace(it, true))
             {
@@ -179,6 +190,7 @@ impl Scope {
             };
             visit(change, role).and(CONTINUE)
         })?;
+
         conflict.map_or(Ok(()), |(key, later)| {
             let namespace = log.name.to_owned();
             Err(Error::UndoConflict {

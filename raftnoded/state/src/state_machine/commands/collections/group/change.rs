@@ -212,6 +212,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         delivery: &Delivery,
         room: &mut Room,
     ) -> Result<Vec<Element>, StoreError> {
+        // Read the items after the last delivered one, as many as the limit and the room allow.
         let (stream, mut items) = (self.stream.read(), Vec::new());
         let first = self.record.last.next();
         let span = first.map(|first| Span::Ids(first, StreamId::MAX));
@@ -226,6 +227,8 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             items.push(item);
         }
         drop(records);
+
+        // Move the group past each item, and make the item pending if it needs an acknowledgement.
         let stream = stream.record;
         let new = PendingRecord {
             consumer: delivery.consumer.clone(),
@@ -236,16 +239,21 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             let &Element::Item(id, _) = item else {
                 continue;
             };
+
+            // `read` is the number of items up to the last delivered one. If removed items may lie in between, only the
+            // counters of the stream can give that number.
             let read = self.record.read.filter(|_| self.record.counts_on(&stream));
             self.record.read = read
                 .map(|it| it.saturating_add(1))
                 .or(group::position(&stream, id));
             self.record.last = id;
+
             if delivery.needs_ack {
-                // It is pending already if the group was set back.
+                // The item may be pending already if the group was set back. Its old record is then replaced.
                 self.assign(id, self.pending(id)?.as_ref(), &new)?;
             }
         }
+
         Ok(items)
     }
 
@@ -387,6 +395,8 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
         claimed: &mut Claimed,
     ) -> Result<bool, StoreError> {
         let (stream, clock) = (self.stream.read(), self.stream.clock());
+
+        // If the item was removed from the stream, end the wait for it and report it as lost.
         let Some(item) = stream.item(id)? else {
             if let Some(old) = old {
                 self.release(id, &old)?;
@@ -394,12 +404,14 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             }
             return Ok(true);
         };
+
         if old
             .as_ref()
             .is_some_and(|it| since(it.delivered, clock) < claim.min_idle)
         {
             return Ok(true);
         }
+
         let item = if claim.only_ids {
             Element::Item(id, Vec::new())
         } else {
@@ -409,6 +421,8 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             return Ok(false);
         }
         stream.state.meter.hold(1, item.size())?;
+
+        // Give the item to the new consumer. The claim sets its idle time, and may set its number of deliveries.
         let idle = match claim.delivered {
             Delivered::Ago(millis) => millis,
             Delivered::At(date) => self.stream.date().saturating_sub(date),
@@ -423,6 +437,7 @@ impl<'w, 'a, 'b> Open<'w, 'a, 'b> {
             deliveries: claim.deliveries.unwrap_or(counted),
         };
         self.assign(id, old.as_ref(), &new)?;
+
         claimed.items.push(item);
         Ok(true)
     }
@@ -480,16 +495,21 @@ pub(crate) fn change(
             let claimed = Open::change(stream, name, |group| group.claim(claim))?;
             return Ok(Answer::Claimed(Box::new(claimed)));
         }
+
+        // An acknowledgement for a missing group is no error: it acknowledges nothing.
         GroupChange::Acknowledge(ids) => match Open::change(stream, name, |it| it.acknowledge(ids))
         {
             Err(StoreError::Refused(refusal)) if refusal == Fault::NoGroup(0).into() => 0,
             count => count?,
         },
+
         GroupChange::Create {
             start,
             creates_stream,
         } if *creates_stream || !stream.is_new() => create(stream, name, *start)?.into(),
         GroupChange::Create { .. } => return Err(Fault::NoKey.into()),
+
+        // All other changes need an existing stream.
         _ if stream.is_new() => return Err(Fault::NoKey.into()),
         GroupChange::Destroy => destroy(stream, name)?.into(),
         GroupChange::Rewind(start) => Open::change(stream, name, |group| {
@@ -508,6 +528,7 @@ pub(crate) fn change(
             Open::change(stream, name, |group| group.remove_consumer(consumer))?
         }
     };
+
     Ok(number(count))
 }
 

@@ -129,12 +129,15 @@ pub(crate) fn look_up(
         now,
     };
     let one = |name: &Bytes| require(&stream, name).map(|record| show((name.clone(), record)));
+
     let mut rows = Collected(stream.state.meter, Vec::new());
     match lookup {
         GroupLookup::Groups => {
             rows.add(groups(&stream, &[]).map(|found| Ok(GroupRow::Group(show(found?).group()))))?
         }
         GroupLookup::Consumers(name) => rows.add(one(name)?.consumers(&[]))?,
+
+        // A summary has the first and the last pending item, and the consumers that have pending items.
         GroupLookup::Summary(name) => {
             let group = one(name)?;
             for end in [End::Front, End::Back] {
@@ -143,6 +146,7 @@ pub(crate) fn look_up(
             let is_idle = |row: &Row| matches!(row, Ok(GroupRow::Consumer(it)) if it.pending == 0);
             rows.add(group.consumers(&[]).filter(|row| !is_idle(row)))?;
         }
+
         GroupLookup::Pending {
             group,
             ids,
@@ -160,16 +164,19 @@ pub(crate) fn look_up(
                     Box::new(own.into_iter().flatten().map(|found| group.row(found)))
                 }
             };
+
             let is_recent =
                 |row: &Row| matches!(row, Ok(GroupRow::Pending(it)) if it.idle < *min_idle);
             rows.add(all.filter(|row| !is_recent(row)).take(to_usize(*limit)))?;
         }
+
         GroupLookup::Details { limit } => {
             for found in groups(&stream, &[]) {
                 show(found?).add_details(*limit, &mut rows)?;
             }
         }
     }
+
     Ok(Answer::Numbered(
         Epoch::of(stream.state.reader)?.date(now),
         rows.1,
@@ -233,22 +240,30 @@ pub fn read_groups(
     let Some(stream) = stream else {
         return Ok(page);
     };
+
+    // `only` is the name of the one group to read, if the query has one.
     let (only, has_consumers, has_pending) = match rows {
         Rows::All => (None, true, true),
         Rows::Groups => (None, false, false),
         Rows::Consumers(name) => (Some(name), true, false),
         Rows::Pending(name) => (Some(name), false, true),
     };
+
+    // The token has the group and the row with which this page starts.
     let (first, start): (Bytes, _) = match &read.page {
         Some(token) => postcard::from_bytes(token).map_err(|_| Rejection::InvalidPage)?,
         None => (only.cloned().unwrap_or_default(), Position::Group),
     };
+
+    // `countable` is the number of items that this page may still count for the lags of its groups.
     let (limit, mut bytes, mut countable) = (page_limit(read.limit, MAX_PAGE), 0, MAX_COUNTED);
     for found in groups(&stream, &first) {
         let (name, record) = found?;
         if only.is_some_and(|only| *only != name) {
             break;
         }
+
+        // Only the group of the token resumes in the middle.
         let start = if name == first {
             &start
         } else {
@@ -260,6 +275,9 @@ pub fn read_groups(
             record,
             now,
         };
+
+        // The rows of a group are the group itself, its consumers, and its pending items. Skip those before `start`:
+        // `consumer` and `id` are the first consumer and the first item to return.
         let (group, consumer, id) = match start {
             Position::Group => (Some(shown.group()), Some(&[][..]), StreamId::MIN),
             Position::Consumer(name) => (None, Some(&name[..]), StreamId::MIN),
@@ -270,6 +288,8 @@ pub fn read_groups(
             .filter(|_| has_consumers)
             .map(|first| shown.consumers(first));
         let pending = has_pending.then(|| shown.pending((id, StreamId::MAX), End::Front));
+
+        // Add rows until the page is full. The first row that is left out becomes the token.
         for row in group
             .into_iter()
             .chain(consumers.into_iter().flatten())
@@ -285,10 +305,12 @@ pub fn read_groups(
                 page.next = Some(proposal::extend(Vec::new(), &(&shown.name, position)).into());
                 return Ok(page);
             }
+
             let element = Element::from(row);
             bytes += element.size();
             page.elements.push(element);
         }
     }
+
     Ok(page)
 }
