@@ -67,10 +67,13 @@ impl<'a> Bits<'a> {
         mut visit: impl FnMut(u64, &[u8]) -> bool,
     ) -> Result<(), EngineError> {
         let (first, end) = (block_of(range.start), range.end.min(self.len()));
+
+        // `clip` passes on the part of a block that is in the range, if there is one. It returns whether to continue.
         let mut clip = |start: u64, block: &[u8]| {
             let (from, to) = (start.max(range.start), end.min(start + block.len() as u64));
             from >= to || visit(from, &block[(from - start) as usize..(to - start) as usize])
         };
+
         match self {
             _ if first >= end => {}
             Self::Missing => {}
@@ -81,10 +84,11 @@ impl<'a> Bits<'a> {
                     .zip(blocks)
                     .all(|(number, block)| clip(first + number * BITMAP_BLOCK_BYTES, block));
             }
+
             Self::Blocks(Elements { state, record }) => {
                 state.meter.add(SEARCH_WORK);
                 let place = record.block(first);
-                // A lookup costs less than a scan.
+                // Get a single block with a lookup, which costs less than a scan.
                 let blocks = match end - first <= BITMAP_BLOCK_BYTES {
                     true => Box::new(
                         state
@@ -99,6 +103,7 @@ impl<'a> Bits<'a> {
                         false,
                     ),
                 };
+
                 for found in blocks {
                     let (place, stored) = found?;
                     state.meter.add(BITMAP_BLOCK_BYTES);
@@ -111,6 +116,7 @@ impl<'a> Bits<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -169,6 +175,7 @@ impl<'a> Bits<'a> {
                 span.bits(self.len())
             }
         };
+
         Ok(match *lookup {
             BitLookup::Length => Answer::Number(self.len().cast_signed()),
             BitLookup::Bytes(span) => {
@@ -177,6 +184,7 @@ impl<'a> Bits<'a> {
                 Answer::Elements(vec![Element::Plain(self.read(start / 8..end / 8)?.into())])
             }
             BitLookup::Fields(ref fields) if fields.iter().all(BitField::is_valid) => {
+                // A read ignores the change of a field.
                 let read = |it: &BitField| {
                     Ok(BitField {
                         change: None,
@@ -193,12 +201,13 @@ impl<'a> Bits<'a> {
             }
             BitLookup::Fields(_) => return Err(Fault::Unsupported.into()),
             BitLookup::Count(span) => Answer::Number(self.count(within(span))?.cast_signed()),
+            // A missing key counts as zeros: the first 0 is at position 0, and there is no 1.
             BitLookup::Find(wanted, _) if matches!(self, Self::Missing) => {
                 Answer::Number(-i64::from(wanted))
             }
             BitLookup::Find(wanted, span) => {
                 let bits = span.bits(self.len());
-                // Without an end, the zeros behind the value count.
+                // Without an end, the zeros behind the value count. So a search for 0 then finds the first of them.
                 let behind =
                     (!wanted && span.last.is_none() && !bits.is_empty()).then_some(bits.end);
                 Answer::Number(

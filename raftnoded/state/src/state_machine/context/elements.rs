@@ -205,13 +205,18 @@ impl<'a> Elements<'a> {
     fn bounds(&self, span: &Span) -> (RawKey, RawKey) {
         let (record, (first, end)) = (&self.record, self.record.edges());
         let at = |rest: &[u8]| record.place(ORDERED, rest);
-        // No score is the highest number.
+
+        // `score` returns the key before all members with a score, or after them if `after` is 1. That cannot overflow,
+        // because no score maps to the highest number.
         let score =
             |score: &Score, after: u64| at(&(collection::sortable(*score) + after).to_be_bytes());
+
+        // `named` returns the key for a name with the score of an edge: the first or the last member.
         let named = |edge: u128, name: &Bytes, suffix: &[u8]| {
             let score = collection::unsortable((edge >> 64) as u64).unwrap_or_default();
             at(&[&collection::scored(score, name)[..], suffix].concat())
         };
+
         let (start, stop) = match span {
             Span::Ranks(..) => (None, None),
             Span::Ids(low, high) => (
@@ -226,11 +231,13 @@ impl<'a> Elements<'a> {
                 value_of(low).map(|name| named(record.low, name, &[])),
                 value_of(high).map(|name| match name.len() < collection::ORDERED_BYTES {
                     true => named(record.high, name, &[0]),
-                    // After all hashes.
+                    // A long name is cut short in its key, and a hash follows. So end after all hashes.
                     false => named(record.high, name, &[u8::MAX; 16]),
                 }),
             ),
         };
+
+        // Limit the range to the edges of the collection, which also stand in for open bounds.
         (
             start.into_iter().fold(first, RawKey::max),
             stop.into_iter().fold(end, RawKey::min),
