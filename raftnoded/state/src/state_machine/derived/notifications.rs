@@ -147,8 +147,10 @@ impl Notifications {
         reader: &dyn Reader,
         events: &mut Events,
     ) -> Result<(), EngineError> {
+        // `known` has the last namespace and its setting, which saves a lookup for consecutive notifications.
         let (all, mut known) = (std::mem::take(&mut self.all), None);
         let is_cut = all.len() >= MAX_NOTIFICATIONS;
+
         for Notification {
             namespace,
             key,
@@ -159,10 +161,16 @@ impl Notifications {
                 Some((other, setting)) if *other == namespace => *setting,
                 _ => notified(reader, &namespace)?,
             };
+
+            // The list has reached its limit, so notifications may be missing. If any of these namespaces publishes
+            // them, report the loss instead.
             if is_cut && setting != Notified::default() {
                 events.note_lost_notifications();
                 break;
             }
+
+            // The channel of the key gets the name of the event, and the channel of the event gets the key. The setting
+            // must have the letter of the channel and that of the event's class.
             let (class, name) = (class_of(name), Bytes::from_static(name.as_bytes()));
             for (letter, start, rest, content) in
                 [(b'K', KEYSPACE, &key, &name), (b'E', KEYEVENT, &name, &key)]
@@ -176,6 +184,7 @@ impl Notifications {
                     });
                 }
             }
+
             known = Some((namespace, setting));
         }
         Ok(())
@@ -185,6 +194,7 @@ impl Notifications {
 /// Adds the names of what a step has done to the key of a notification, except for `del`.
 fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static str>) {
     let is_deleted = notification.name == DEL;
+
     names.extend_from_slice(match step {
         Step::Mutate(step) | Step::Shrink(step) => return add_mutation(step, notification, names),
         Step::Rename(_) if is_deleted => &["rename_from"],
@@ -208,6 +218,8 @@ fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static 
         },
         Step::Move(_) if is_deleted => &[],
         Step::Put(_) | Step::PutTyped(_) | Step::AddItems(_) | Step::Move(_) => &[SET],
+
+        // These steps add no name. For a delete, the caller adds `del`.
         Step::Delete(_)
         | Step::Get(_)
         | Step::Touch(_)
@@ -225,11 +237,13 @@ fn add_names(step: &Step, notification: &Notification, names: &mut Vec<&'static 
     });
 }
 
+/// Adds the names of what a mutation has done to the key of a notification, except for `del`.
 fn add_mutation(
     step: &OnCollection<Mutation>,
     notification: &Notification,
     names: &mut Vec<&'static str>,
 ) {
+    // `at` chooses a name by the end of a collection, and `of_set` by whether it is a sorted set.
     let at =
         |end: End, [front, back]: [&'static str; 2]| if end == End::Front { front } else { back };
     let (pops, pushes) = (["lpop", "rpop"], ["lpush", "rpush"]);
@@ -240,11 +254,15 @@ fn add_mutation(
             plain
         }
     };
+
+    // A move changes two keys. `is_own` says whether this notification is for its source.
     let is_own = notification.key == step.key;
+
     let name = match &step.operation {
         Mutation::Push { end, .. } => at(*end, pushes),
         Mutation::Pop { end, .. } => of_set(at(*end, pops), at(*end, ["zpopmin", "zpopmax"])),
         Mutation::Move { from, to, onto } => {
+            // Source and destination may be the same key, which then gets both names.
             names.extend((notification.key == to).then(|| at(*onto, pushes)));
             return names.extend(is_own.then(|| at(*from, pops)));
         }
@@ -261,7 +279,8 @@ fn add_mutation(
         Mutation::PopRandom(_) => "spop",
         Mutation::MoveMember { .. } if is_own => "srem",
         Mutation::MoveMember { .. } => "sadd",
-        // An empty result only deletes its key.
+
+        // An empty result only deletes its key, so add no name. The caller adds `del`.
         Mutation::StoreSelection(..)
         | Mutation::StoreCombination(..)
         | Mutation::Load { .. }
@@ -272,6 +291,7 @@ fn add_mutation(
         {
             return;
         }
+
         Mutation::StoreSelection(..) => "zrangestore",
         Mutation::StoreCombination(_, it) => match it.operator {
             SetOperator::Union => of_set("sunionstore", "zunionstore"),
@@ -286,9 +306,10 @@ fn add_mutation(
         Mutation::Trim(_) => "xtrim",
         Mutation::RemoveItems(_) => "xdel",
         Mutation::SetCounters { .. } => "xsetid",
-        // It makes its own notifications.
+        // The change of a group makes its notifications itself, so add no name.
         Mutation::Group(..) => return,
     };
+
     names.push(name);
 }
 

@@ -320,11 +320,16 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
     let trim = |namespace, bytes| Upkeep::Trim { namespace, bytes };
     let release = |namespace, left| Upkeep::Release { namespace, left };
     let today = Today::new(reader, now_ms)?;
+
+    // Histories without a size limit share one budget for their changes, and one for their kept collections, the parts.
+    // Track the sum and the largest holder for each budget.
     let mut due = Vec::new();
     let (mut shared, mut largest_shared) = (0, None);
     let (mut shared_parts, mut largest_parts) = (0, None);
     for found in history::all(reader) {
         let (id, history) = found?;
+
+        // Release the parts that are beyond the limits of this history. Otherwise count those that could be released.
         if kept::is_due(reader, (id, &history), u64::MAX)? {
             due.push(release(id, u64::MAX));
         } else if history.max_bytes.is_none() && kept::is_due(reader, (id, &history), 0)? {
@@ -332,6 +337,8 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
             shared_parts += counted;
             largest_parts = largest_parts.max(Some((counted, history.kept.bytes, id)));
         }
+
+        // Trim the history if its oldest chunk is beyond its limits.
         let Some(first) = log::first_chunk(reader, id, history.unpinned())? else {
             continue;
         };
@@ -340,6 +347,8 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
         {
             due.push(trim(id, 0));
         }
+
+        // A large change is spared only for a limited time.
         for spared in history.spared() {
             if today.is_older(spared.date, SPARED_FOR) {
                 due.push(Upkeep::Unspare {
@@ -348,6 +357,8 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
                 });
             }
         }
+
+        // A history whose oldest chunk is spared cannot be trimmed, so it does not count in the shared budget.
         if history.spares(first.last.revision) {
             continue;
         }
@@ -356,6 +367,8 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
             largest_shared = largest_shared.max(Some((history.counted(), id)));
         }
     }
+
+    // If a shared budget is exceeded, its largest holder gives up the excess.
     if let Some((_, id)) = largest_shared.filter(|_| shared > SHARED_HISTORY_BYTES) {
         due.push(trim(id, shared - SHARED_HISTORY_BYTES + SLACK_BYTES));
     }
@@ -365,5 +378,6 @@ pub fn due_trims(reader: &dyn Reader, now_ms: u64) -> Result<Vec<Upkeep>, Engine
         let excess = shared_parts - SHARED_HISTORY_BYTES + SLACK_BYTES;
         due.push(release(id, bytes - excess.min(counted)));
     }
+
     Ok(due)
 }
