@@ -282,7 +282,7 @@ impl Proposal {
         Self::decode_sharing(&Bytes::copy_from_slice(bytes))
     }
 
-    /// The same, but the keys and values of puts share the memory of the entry.
+    /// Like `decode`, but the keys and values of puts share the memory of the entry.
     ///
     /// # Errors
     /// [`CommandError`]
@@ -292,6 +292,8 @@ impl Proposal {
         {
             return Err(CommandError::OtherVersion { found });
         }
+
+        // The frame has the version, the time at offset 1, and the date at offset 9.
         let malformed = |reason: String| CommandError::Malformed { reason };
         let Some((frame, body)) = bytes.split_first_chunk::<FRAME>() else {
             return Err(malformed("it is too short".to_owned()));
@@ -301,8 +303,11 @@ impl Proposal {
             bytes.copy_from_slice(&frame[at..at + 8]);
             u64::from_le_bytes(bytes)
         };
+
         let unreadable = |error: postcard::Error| malformed(error.to_string());
         let (head, body) = postcard::take_from_bytes(body).map_err(unreadable)?;
+
+        // `complete` builds the result. `rest` is the number of bytes that were not decoded, and must be 0.
         let complete = |author: Author, index: Option<u64>, action: Action, rest: usize| match rest
         {
             0 => Ok(Self {
@@ -314,6 +319,9 @@ impl Proposal {
             }),
             _ => Err(malformed(format!("{rest} bytes follow its end"))),
         };
+
+        // Upkeep ends with its head. A write has one of several heads, and gets defaults for the fields that its head
+        // lacks.
         let (Write(tag, mut policy, author), room, rehearsed, scale) = match head {
             Head::Upkeep(upkeep) => {
                 return complete(Author::default(), None, Action::Upkeep(upkeep), body.len());
@@ -324,6 +332,9 @@ impl Proposal {
             Head::Scaled(write, room, rehearsed, by) => (write, room, rehearsed, Scale::new(by)),
         };
         (policy.room, policy.scale) = (room, scale);
+
+        // A rehearsed entry carries the fingerprint of the original request, because its command may differ from that.
+        // Any other write needs a fingerprint only if it has a tag.
         let (request, index) = rehearsed.unzip();
         let (command, rest) = decode_sharing(bytes.slice_ref(body)).map_err(unreadable)?;
         let fingerprint = match (request, tag) {
@@ -331,6 +342,7 @@ impl Proposal {
             (None, Some(_)) => ((body.len() as u64) << 32) | u64::from(crc32c::crc32c(body)),
             (None, None) => 0,
         };
+
         let write = Action::Write {
             tag,
             fingerprint,
