@@ -109,10 +109,12 @@ impl Tree<'_> {
             };
             live(self.reader, self.id, range, reverse).map(Iterator::peekable)
         };
+
         let (mut rest, mut items) = (seek(from)?, Vec::new());
         while items.len() < Browse::ITEMS
             && let Some((key, found)) = rest.next().transpose()?
         {
+            // Count the keys in the folder of this key, until there are more than `most`.
             let (folder, mut keys) = (self.folder_of(&key), 1);
             let most = if found.size() > SMALL_BYTES {
                 1
@@ -126,19 +128,26 @@ impl Tree<'_> {
             {
                 keys += 1;
             }
+
+            // A key that is in no folder, or alone in it, is shown as a key.
             let Some(prefix) = folder.filter(|_| keys > 1) else {
                 items.push(self.item(key, &found)?);
                 continue;
             };
+
+            // The folder has too many keys to count, so seek past it: forwards to the successor of its prefix, or
+            // backwards to the prefix itself.
             if keys > most {
                 let mut edge = prefix.to_vec();
-                // The last byte is a separator, so it has a successor.
+                // The last byte is a separator, so adding 1 cannot overflow.
                 edge[prefix.len() - 1] += u8::from(!reverse);
                 rest = seek(Some(&edge))?;
             }
+
             let keys = (keys <= most).then_some(keys);
             items.push(BrowseItem::Folder { prefix, keys });
         }
+
         let has_more = rest.peek().is_some();
         Ok(Side { items, has_more })
     }

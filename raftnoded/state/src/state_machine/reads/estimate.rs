@@ -153,6 +153,7 @@ pub fn check_memory(
         limit,
         setting: format!("fixed; {advice}"),
     };
+
     let level = level(reader)?;
     let size = deletion_bytes(reader, uses, level)?;
     if size > MAX_DELETION_BYTES {
@@ -160,9 +161,12 @@ pub fn check_memory(
         let error = too_large("deletion", size, MAX_DELETION_BYTES, advice);
         return Ok(Some(error));
     }
-    // Later levels limit this in `apply`.
+
+    // Limit the size of the rewritten values. Later levels do that in `apply`, so they need no estimate.
     if !Feature::CostLimits.at_level(level) {
         let limit = max_changed(max_value_bytes);
+
+        // A key counts once, with the largest size that the command gives it.
         let mut sizes = BTreeMap::new();
         for used in uses {
             if let DataUse::Rewrites(namespace, key, size) = *used {
@@ -170,6 +174,8 @@ pub fn check_memory(
                 *largest = size.min(max_value_bytes).max(*largest);
             }
         }
+
+        // A value that is larger already counts with its stored size.
         let mut size = 0;
         for (name, least) in sizes {
             size += stored_bytes(reader, name)?.max(least);
@@ -179,6 +185,7 @@ pub fn check_memory(
             }
         }
     }
+
     Ok(None)
 }
 

@@ -47,6 +47,8 @@ pub fn diff(
     let log = Log::of_view(view, &diff.namespace)?;
     let (mut page, range) = start(&log, diff, now_ms)?;
     let changed = first_changed(&log, range, &page)?;
+
+    // Prepare to read the entries of both states from the history.
     let values = |side: fn(&Changed) -> Option<Old>| {
         let all = changed.iter();
         Values::new(
@@ -56,11 +58,14 @@ pub fn diff(
     };
     let (mut earlier, mut later) = (values(|it| it.before)?, values(|it| it.after)?);
     let users = user::user_names(view, changed.values().map(|it| it.last.user))?;
+
+    // `read` and `sent` are the bytes that this page has read, and those that it returns.
     let (mut read, mut sent) = (0, 0);
     for (count, (key, sides)) in (1..).zip(&changed) {
         let (before, last, after) = (sides.before, sides.last, sides.after);
         let place = Key::Entry(log.space.id, key);
         let before = before.map(|old| earlier.read(key, old)).transpose()?;
+        // If no later change has replaced the entry of the second state, it is the current one.
         let after = match after {
             Some(old) => Some(later.read(key, old)?),
             None if last.leaves_key() => {
@@ -69,6 +74,7 @@ pub fn diff(
             }
             None => None,
         };
+
         let size: usize = before.iter().chain(&after).map(|it| it.len()).sum();
         read += size;
         if let Some(mut difference) = compare(place, before, after, diff.with_values)? {
@@ -79,6 +85,8 @@ pub fn diff(
             page.differences.push(difference);
             sent += key.len() + if diff.with_values { size } else { 0 };
         }
+
+        // End a full page if keys are left. The token has both revisions, so that all pages compare the same states.
         let is_full = count == MAX_CHANGES
             || (diff.limit > 0 && page.differences.len() == diff.limit as usize)
             || sent.max(read / UNSENT_FACTOR) >= max_bytes;
@@ -91,6 +99,7 @@ pub fn diff(
             break;
         }
     }
+
     Ok(page)
 }
 
@@ -133,6 +142,8 @@ fn first_changed(
 ) -> Result<BTreeMap<Vec<u8>, Changed>, EngineError> {
     let mut first = BTreeMap::<Vec<u8>, Changed>::new();
     log.after(page.from, |change| {
+        // Keep only the lowest keys. Once the map is full, ignore a key beyond its last one, and let a lower new key
+        // replace that one.
         let is_full = first.len() > MAX_CHANGES;
         let is_beyond = is_full
             && first
@@ -141,6 +152,9 @@ fn first_changed(
         if is_beyond || !range.contains(change.key) {
             return CONTINUE;
         }
+
+        // A change up to the second state adds its key, or becomes its last change. The first change after that state
+        // has replaced the entry that the key had in it.
         match (first.get_mut(change.key), change.head.revision <= page.to) {
             (Some(known), true) => known.last = change.head,
             (Some(known), false) if known.last.leaves_key() => {
@@ -159,8 +173,10 @@ fn first_changed(
             }
             (_, false) => {}
         }
+
         CONTINUE
     })?;
+
     Ok(first)
 }
 
