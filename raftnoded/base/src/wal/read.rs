@@ -99,7 +99,8 @@ impl Wal {
             // Get the active segment before the read. If the log has already moved on to a later segment, this one is
             // complete, so skipping to the next one misses no record.
             let active = self.end().segment();
-            let Some(chunk) = self.chunk(at, want.max(MIN_READ))? else {
+            let limit = want.max(MIN_READ);
+            let Some(chunk) = self.chunk(at, limit)? else {
                 if at.segment() >= active {
                     return Ok(records);
                 }
@@ -130,6 +131,12 @@ impl Wal {
                 }
                 used += size;
                 at = RecordPosition::new(at.segment(), at.offset() + size as u32);
+            }
+
+            // A short chunk ends where a record ends. If it holds no whole record, the position is wrong, and another
+            // read would not advance.
+            if used == 0 && chunk.bytes.len() < limit {
+                return Err(chunk.unreadable(at));
             }
 
             if left == 0 && !records.is_empty() {

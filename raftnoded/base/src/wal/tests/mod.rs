@@ -291,6 +291,24 @@ fn ranges_cross_segments_and_respect_their_budget() {
 }
 
 #[test]
+fn a_read_fails_if_no_header_fits_before_the_end() {
+    let dir = tempfile::tempdir().expect("made");
+    let (wal, _) = open(dir.path(), SMALL);
+    let read_near_end = || {
+        let end = wal.end();
+        let wrong = RecordPosition::new(end.segment(), end.offset() - 8);
+        wal.read_range(wrong, 100).expect_err("no record").kind()
+    };
+
+    let record = Owned::sample(0, 100);
+    wal.append(&[record.borrow()], None).expect("fits");
+    assert_eq!(read_near_end(), io::ErrorKind::InvalidData, "in the queue");
+
+    append(&wal, &[Owned::sample(1, 100)]).expect("durable");
+    assert_eq!(read_near_end(), io::ErrorKind::InvalidData, "in the file");
+}
+
+#[test]
 fn a_record_may_be_larger_than_a_segment() {
     let dir = tempfile::tempdir().expect("made");
     let large = SMALL.segment_bytes as usize * 3;
