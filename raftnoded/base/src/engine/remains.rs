@@ -175,11 +175,12 @@ impl Reader for Remains {
     fn scan(&self, start: Bound<&[u8]>, end: Bound<&[u8]>, reverse: bool) -> Scan<'_> {
         let mut rows = self.damaged.scan(start, end, reverse);
 
-        // `last` is the last key that the scan has passed. A detour never starts before `floor`.
+        // `last` is the last key that the scan has passed. A detour never starts before `floor`. A scan in reverse
+        // begins at `end`, so it has not passed an excluded `start`.
         let (mut last, mut floor) = match start {
             Included(key) => (None, RawKey::from(key)),
-            Excluded(key) => (Some(RawKey::from(key)), RawKey::default()),
-            Unbounded => (None, RawKey::default()),
+            Excluded(key) if !reverse => (Some(RawKey::from(key)), RawKey::default()),
+            Excluded(_) | Unbounded => (None, RawKey::default()),
         };
         let end: Bound<RawKey> = end.map(RawKey::from);
 
@@ -318,5 +319,15 @@ mod tests {
         let found = remains.scan(Unbounded, Unbounded, false);
         assert_eq!(Vec::from_iter(found.map(|it| it.unwrap().0.to_vec())), keys);
         assert_eq!(remains.take_losses().len(), 2);
+    }
+
+    #[test]
+    fn a_reverse_scan_that_fails_at_once_loses_its_whole_range() {
+        let gap = (Some(RawKey::from(*b"b")), None);
+        let remains = Remains::with_gaps(Memory::new().snapshot(), vec![gap]);
+
+        let found = remains.scan(Excluded(&b"a"[..]), Unbounded, true);
+        assert_eq!(found.count(), 0);
+        assert_eq!(remains.take_losses(), [Loss::Range((None, None))]);
     }
 }
