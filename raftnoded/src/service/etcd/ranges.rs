@@ -255,33 +255,24 @@ impl Ranges {
         (account, growth): (&Account, usize),
     ) -> Result<Reply, Error> {
         let memory = self.replica.consensus.free_space().memory();
+        let mut previous_max_bytes = 0;
 
         loop {
-            // Leave a margin, because writes may enlarge the reply before the next attempt.
-            request.max_bytes = size.saturating_add(size / 8);
-            let needed = (request.max_bytes as usize).saturating_mul(growth);
-
             // A reply may take its pool and half of the free memory. The allocator may keep what the read has taken, so
             // writes and the engine need the other half.
             let limit = (memory.current_pools().replies as u64 + memory.free() / 2) / growth as u64;
-            if size > limit.min(MAX_ETCD_REPLY) {
-                return Err(Error::TooLarge {
-                    what: "reply".to_owned(),
-                    size,
-                    limit: limit.min(MAX_ETCD_REPLY),
-                    setting: "the free memory of the member; read the keys in pages".to_owned(),
-                });
-            }
+            request.max_bytes =
+                next_max_bytes(size, previous_max_bytes, limit.min(MAX_ETCD_REPLY))?;
 
+            let needed = (request.max_bytes as usize).saturating_mul(growth);
             let deadline = request.deadline.into();
             let mut reserved = account
                 .reserve_until(Purpose::Replies, needed, deadline)
                 .await?;
             match self.read_recent(call, consistency, &request).await {
                 Err(Error::Rejected(Rejection::ReplyTooLarge { size: larger, .. })) => {
-                    // A transaction learns the size of only one range at a time. Grow by at least half, so that few
-                    // attempts are needed.
-                    size = larger.max(size + size / 2);
+                    size = larger;
+                    previous_max_bytes = request.max_bytes;
                 }
                 result => {
                     let reply = result?;
@@ -290,5 +281,52 @@ impl Ranges {
                 }
             }
         }
+    }
+}
+
+/// Returns the bytes that the next attempt of a large read may take. The previous attempt was allowed
+/// `previous_max_bytes`, and has found that the ranges which it read need `size`.
+///
+/// # Errors
+/// [`Error::TooLarge`] if `size` exceeds `limit`.
+fn next_max_bytes(size: u64, previous_max_bytes: u64, limit: u64) -> Result<u64, Error> {
+    if size > limit {
+        return Err(Error::TooLarge {
+            what: "reply".to_owned(),
+            size,
+            limit,
+            setting: "the free memory of the member; read the keys in pages".to_owned(),
+        });
+    }
+
+    // Leave a margin, because writes may enlarge the reply before the next attempt.
+    let with_margin = size.saturating_add(size / 8);
+
+    // A transaction learns the size of only one range at a time. Grow by half, so that few attempts are needed. This is
+    // only a guess, so it stops at the limit instead of failing the read.
+    let guess = previous_max_bytes.saturating_add(previous_max_bytes / 2);
+    Ok(with_margin.max(guess.min(limit)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_known_size_of_a_reply_is_too_large() {
+        let limit = 1000;
+
+        // The first range takes 70 % of the limit, and the whole transaction 85 %.
+        let first = next_max_bytes(700, 0, limit).unwrap();
+        assert_eq!(first, 787);
+        assert_eq!(next_max_bytes(850, first, limit).unwrap(), limit);
+
+        let refused = next_max_bytes(1001, first, limit);
+        assert!(matches!(refused, Err(Error::TooLarge { size: 1001, .. })));
+    }
+
+    #[test]
+    fn attempts_below_the_limit_grow_by_half() {
+        assert_eq!(next_max_bytes(101, 100, 1000).unwrap(), 150);
     }
 }
