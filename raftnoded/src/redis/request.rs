@@ -218,13 +218,17 @@ fn words(line: &Bytes) -> Result<Request, Malformed> {
                             b'a' => 7,
                             b'b' => 8,
                             b'x' => {
-                                let digits = [bytes.next(), bytes.next()].map(|digit| {
+                                // Without two hexadecimal digits, `\x` stands for the letter, as in Redis.
+                                let mut ahead = bytes.clone();
+                                let digits = [ahead.next(), ahead.next()].map(|digit| {
                                     char::from(digit.unwrap_or_default()).to_digit(16)
                                 });
-                                let [Some(high), Some(low)] = digits else {
-                                    return Err(malformed("invalid escape in request"));
-                                };
-                                u8::try_from(high * 16 + low).unwrap_or_default()
+                                if let [Some(high), Some(low)] = digits {
+                                    bytes = ahead;
+                                    u8::try_from(high * 16 + low).unwrap_or_default()
+                                } else {
+                                    b'x'
+                                }
                             }
                             other => other,
                         });
@@ -273,6 +277,9 @@ mod tests {
         for part in 1..=bytes.len() {
             assert_eq!(parse(bytes, part).unwrap(), expected, "{part}");
         }
+
+        let letters = parse(b"\"\\xZZ\" \"\\x4\" \"\\x\"\r\n", 3).unwrap();
+        assert_eq!(letters.concat(), ["xZZ", "x4", "x"]);
     }
 
     #[test]
