@@ -41,23 +41,35 @@ pub(super) fn mget(request: Request, run: &mut OpenRun) -> Plan<Answer> {
 
 pub(super) fn set(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
     let mut put = Put::new(run.namespace, request[1].clone(), request[2].clone());
-    let mut expiry = None;
+    let mut timed: Option<(Unit, &Bytes)> = None;
 
+    // An option may be repeated, but not combined with its alternatives. The last time counts.
     let mut options = request[3..].iter();
     while let Some(argument) = options.next() {
         match &*option(argument) {
-            "nx" if put.condition.is_none() => put.condition = Some(Condition::Absent),
-            "xx" if put.condition.is_none() => put.condition = Some(Condition::Present),
+            "nx" if put.condition != Some(Condition::Present) => {
+                put.condition = Some(Condition::Absent)
+            }
+            "xx" if put.condition != Some(Condition::Absent) => {
+                put.condition = Some(Condition::Present)
+            }
             "get" => put.previous = true,
-            "keepttl" if put.lifetime == Lifetime::Default => put.lifetime = Lifetime::Keep,
+            "keepttl" if timed.is_none() => put.lifetime = Lifetime::Keep,
             name if put.lifetime == Lifetime::Default => {
                 let unit = Unit::parse(name).ok_or_else(syntax_error)?;
-                let time = options.next().ok_or_else(syntax_error)?;
-                let given = calendar.positive(integer(time)?, unit, "set")?;
-                (put.lifetime, expiry) = (Lifetime::Ttl(given.ttl), Some(given));
+                if timed.is_some_and(|(earlier, _)| earlier != unit) {
+                    return Err(syntax_error());
+                }
+                timed = Some((unit, options.next().ok_or_else(syntax_error)?));
             }
             _ => return Err(syntax_error()),
         }
+    }
+
+    let mut expiry = None;
+    if let Some((unit, time)) = timed {
+        let given = calendar.positive(integer(time)?, unit, "set")?;
+        (put.lifetime, expiry) = (Lifetime::Ttl(given.ttl), Some(given));
     }
 
     if expiry.is_some_and(Expiry::has_passed) {
