@@ -222,6 +222,20 @@ fn the_deepest_scripts_take_half_of_the_stack() {
 }
 
 #[test]
+fn shifts_and_rotations_ignore_further_arguments() {
+    for (call, result) in [
+        ("lshift(1, 2, 3)", "4"),
+        ("rshift(64, 2, 3)", "16"),
+        ("arshift(64, 2, 3)", "16"),
+        ("rol(1, 2, 3)", "4"),
+        ("ror(64, 2, 3)", "16"),
+        ("bor(1, 2, 4)", "7"),
+    ] {
+        assert_eq!(value(&format!("bit.{call}")), result, "{call}");
+    }
+}
+
+#[test]
 fn pcall_returns_many_values() {
     assert_eq!(value("select('#', pcall(unpack, {}, 1, 100))"), "101");
 }

@@ -151,16 +151,19 @@ fn bits(number: f64) -> i32 {
 fn bit(lua: &Lua) -> mlua::Result<Table> {
     type Operation = fn(i32, i32) -> i32;
 
-    // The unary operations ignore their second operand. The others are folded over all arguments, from left to right.
+    // The unary operations ignore their second operand. The logical ones are folded over all arguments, from left to
+    // right. Shifts and rotations use only their first two arguments.
     let unary: [(_, Operation); 3] = [
         ("tobit", |x, _| x),
         ("bnot", |x, _| !x),
         ("bswap", |x, _| x.swap_bytes()),
     ];
-    let folding: [(_, Operation); 8] = [
+    let folding: [(_, Operation); 3] = [
         ("band", |x, y| x & y),
         ("bor", |x, y| x | y),
         ("bxor", |x, y| x ^ y),
+    ];
+    let shifts: [(_, Operation); 5] = [
         ("lshift", |x, y| x.wrapping_shl(y as u32)),
         ("rshift", |x, y| (x as u32).wrapping_shr(y as u32) as i32),
         ("arshift", |x, y| x.wrapping_shr(y as u32)),
@@ -180,6 +183,13 @@ fn bit(lua: &Lua) -> mlua::Result<Table> {
             Ok(rest.into_iter().map(bits).fold(bits(x), operation))
         };
         library.set(name, lua.create_function(fold)?)?;
+    }
+    for (name, operation) in shifts {
+        let shift = move |_: &Lua, (x, rest): (f64, Variadic<f64>)| {
+            let distance = rest.into_iter().next().map_or(0, bits);
+            Ok(operation(bits(x), distance))
+        };
+        library.set(name, lua.create_function(shift)?)?;
     }
 
     // `tohex` returns the lowest digits, at most 8. A negative count asks for capital letters.
