@@ -107,12 +107,13 @@ fn split_shebang(text: &[u8]) -> Result<(&[u8], bool), Reply> {
     let length = rest.iter().position(|it| *it == b'\n');
     // Keep the line break in the body, so that errors have the right line numbers.
     let (line, body) = rest.split_at(length.ok_or_else(|| Reply::error("Invalid script shebang"))?);
-    let line = String::from_utf8_lossy(&line[..line.len().min(256)]);
+    let line = String::from_utf8_lossy(line);
 
+    // The line may have any length, so errors quote only the start of a text.
     let mut words = line.split_ascii_whitespace();
     if words.next() != Some("lua") {
         return Err(Reply::error(format!(
-            "Unexpected engine in script shebang: #!{line}"
+            "Unexpected engine in script shebang: #!{line:.256}"
         )));
     }
 
@@ -120,15 +121,15 @@ fn split_shebang(text: &[u8]) -> Result<(&[u8], bool), Reply> {
     let mut only_reads = false;
     for word in words {
         let flags = word.strip_prefix("flags=");
-        let flags =
-            flags.ok_or_else(|| Reply::error(format!("Unknown lua shebang option: {word}")))?;
+        let flags = flags
+            .ok_or_else(|| Reply::error(format!("Unknown lua shebang option: {word:.256}")))?;
         for flag in flags.split(',') {
             match flag {
                 "no-writes" => only_reads = true,
                 "" | "allow-oom" | "allow-stale" | "no-cluster" | "allow-cross-slot-keys" => {}
                 _ => {
                     return Err(Reply::error(format!(
-                        "Unexpected flag in script shebang: {flag}"
+                        "Unexpected flag in script shebang: {flag:.256}"
                     )));
                 }
             }

@@ -236,6 +236,17 @@ fn shifts_and_rotations_ignore_further_arguments() {
 }
 
 #[test]
+fn a_long_shebang_keeps_its_flags() {
+    let text = format!("#!lua{}flags=no-writes\nreturn 1", " ".repeat(260));
+    let mut sandbox = Sandbox::new().unwrap();
+    run_in(&mut sandbox, &text).unwrap();
+    assert!(sandbox.only_reads(script_id(text.as_bytes())));
+
+    let unknown = format!("#!lua flags={}\nreturn 1", "x".repeat(9000));
+    assert!(error(&unknown).len() < 400);
+}
+
+#[test]
 fn pcall_returns_many_values() {
     assert_eq!(value("select('#', pcall(unpack, {}, 1, 100))"), "101");
 }
