@@ -62,7 +62,7 @@ enum Kind {
     Literal,
     /// Base64 with the tag `!!binary`.
     Binary,
-    /// `<<` without quotes.
+    /// `<<` without quotes and without the tag `!!str`.
     Merge,
     Sequence,
     Mapping,
@@ -252,8 +252,8 @@ impl Loader<'_> {
 
                     let kind = match tag {
                         Some("binary") => Kind::Binary,
-                        _ if is_plain && text == "<<" => Kind::Merge,
                         Some("str") => Kind::Text,
+                        _ if is_plain && text == "<<" => Kind::Merge,
                         None if !is_plain && !style.is_omitted() => Kind::Text,
                         _ if shape::is_literal(text) => Kind::Literal,
                         _ => Kind::Text,

@@ -92,7 +92,7 @@ fn every_format_is_detected_however_it_was_saved() {
 
 #[test]
 fn values_stay_as_typed() {
-    let cases: [(&str, &[&str]); 8] = [
+    let cases: [(&str, &[&str]); 9] = [
         ("A=1\nB=2\nA=3\n", &["B=2", "A=3"]),
         (
             "A='it'\\''s\r\n$HOME'\nB=\"\\\"x\\n\"\nC=a#$B\nD=\n",
@@ -111,6 +111,7 @@ fn values_stay_as_typed() {
             "a: &a {x: 1, y: ~}\nb:\n  <<: *a\n  x: 2\n\"<<\":\n",
             &["a/x=1", "a/y=~", "b/x=2", "b/y=~", "<<="],
         ),
+        ("a: 1\nb:\n  !!str <<: {x: 2}\n", &["a=1", "b/<</x=2"]),
         (
             r#"{"key":"L2E=","create_revision":2,"mod_revision":2}"#,
             &["/a="],
