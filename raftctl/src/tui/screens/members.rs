@@ -159,7 +159,8 @@ pub(super) fn rows(table: &Table, monitor: &Monitor) -> Vec<Row> {
             _ => 0,
         };
 
-        let role = status.map_or("down", |status| status.role.as_str());
+        // The filter matches the current role. `status` may be the last one of a member that is down.
+        let role = seen.status().map_or("down", |status| status.role.as_str());
         Row {
             item,
             // Several nodes may have the id 0, so the address identifies their rows.

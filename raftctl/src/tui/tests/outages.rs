@@ -3,7 +3,10 @@
 use common::types::{Disk, MemberDetails};
 
 use super::*;
-use crate::tui::{monitor::Monitor, screens::tables::problems};
+use crate::tui::{
+    monitor::Monitor,
+    screens::{View, tables::problems},
+};
 
 fn open_problems(it: &mut Tester) {
     it.press("!");
@@ -94,6 +97,13 @@ fn the_last_member_to_stop_is_shown_as_down() {
             it.shows(row);
         }
         it.shows("leader — unknown");
+
+        // The filter does not match the roles that they had before.
+        let (members, shared) = (&mut it.dashboard.members, &it.dashboard.shared);
+        for (filter, count) in [("down", 3), ("leader", 0), ("", 3)] {
+            members.set_filter(filter);
+            assert_eq!(members.rows(shared).len(), count, "{filter}");
+        }
 
         it.poll(statuses(), &[]);
         assert!(!it.text(SIZES[0]).contains('✗'));
