@@ -57,9 +57,11 @@ type SendChange = Rc<dyn Fn(&mut Dashboard, &mut Question) -> Sent>;
 type Compare = fn(&Dashboard, &Dialog) -> Option<Vec<diff::Line>>;
 
 /// Why the work of a dialog has failed.
-enum Refusal {
+pub(super) enum Refusal {
     /// It has changed nothing, because a key is newer than the dashboard has shown it.
     Newer,
+    /// It has changed nothing, because a value may no longer match the search.
+    Outdated,
     Other(String),
 }
 
@@ -80,6 +82,8 @@ pub(crate) struct Question {
     work: Option<Work>,
     /// Whether the user knows that a key has changed, so that the next request compares nothing.
     accepts_newer: bool,
+    /// The action that was recorded for the work, and the earlier text for a cancelled dialog.
+    recorded: Option<(undo::Action, &'static str)>,
 }
 
 impl Question {
@@ -144,6 +148,7 @@ fn open_with<T: 'static>(
         compare: None,
         work: None,
         accepts_newer: false,
+        recorded: None,
     }));
 }
 
@@ -204,12 +209,30 @@ impl Dashboard {
             return std::future::pending().await;
         };
         let result = OptionFuture::from(question.work.as_mut()).await.flatten();
+        self.on_work_done(result);
+    }
+
+    /// Shows the result of the work of the open dialog.
+    pub(super) fn on_work_done(&mut self, result: Option<Result<String, Refusal>>) {
+        let Some(Overlay::Question(question)) = &mut self.overlay else {
+            return;
+        };
         question.work = None;
+
+        // If the work has changed nothing, neither `u` nor a cancelled dialog may report a change.
+        let is_unchanged = matches!(result, Some(Err(Refusal::Newer | Refusal::Outdated)));
+        if let Some((action, cancelled)) = question.recorded.take().filter(|_| is_unchanged) {
+            self.undoable.forget(&action);
+            question.dialog.cancelled = cancelled;
+        }
 
         let dialog = &mut question.dialog;
         match result {
             None => {}
             Some(Err(Refusal::Newer)) => question.report_change(),
+            Some(Err(Refusal::Outdated)) => {
+                (dialog.working, dialog.error) = (false, Some(selection::OUTDATED.to_owned()))
+            }
             Some(Err(Refusal::Other(reason))) => {
                 (dialog.working, dialog.error) = (false, Some(reason))
             }

@@ -13,7 +13,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
     Preview, Question, Refusal, Sent, field, optional_ttl,
-    selection::{Guards, OUTDATED, Purpose, Selection, per_request},
+    selection::{Guards, Purpose, Selection, per_request},
     undo::Action,
 };
 use crate::{
@@ -72,8 +72,9 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
     // A change of a TTL cannot be undone. Record it without a revision, so that `u` says so and does not revert an
     // earlier change instead.
     let name = format!("change of the TTL of {}", selection.title());
-    it.undoable
-        .push(Action::new(name, &selection.namespace, selection.cover()));
+    let action = Action::new(name, &selection.namespace, selection.cover());
+    it.undoable.push(action.clone());
+    question.recorded = Some((action, question.dialog.cancelled));
 
     // The change runs as the work of the dialog, so closing the dialog stops it.
     question.dialog.cancelled = "stopped: some keys may have the new TTL";
@@ -96,7 +97,7 @@ fn send(it: &mut Dashboard, question: &mut Question, selection: &Rc<Selection>) 
                 "stopped after {keys}: a key has changed since it was shown"
             ))),
             Ok(None) if selection.matched.is_empty() => Err(Refusal::Newer),
-            Ok(None) => Err(Refusal::Other(OUTDATED.to_owned())),
+            Ok(None) => Err(Refusal::Outdated),
             Ok(Some(0)) => Ok(done),
             Ok(Some(leased)) => Ok(format!(
                 "{done}; skipped {} with a lease",

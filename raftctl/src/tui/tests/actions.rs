@@ -193,5 +193,13 @@ fn a_newer_value_needs_another_confirmation_and_enter_does_not_give_it() {
 
         it.press("<Enter>");
         assert!(it.dashboard.overlay.is_none());
+
+        // A refused change of a TTL leaves nothing for `u`.
+        it.press("t5m<Enter><Enter>");
+        it.dashboard
+            .on_work_done(Some(Err(dialogs::Refusal::Newer)));
+        it.shows("a key has changed since it was shown");
+        it.press("<Enter>u");
+        it.shows("None of your changes is left to undo.");
     });
 }

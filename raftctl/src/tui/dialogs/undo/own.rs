@@ -118,11 +118,11 @@ impl Actions {
     }
 
     /// Forgets an action, so that the next `u` reaches the one before it.
-    pub(super) fn forget(&mut self, action: &Action) {
+    pub(crate) fn forget(&mut self, action: &Action) {
         let actions = self.begin(&action.subject.namespace);
         if let Some(at) = actions
             .iter()
-            .rposition(|it| it.revision == action.revision)
+            .rposition(|kept| kept.revision == action.revision && kept.name == action.name)
         {
             actions.remove(at);
         }
