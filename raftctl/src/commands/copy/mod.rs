@@ -33,8 +33,8 @@ use crate::{
     formats::{Item, read::excerpt},
     mistakes::typo,
     operations::transfer::{
-        Change, Destination, OnConflict, Outcome, RETRY_TIMEOUT, Rules, Writer, etcd, note_silence,
-        place::Unit,
+        Change, Destination, OnConflict, Outcome, RETRY_TIMEOUT, Rules, Writer, etcd,
+        expiry::Expiries, note_silence, place::Unit,
     },
     output::{
         Exit, Failure, Hint, Output, Record, Value,
@@ -200,6 +200,8 @@ struct Transfer<'a> {
     writer: Writer<'a>,
     /// The number of keys whose new name exists.
     skipped: u64,
+    /// It is `None` if the job needs no note on the TTLs that it overwrites.
+    expiries: Option<Expiries<'a>>,
 }
 
 impl Transfer<'_> {
@@ -305,9 +307,12 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let mut signals = Signals::listen()?;
     let shapes = Shapes::look_out(survey, job).await;
     let left = Left::listed();
+    let may_overwrite = job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant;
+    let notes_expiries = may_overwrite && !job.is_move() && !output.is_quiet();
     let mut done = Transfer {
         writer: Writer::new(job.client, job.destination()),
         skipped: 0,
+        expiries: notes_expiries.then(|| Expiries::new(job.client, namespace)),
     };
 
     let work = async {
@@ -343,6 +348,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
         _ = signals.next() => {}
     }
 
+    let expiries = done.expiries.take().filter(|_| has_finished);
     let progress = done.writer.progress();
     if progress.created_namespace {
         // A copy is often named after its source, and that is no typo.
@@ -366,6 +372,11 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let conclude = async {
         if let Some(revision) = progress.revision().filter(|_| !is_divided) {
             shapes.report(revision, job).await;
+        }
+        if let Some(mut expiries) = expiries
+            && let Some(note) = expiries.note().await
+        {
+            output.remark(note);
         }
         if let Some(count) = evictions.count().await {
             output.shortfall(cluster::evictions(namespace, count));
@@ -429,6 +440,10 @@ async fn copy_batch(
     done: &mut Transfer<'_>,
     job: &Job<'_>,
 ) -> Result<(), Failure> {
+    if let Some(expiries) = &mut done.expiries {
+        expiries.look_out(&batch).await;
+    }
+
     let on_conflict = job.args.on_conflict;
     let rules = Rules {
         skips_conflicts: on_conflict == OnConflict::Skip,

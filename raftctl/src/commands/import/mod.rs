@@ -261,6 +261,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     if import.has_created_namespace() {
         typo::note_created(&args.namespace, &client, output).await;
     }
+
+    // A new namespace had no TTLs to lose.
+    let expiries = import.expiries.take();
+    let expiries = expiries.filter(|_| !import.has_created_namespace());
+
     if let Some(created) = &import.configured
         && !matches!(ended, Ok(None))
     {
@@ -336,6 +341,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
     output.flush()?;
     if import.has_settings && !import.existing.is_empty() {
         output.shortfall(settings::incomplete(&args.namespace, &import.existing));
+    }
+    if let Some(mut expiries) = expiries
+        && let Some(note) = expiries.note().await
+    {
+        output.remark(note);
     }
     if let Some(count) = evictions.count().await {
         output.shortfall(cluster::evictions(&args.namespace, count));

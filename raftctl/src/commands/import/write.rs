@@ -14,7 +14,8 @@ use crate::{
     commands::undo::offer::Written,
     formats::{Item, read::excerpt},
     operations::transfer::{
-        Change, OnConflict, Outcome, Rules, Writer, check::Check, note_silence, place::Unit,
+        Change, OnConflict, Outcome, Rules, Writer, check::Check, expiry::Expiries, note_silence,
+        place::Unit,
     },
     output::{
         Failure, Output,
@@ -40,6 +41,8 @@ pub(super) struct Import<'a> {
     pub(super) has_settings: bool,
     /// The first keys that were skipped because they exist.
     pub(super) existing: Vec<Bytes>,
+    /// It is `None` if the import needs no note on the TTLs that it overwrites.
+    pub(super) expiries: Option<Expiries<'a>>,
 }
 
 impl<'a> Import<'a> {
@@ -54,6 +57,7 @@ impl<'a> Import<'a> {
             configured: None,
             has_settings: false,
             existing: Vec::new(),
+            expiries: None,
         }
     }
 
@@ -86,6 +90,10 @@ impl<'a> Import<'a> {
             next = reader.next(output).await?;
         }
 
+        if args.rule() == OnConflict::Overwrite && !output.is_quiet() {
+            self.expiries = Some(Expiries::new(self.client, &args.namespace));
+        }
+
         self.create_namespace(reader, invocation).await?;
         while let Some(batch) = next {
             patiently(self.write(batch), reader, output).await?;
@@ -112,6 +120,10 @@ impl<'a> Import<'a> {
     }
 
     async fn write(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
+        if let Some(expiries) = &mut self.expiries {
+            expiries.look_out(&batch).await;
+        }
+
         let on_conflict = self.args.rule();
         let rules = Rules {
             skips_conflicts: on_conflict == OnConflict::Skip,
