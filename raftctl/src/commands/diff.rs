@@ -1,5 +1,7 @@
 //! `raftctl diff`: compares two states of a namespace.
 
+use std::{ffi::OsStr, os::unix::ffi::OsStrExt, path::Path};
+
 use bytes::Bytes;
 use common::{
     Client,
@@ -19,7 +21,7 @@ use crate::{
     mistakes::creation,
     operations::types::past::{Reader, Types},
     output::{
-        Failure, Format, Output, Record, Table, Tone, Value, diff,
+        Failure, Format, Output, Record, Table, Tone, Value, command, diff, hint,
         shell::subcommand,
         text::{counted, escape, quote},
     },
@@ -117,10 +119,11 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         printed += page.differences.len() as u64;
         next = page.next;
         if next.is_none() {
-            // An empty result may come from a mistake: the key may be meant as a folder or as a second namespace.
+            // An empty result may come from a mistake: the key may be meant as a folder, a second namespace or a file.
             if printed == 0 {
                 scope.note_folder(&client, output).await;
                 note_second_namespace(args, &client, output).await;
+                note_file(args, output);
             }
             types.remark_if_late(output);
             if is_table {
@@ -160,6 +163,23 @@ async fn note_second_namespace(args: &Args, client: &Client, output: &Output) {
         "{} is taken as a key; to compare the two namespaces: {compare}",
         quote(key)
     ));
+}
+
+/// Says how to compare the namespace with a file, if the key is the name of one.
+fn note_file(args: &Args, output: &Output) {
+    let Some(key) = &args.key else {
+        return;
+    };
+    if !Path::new(OsStr::from_bytes(key)).is_file() {
+        return;
+    }
+
+    let arguments = [args.namespace.as_bytes(), &key[..]];
+    output.remark(hint![
+        format!("{} is taken as a key; ", quote(key)),
+        command(subcommand("import", &arguments, "--replace --dry-run")),
+        " compares the namespace with that file"
+    ]);
 }
 
 fn tone(difference: &Difference) -> Tone {

@@ -56,7 +56,8 @@ pub(super) const EXEC: &str = "`raftctl watch NS PREFIX --exec CMD` runs a comma
 const DASHES: &str = "write -- before the command to run";
 const DEREGISTER: &str = "a registered address ends with its `register` command; `raftctl del NS KEY` deletes one that no running command keeps";
 const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
-pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past; to compare two namespaces, use `left=$(raftctl export NS --format yaml) && right=$(raftctl export OTHER_NS --format yaml) && diff <(echo \"$left\") <(echo \"$right\")`";
+pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past, and `raftctl import NS FILE --replace --dry-run` with a file; to compare two namespaces, use `left=$(raftctl export NS --format yaml) && right=$(raftctl export OTHER_NS --format yaml) && diff <(echo \"$left\") <(echo \"$right\")`";
+const COMPARE_FILE: &str = "`raftctl import NS FILE --replace --dry-run` compares a namespace with a file, and writes nothing";
 const CREATE: &str = "`raftctl ns create NS` creates a namespace";
 
 /// A pattern, and its tip.
@@ -177,6 +178,7 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("put|set ...", "--nx --xx --cas --prev-value --prev-index --modify-index --if-not-exists", PUT_IF),
     ("put|set ...", "--keepttl --ignore-lease", KEEP_TTL),
     ("put|set ...", "--from-file", "`raftctl put NS KEY --file FILE` stores the contents of a file"),
+    ("diff ...", "-f --file --filename --from-file", COMPARE_FILE),
     ("...", "--scan", LIST),
     ("...", "-n --namespace --ns --db --database", NAMESPACE),
     ("...", "-A --all-namespaces", "a command uses one namespace; `raftctl ns ls` lists them"),

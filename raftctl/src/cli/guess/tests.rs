@@ -48,6 +48,12 @@ fn other_guesses_get_a_tip() {
         ("ns rename a b", "mv NS TO_NS"),
         ("diff staging prod", "export OTHER_NS"),
         ("diff staging prod --prefix app/", "export OTHER_NS"),
+        ("diff -f a.json", "import NS FILE --replace --dry-run"),
+        (
+            "diff ns --file a.json",
+            "import NS FILE --replace --dry-run",
+        ),
+        ("diff ns a.json", "import NS FILE --replace --dry-run"),
         ("edit config", "--prefix"),
         ("leader n2", "leader transfer MEMBER"),
         ("lock app deploy ./deploy.sh", "write -- before"),
