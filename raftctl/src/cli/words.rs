@@ -58,6 +58,22 @@ impl<'a> Words<'a> {
         words.next().is_none()
     }
 
+    /// Returns whether the command, or one above it, has an option with this long name.
+    pub(super) fn has_option(&self, name: &str) -> bool {
+        let cli = Cli::command();
+        let mut commands = vec![&cli];
+        for position in &self.positions {
+            let parent = commands[commands.len() - 1];
+            match parent.find_subcommand(&self.arguments[*position]) {
+                Some(command) => commands.push(command),
+                None => break,
+            }
+        }
+
+        let mut options = commands.into_iter().flat_map(clap::Command::get_arguments);
+        options.any(|option| option.get_long() == Some(name))
+    }
+
     /// Returns the command line with `command` in place of the words that a pattern names, if it fits.
     pub(super) fn replace(&self, pattern: &str, command: &str) -> Option<Vec<OsString>> {
         if !self.fit(pattern) {

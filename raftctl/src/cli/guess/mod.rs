@@ -56,7 +56,9 @@ fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
         {
             Some(EXEC.to_owned())
         }
-        ErrorKind::UnknownArgument if argument.starts_with('-') => option_tip(&argument, words),
+        ErrorKind::UnknownArgument if argument.starts_with('-') => {
+            single_dash_tip(&argument, words).or_else(|| option_tip(&argument, words))
+        }
         // In etcdctl, this option has no value.
         ErrorKind::InvalidValue if argument.starts_with("--prefix ") => {
             option_tip("--prefix", words)
@@ -78,6 +80,30 @@ fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
         }
         _ => None,
     }
+}
+
+/// Returns the tip for a long option with one dash, such as consul's `-cas`.
+///
+/// clap reads such a word as several short options, and reports only the first one that it does not know: `-c`.
+fn single_dash_tip(reported: &str, words: &Words<'_>) -> Option<String> {
+    let letter = reported.strip_prefix('-')?;
+    if letter.starts_with('-') {
+        return None;
+    }
+
+    let mut options = words.arguments.iter().take_while(|word| *word != "--");
+    options.find_map(|word| {
+        let name = word.to_str()?.strip_prefix('-')?.split('=').next()?;
+        if name.len() < 2 || !name.contains(letter) {
+            return None;
+        }
+
+        let long = format!("--{name}");
+        if words.has_option(name) {
+            return Some(format!("a long option has two dashes: {long}"));
+        }
+        option_tip(&long, words)
+    })
 }
 
 fn option_tip(option: &str, words: &Words<'_>) -> Option<String> {

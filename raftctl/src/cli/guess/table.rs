@@ -161,7 +161,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("get _", "`raftctl get NS KEY` needs a namespace, such as default, and a key; `raftctl ls NS` lists the keys"),
 ];
 
-/// A pattern, unknown options, and their tip. clap reports consul's `-recurse` as `-r`.
+/// A pattern, unknown options, and their tip. A long option also stands for its form with one dash, as in consul.
 #[rustfmt::skip]
 pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("get ...", "--prefix --recurse --recursive -r --keys-only --keys --from-key", LIST),
