@@ -171,15 +171,24 @@ async fn edit_key(at: &KeyArgs, invocation: &Invocation) -> Result<(), Failure> 
         let difference = difference(key, theirs.as_ref(), &draft.text);
         output.difference(&difference);
         let kept = draft.keep();
-        let question = "Someone else changed the key. Edit the new value?".to_owned();
-        if !invocation.prompt.agrees(question).await? {
-            let message = format!(
-                "someone else changed key {}; nothing was written",
-                quote(key)
-            );
+
+        let (question, cause, remedy) = match theirs {
+            Some(_) => (
+                "Someone else changed the key. Edit the new value?",
+                format!("someone else changed key {}", quote(key)),
+                " opens the new value",
+            ),
+            None => (
+                "The key has expired or was deleted. Edit it as a new key?",
+                format!("key {} has expired or was deleted", quote(key)),
+                " creates it again",
+            ),
+        };
+        if !invocation.prompt.agrees(question.to_owned()).await? {
+            let message = format!("{cause}; nothing was written");
             let hint = hint![
                 command(format!("edit {}", arguments(namespace, key))),
-                " opens the new value"
+                remedy
             ];
             let current = theirs.map(|entry| Current {
                 version: entry.version,
@@ -275,7 +284,7 @@ fn difference(key: &[u8], theirs: Option<&Entry>, ours: &[u8]) -> String {
     let key = escape(key);
     let now = match theirs {
         Some(entry) => format!("{key} at revision {}", entry.revision),
-        None => format!("{key} was deleted"),
+        None => format!("{key} has expired or was deleted"),
     };
     let theirs = theirs.map_or_else(Bytes::new, |entry| entry.value.clone());
     let theirs = String::from_utf8_lossy(&theirs);

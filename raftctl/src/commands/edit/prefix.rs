@@ -109,7 +109,7 @@ impl Edit<'_> {
 
             // Someone else's change conflicts with the edit. If the user cannot be asked, fail and keep the file.
             self.show_conflicts(&merged.conflicts, &now);
-            let failure = self.conflict(&merged.conflicts);
+            let failure = self.conflict(&merged.conflicts, &document.settings, &now);
             if !self.can_ask() {
                 let keys = merged
                     .conflicts
@@ -262,14 +262,25 @@ impl Edit<'_> {
         }
     }
 
-    fn conflict(&self, conflicts: &Changes) -> Failure {
+    fn conflict(&self, conflicts: &Changes, seen: &Settings, now: &Settings) -> Failure {
         let keys = match conflicts.first_key_value() {
             Some((key, _)) if conflicts.len() == 1 => format!("key {}", excerpt(key)),
             _ => counted(conflicts.len() as u64, "key"),
         };
-        let message = format!(
-            "someone else's change conflicts with your edit of {keys}; nothing was written"
-        );
+
+        // A key that is gone may have expired, so do not blame another client for it.
+        let is_gone = |key: &Bytes| {
+            seen.shown.get(key).is_some()
+                && now.shown.get(key).is_none()
+                && !now.hidden.contains_key(key)
+        };
+        let cause = match (conflicts.keys().all(is_gone), conflicts.len()) {
+            (true, 1) => format!("{keys} has expired or was deleted"),
+            (true, _) => format!("{keys} have expired or were deleted"),
+            (false, _) => format!("someone else's change conflicts with your edit of {keys}"),
+        };
+
+        let message = format!("{cause}; nothing was written");
         let hint = format!(
             "`{} edit {}{}` opens the new values",
             self.invocation.program(),
