@@ -47,7 +47,10 @@ fn locate(path: &Path) -> io::Result<PathTarget> {
         // Recognize stdout by its name, so that it also works on a system without `/proc`.
         b"-" | b"/dev/stdout" => Ok(PathTarget::Descriptor(STDOUT)),
         // A trailing slash names a folder, even one that does not exist.
-        [.., b'/'] => Err(Errno::ISDIR.into()),
+        [.., b'/'] if path.is_dir() => Err(Errno::ISDIR.into()),
+        [.., b'/'] => Err(io::Error::other(
+            "the name of a file cannot end with a slash",
+        )),
         _ => place::resolve(path),
     }
 }
