@@ -13,7 +13,7 @@ use clap::{
 };
 
 use super::{Cli, words::Words};
-use table::{COMMAND_TIPS, COMPARE, EXEC, OPTION_TIPS, SYNONYMS};
+use table::{COMMAND_TIPS, COMPARE, EXEC, OPTION_TIPS, PREFIX_VALUE, SYNONYMS};
 
 /// Returns the command line that the user means, if it is safe to run.
 pub(super) fn synonym(words: &Words<'_>) -> Option<Vec<OsString>> {
@@ -61,7 +61,7 @@ fn tip(error: &clap::Error, words: &Words<'_>) -> Option<String> {
         }
         // In etcdctl, this option has no value.
         ErrorKind::InvalidValue if argument.starts_with("--prefix ") => {
-            option_tip("--prefix", words)
+            option_tip("--prefix", words).or_else(|| Some(PREFIX_VALUE.to_owned()))
         }
         // `diff staging prod --prefix app/` has both a key and a prefix.
         ErrorKind::ArgumentConflict if words.fit("diff _ _") => Some(COMPARE.to_owned()),

@@ -53,6 +53,8 @@ const NAMESPACE: &str =
     "the namespace is the first argument of a command, as in `raftctl get NS KEY`";
 const WATCH: &str = "`raftctl watch NS PREFIX` prints changes as they happen";
 pub(super) const EXEC: &str = "`raftctl watch NS PREFIX --exec CMD` runs a command for each change";
+pub(super) const PREFIX_VALUE: &str =
+    "the namespace comes first, and the prefix follows the option, as in `NS --prefix app/`";
 const DASHES: &str = "write -- before the command to run";
 const DEREGISTER: &str = "a registered address ends with its `register` command; `raftctl del NS KEY` deletes one that no running command keeps";
 const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
@@ -166,13 +168,14 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
 pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("get ...", "--prefix --recurse --recursive -r --keys-only --keys --from-key", LIST),
     ("ls|list ...", "--recurse --recursive -r -R -l --keys --pattern --match", LIST),
-    ("del|delete|rm ...", "--recurse --recursive -r --all", DELETE_PREFIX),
+    ("del|delete|rm ...", "--prefix --recurse --recursive -r --all", DELETE_PREFIX),
     ("cp|copy ...", "--recurse --recursive -r -R -a --all --to --to-ns --to-namespace --to-prefix --dest --prefix", COPY),
     ("mv|move|rename ...", "--recurse --recursive -r -R -a --all --to --to-ns --to-namespace --to-prefix --dest --prefix", MOVE),
     ("cp|copy|mv|move|rename ...", "-f --force --overwrite --replace --no-clobber --skip-existing", "--on-conflict overwrite replaces existing keys, and --on-conflict skip keeps them"),
     ("get|ls|list ...", "--count-only --count", "`raftctl count NS PREFIX` counts keys"),
     ("get|ls|list ...", "--watch --follow", WATCH),
     ("get ...", "--print-value-only --raw", "`raftctl get NS KEY` prints only the value"),
+    ("watch ...", "--prefix", WATCH),
     ("watch ...", "--rev --revision", "`raftctl watch NS --from-rev 1207` starts at a revision"),
     ("put|set ...", "--ex --expire --expires", PUT_TTL),
     ("put|set ...", "--nx --xx --cas --prev-value --prev-index --modify-index --if-not-exists", PUT_IF),
