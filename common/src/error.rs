@@ -180,11 +180,9 @@ pub enum Error {
         /// A grant that would be enough.
         missing: Grant,
     },
-    /// Two endpoints belong to different clusters. Nothing was sent to the second one.
-    #[error(
-        "{address} belongs to cluster {cluster}, but {first} to cluster {first_cluster}; nothing \
-         was changed"
-    )]
+    /// Two endpoints belong to different clusters, or one now serves another cluster than before. Nothing was sent to
+    /// the second cluster.
+    #[error("{}; nothing was changed", two_clusters(.address, .cluster, .first, .first_cluster))]
     OtherCluster {
         /// The second address.
         address: String,
@@ -596,6 +594,14 @@ fn closest(earliest: Revision, latest: Revision) -> String {
     match earliest == latest {
         true => format!("revision {latest} is the last one before the jump"),
         false => format!("choose a revision from {earliest} to {latest}"),
+    }
+}
+
+fn two_clusters(address: &str, cluster: &str, first: &str, first_cluster: &str) -> String {
+    if address == first {
+        format!("{address} now serves another cluster: {cluster} instead of {first_cluster}")
+    } else {
+        format!("{address} belongs to cluster {cluster}, but {first} to cluster {first_cluster}")
     }
 }
 

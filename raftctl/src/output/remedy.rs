@@ -72,6 +72,11 @@ pub(super) fn of_error(error: &Error) -> Option<Hint> {
         ],
 
         // Connections. These commands choose their cluster themselves.
+        Error::OtherCluster { address, first, .. } if address == first => format!(
+            "check that this is the cluster that you want (`raftctl -e {address} status`), then \
+             start the command or the dashboard again"
+        )
+        .into(),
         Error::OtherCluster { address, first, .. } => format!(
             "find out which cluster has your data (`raftctl -e {first} ns ls`, `raftctl -e \
              {address} ns ls`), then use only the endpoints of that cluster"

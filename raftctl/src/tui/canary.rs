@@ -2,6 +2,9 @@
 //!
 //! Every user may read its own grants. Only a leader with a majority answers a linearizable read, and any
 //! member answers a stale one.
+//!
+//! The same read tells any user whether the dashboard's client refuses a cluster that has replaced the first one. Polls
+//! cannot tell that, because they accept any cluster.
 
 use std::time::{Duration, Instant};
 
@@ -29,6 +32,8 @@ pub(crate) enum Symptom {
 pub(crate) struct Canary {
     /// The result of the last read.
     pub(crate) symptom: Option<Symptom>,
+    /// Whether the client has refused the last read, because another cluster replied.
+    pub(crate) is_other_cluster: bool,
     is_reading: bool,
     due: Option<Instant>,
 }
@@ -37,20 +42,30 @@ impl Shared {
     /// Starts the next read, if the user needs it and it is due.
     pub(crate) fn send_canary(&mut self) {
         let canary = &mut self.canary;
-        if !self.rights.lacks(&Grant::Monitor) {
+        if !self.rights.lacks(&Grant::Monitor) && !self.monitor.has_seen_replacement() {
             canary.symptom = None;
         } else if !canary.is_reading && canary.due.is_none_or(|due| due <= self.monitor.now) {
             canary.is_reading = true;
             let client = self.requests.client.with_timeout(TIMEOUT);
-            self.requests.run(read(client), |it, result| {
-                let result = result.inspect_err(|error| it.shared.rights.on_error(error));
-                it.shared.canary = Canary {
-                    symptom: result.unwrap_or_default(),
-                    is_reading: false,
-                    due: Some(it.shared.monitor.now + PAUSE),
-                };
+            self.requests.run(read(client), |dashboard, result| {
+                dashboard.shared.on_canary(result);
             });
         }
+    }
+
+    /// Records the result of a read.
+    pub(super) fn on_canary(&mut self, result: Result<Option<Symptom>, Error>) {
+        let result = result.inspect_err(|error| self.rights.on_error(error));
+        let is_other_cluster = matches!(result, Err(Error::OtherCluster { .. }));
+
+        // Keep a symptom only for a user without polls, because those describe an outage better.
+        let lacks_polls = self.rights.lacks(&Grant::Monitor);
+        self.canary = Canary {
+            symptom: result.unwrap_or_default().filter(|_| lacks_polls),
+            is_other_cluster,
+            is_reading: false,
+            due: Some(self.monitor.now + PAUSE),
+        };
     }
 }
 

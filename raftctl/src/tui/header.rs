@@ -223,7 +223,9 @@ fn state(shared: &Shared) -> Vec<Span<'static>> {
         parts.push(Span::styled(text, theme::LEADER));
     } else if let Some(heard) = monitor.heard {
         let live = monitor.silent.is_none() && monitor.since(heard).as_secs() == 0;
-        parts.push(if live && trouble::is_outage(shared) {
+        parts.push(if live && shared.canary.is_other_cluster {
+            Span::styled("replaced", theme::BAD)
+        } else if live && trouble::is_outage(shared) {
             Span::styled("outage", theme::BAD)
         } else if live {
             Span::styled("live", theme::GOOD)

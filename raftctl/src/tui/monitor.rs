@@ -229,6 +229,11 @@ impl Monitor {
         routes
     }
 
+    /// Returns whether another cluster has replaced the first one at any time.
+    pub(crate) fn has_seen_replacement(&self) -> bool {
+        !self.former_addresses.is_empty()
+    }
+
     /// Returns an address that replies, if the last poll of this one has failed. It prefers an endpoint.
     pub(crate) fn substitute_for(&self, address: &str) -> Option<&str> {
         self.probes.get(address)?.error.as_ref()?;

@@ -23,11 +23,26 @@ const NO_MEMBER: &str = "no member replies";
 
 const NO_LEADER: &str = "no leader replies";
 
+const OTHER_CLUSTER: &str = "another cluster has replaced the first one";
+
 /// The requests that fail if the leader is full.
 const GROWING: &str = "Writes that add data";
 
 /// Returns everything that the user should know, outages first.
 pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
+    let mut findings = findings_of_cluster(shared);
+    if shared.canary.is_other_cluster {
+        let problem = Problem::new(ProblemCode::SecondCluster, OTHER_CLUSTER).with_remedy(
+            "check that this is the cluster that you want, then start the dashboard again",
+        );
+        let outages = findings.partition_point(|found| found.problem.severity == Severity::Outage);
+        findings.insert(outages, problem.into());
+    }
+    findings
+}
+
+/// Returns the problems of the cluster that replies, or why they are unknown.
+fn findings_of_cluster(shared: &Shared) -> Vec<Finding> {
     let monitor = &shared.monitor;
     if let Some(reason) = shared.rights.rejection() {
         let what = format!("the token is not accepted ({reason})");
@@ -96,6 +111,9 @@ fn outage(shared: &Shared) -> Option<(&'static str, String)> {
         _ if shared.rights.rejection().is_some() => return None,
         (Some(Symptom::NoLeader), _) => return Some((ORDERED, NO_LEADER.to_owned())),
         (Some(Symptom::Silence(_)), _) | (_, Some(_)) => return Some((ALL, NO_MEMBER.to_owned())),
+        (None, None) if shared.canary.is_other_cluster => {
+            return Some(("Requests of this dashboard", OTHER_CLUSTER.to_owned()));
+        }
         (None, None) => {}
     }
     let survey = monitor.survey.as_ref()?;
@@ -111,7 +129,7 @@ fn outage(shared: &Shared) -> Option<(&'static str, String)> {
     Some((if may_read { "Writes" } else { ORDERED }, cause))
 }
 
-/// Returns whether the cluster takes no writes at all. A member may then show old keys, so nothing is "live".
+/// Returns whether no write at all can succeed. The keys on the screen may then be old, so nothing is "live".
 pub(crate) fn is_outage(shared: &Shared) -> bool {
     outage(shared).is_some_and(|(requests, _)| requests != GROWING)
 }

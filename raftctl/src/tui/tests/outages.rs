@@ -146,7 +146,9 @@ fn the_former_cluster_is_found_again_after_a_stray_one_has_stopped() {
             ..cluster::tests::status(1, common::types::Role::Leader, Some(1))
         };
         it.poll(Vec::new(), &[1, 2, 3]);
+        assert!(!it.dashboard.shared.monitor.has_seen_replacement());
         it.poll(vec![stray], &[]);
+        assert!(it.dashboard.shared.monitor.has_seen_replacement());
         assert_eq!(it.dashboard.shared.monitor.routes().len(), 1);
 
         // The operator stops n1, starts it again to wait for a cluster, and starts the real members.
@@ -155,6 +157,50 @@ fn the_former_cluster_is_found_again_after_a_stray_one_has_stopped() {
         it.poll(vec![cluster::tests::empty_node(1)], &[]);
         assert_eq!(it.dashboard.shared.monitor.routes().len(), 3);
         it.poll(statuses().split_off(1), &[]);
+        assert!(!has_banner(it));
+    });
+}
+
+fn other_cluster(address: &str, first: &str) -> Error {
+    Error::OtherCluster {
+        address: address.to_owned(),
+        cluster: "decade".to_owned(),
+        first: first.to_owned(),
+        first_cluster: "c0ffee".to_owned(),
+    }
+}
+
+#[test]
+fn an_address_with_another_cluster_is_not_compared_with_itself() {
+    let text = |first| crate::output::Failure::Api(other_cluster("a:1", first)).in_full();
+
+    let same = text("a:1");
+    assert!(same.contains("a:1 now serves another cluster"), "{same}");
+    assert!(same.contains("the dashboard again"), "{same}");
+
+    let different = text("b:1");
+    assert!(different.contains("but b:1 to cluster"), "{different}");
+    assert!(different.contains("only the endpoints"), "{different}");
+}
+
+#[test]
+fn nothing_is_live_while_the_client_refuses_the_cluster() {
+    test(|it| {
+        it.work();
+        it.browse(entries(1039..1050), b"v");
+        it.poll(statuses(), &[]);
+
+        let refusal = other_cluster("a:1", "a:1");
+        it.dashboard.shared.on_canary(Err(refusal));
+        it.shows("Requests of this dashboard fail: another cluster");
+        it.shows("may be old");
+        assert!(!it.text(SIZES[0]).contains("live"));
+        let finding = trouble::findings(&it.dashboard.shared).remove(0);
+        assert!(finding.problem.remedy.unwrap().contains("dashboard again"));
+
+        // The first cluster returns.
+        it.dashboard.shared.on_canary(Ok(None));
+        it.shows("live");
         assert!(!has_banner(it));
     });
 }
