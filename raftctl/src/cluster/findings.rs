@@ -199,12 +199,11 @@ impl Survey {
         let code = match seen.health {
             Health::Ok | Health::Joining => return None,
             Health::Waiting if self.voters > 0 => {
-                let address = &seen.member.client_address;
                 let problem = Problem::new(
                     ProblemCode::NodeWaiting,
                     format!("{name} waits to be added"),
                 )
-                .with_remedy(format!("`raftctl members add {address}` adds it"));
+                .with_remedy(self.remedy_for_empty_node(&seen.member.client_address));
                 return Some(Finding::about(seen, problem));
             }
             // No node that responded has a cluster. `no_cluster` already reports that as an outage.
@@ -243,6 +242,21 @@ impl Survey {
             causes,
             ..Finding::about(seen, problem)
         })
+    }
+
+    /// Returns what to do with a node that waits to be added. At the address of a member, it must not be added beside
+    /// that member.
+    fn remedy_for_empty_node(&self, address: &str) -> String {
+        let mut members = self.membership();
+        let Some(owner) = members.find(|seen| seen.member.client_address == address) else {
+            return format!("`raftctl members add {address}` adds it");
+        };
+
+        let (name, replace) = (label(&owner.member), self.command_to_replace(owner));
+        format!(
+            "it is empty, and has the address of the member {name}: stop it, and start {name} with its data \
+             directory; if that is lost, `{replace}` while a majority is up"
+        )
     }
 
     /// Returns the remedy for the trouble of a member, in view of the whole cluster.

@@ -711,6 +711,20 @@ fn an_empty_node_in_the_place_of_a_voter_is_not_that_voter() {
 }
 
 #[test]
+fn only_an_empty_node_at_a_new_address_is_to_be_added() {
+    let before = survey(all_well(), &[]);
+    let remedy = |id| {
+        let mut findings = survey_after(&before, empty_node(id)).findings();
+        findings.retain(|found| found.problem.code == ProblemCode::NodeWaiting);
+        findings.remove(0).problem.remedy.unwrap()
+    };
+
+    assert!(remedy(4).contains("members add"));
+    assert!(!remedy(1).contains("members add"));
+    assert!(remedy(1).contains("`raftctl members invite --replace n1`"));
+}
+
+#[test]
 fn a_removed_node_that_still_runs_is_told_and_is_no_member() {
     let mut answers = all_well();
     for status in &mut answers[..2] {
