@@ -310,6 +310,10 @@ impl Dashboard {
 
         // Without a dialog, the footer shows the error.
         let is_conflict = matches!(error, Error::Rejected(Rejection::ConditionFailed { .. }));
+        let is_gone = matches!(
+            error,
+            Error::Rejected(Rejection::ConditionFailed { current: None, .. })
+        );
         let reason = Failure::Api(error).in_full();
         let Some(Overlay::Question(mut question)) = question else {
             return self.shared.show_error(reason);
@@ -321,7 +325,7 @@ impl Dashboard {
             .draft
             .take_if(|draft| is_conflict && is_written(draft))
         {
-            return value::edit_again(self, draft.0);
+            return value::edit_again(self, draft.0, is_gone);
         }
 
         // Show the error in the dialog, so that the user can try again.

@@ -232,10 +232,12 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
 
     let effect = |it: &Dashboard, _: &Dialog, edit: &Edit| {
         let after = size(edit.text.as_ref().map_or(0, |text| text.len() as u64));
-        let entry = it.browser.find(&edit.key).0;
-        let warning = match entry.is_some_and(|it| it.revision > edit.base) {
-            true => "The key has changed: this write will fail.".to_owned(),
-            false => edited(edit)
+        let warning = match it.browser.find(&edit.key) {
+            (Some(entry), _) if entry.revision > edit.base => {
+                "The key has changed: this write will fail.".to_owned()
+            }
+            (None, true) if edit.base > 0 => "The key is gone: this write will fail.".to_owned(),
+            _ => edited(edit)
                 .warning
                 .map_or_else(String::new, |it| format!("! {it}")),
         };
@@ -269,18 +271,24 @@ pub(crate) fn write(it: &mut Dashboard, edit: Edit) {
     });
 }
 
-/// Asks whether to edit a text again, because the key has changed since it was read.
-pub(super) fn edit_again(it: &mut Dashboard, edit: Edit) {
-    let title = format!("{} was changed", text::key(&edit.key, 40));
+/// Asks whether to edit a text again, because the key has changed since it was read, or is gone.
+pub(super) fn edit_again(it: &mut Dashboard, edit: Edit, is_gone: bool) {
+    let state = if is_gone { "is gone" } else { "was changed" };
+    let title = format!("{} {state}", text::key(&edit.key, 40));
     let mut dialog = Dialog::new(title, "Edit again", Vec::new());
     dialog.cancelled = KEPT;
     it.browser.draft = Some((edit.clone(), None));
-    let effect = |_: &Dashboard, _: &Dialog, edit: &Edit| {
-        let changed = format!("The key has changed since you read revision {}.", edit.base);
-        let kept = "Nothing was written. Your text is kept.";
-        (format!("{changed}\n{kept}"), String::new())
+
+    let cause = if is_gone {
+        "The key has expired or was deleted. Edit again to create it.".to_owned()
+    } else {
+        format!("The key has changed since you read revision {}.", edit.base)
     };
-    open(it, dialog, edit, effect, |it, _, edit| {
+    let effect = |_: &Dashboard, _: &Dialog, (_, cause): &(Edit, String)| {
+        let kept = "Nothing was written. Your text is kept.";
+        (format!("{cause}\n{kept}"), String::new())
+    };
+    open(it, dialog, (edit, cause), effect, |it, _, (edit, _)| {
         let (namespace, key) = (edit.namespace.clone(), edit.key.clone());
         it.shared.requests.edit(namespace, key, edit.text.clone());
         Ok(None)

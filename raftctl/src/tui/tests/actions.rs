@@ -203,3 +203,23 @@ fn a_newer_value_needs_another_confirmation_and_enter_does_not_give_it() {
         it.shows("None of your changes is left to undo.");
     });
 }
+
+#[test]
+fn an_edit_tells_a_changed_key_from_one_that_is_gone() {
+    for (key, warning) in [
+        ("user:1040", "The key has changed: this write will fail."),
+        ("user:1040.5", "The key is gone: this write will fail."),
+    ] {
+        test(|it| {
+            it.browse(entries(1039..1240), b"v");
+            it.dashboard.on_edited(Ok(Some(Edit {
+                namespace: "sessions".to_owned(),
+                key: key.into(),
+                base: 700,
+                text: Some("after".into()),
+                ..Edit::default()
+            })));
+            it.shows(warning);
+        });
+    }
+}

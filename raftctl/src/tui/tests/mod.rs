@@ -823,7 +823,7 @@ fn a_dialog_shows_the_effect_and_the_result() {
         it.shows("Creates the key.");
         it.press("<Esc>");
 
-        // An edit that meets another write keeps the text.
+        // An edit of a key that was deleted keeps the text.
         let edit = Edit {
             namespace: "sessions".to_owned(),
             key: "user:1039".into(),
@@ -841,7 +841,7 @@ fn a_dialog_shows_the_effect_and_the_result() {
             current: None,
         });
         it.reply(|it, id| it.on_changed(id, Err(conflict.clone())));
-        it.shows("user:1039 was changed");
+        it.shows("user:1039 is gone");
         it.press("<Esc>");
         it.shows("not written; e on this key continues with the text");
         assert!(it.dashboard.browser.draft.is_some());
