@@ -67,6 +67,9 @@ const CREATE: &str = "`raftctl ns create NS` creates a namespace";
 pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     // Keys
     ("keys|scan|find|search|tree|range|mget ...", LIST),
+    ("kv|key export ...", "`raftctl export NS --prefix PREFIX` prints the keys with a prefix, for `raftctl import NS`"),
+    ("kv|key import ...", "`raftctl import NS FILE` reads keys from a file, also from an export of Consul"),
+    ("kv|key del|delete|rm ...", "`raftctl del NS KEY` deletes a key, and `raftctl del NS --prefix PREFIX` all keys with a prefix"),
     ("kv|key ...", "the commands for keys stand alone: `raftctl get NS KEY`, `raftctl put NS KEY VALUE`, `raftctl ls NS`"),
     ("ttl|pttl|type|stat|strlen ...", "`raftctl get NS KEY --meta` shows the TTL and other details; `raftctl touch NS KEY --ttl 30s` sets the TTL"),
     ("expire|pexpire|expireat ...", "`raftctl touch NS KEY --ttl 30s` makes a key expire"),
@@ -181,6 +184,8 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("put|set ...", "--nx --xx --cas --prev-value --prev-index --modify-index --if-not-exists", PUT_IF),
     ("put|set ...", "--keepttl --ignore-lease", KEEP_TTL),
     ("put|set ...", "--from-file", "`raftctl put NS KEY --file FILE` stores the contents of a file"),
+    ("import ...", "--ttl --ex --expire --expires", "`raftctl touch NS KEY --ttl 1h` makes a key expire; after `raftctl ns set NS --default-ttl 1h`, new keys expire, except those of an export or of Redis"),
+    ("cp|copy|mv|move|rename|edit ...", "--ttl --ex --expire --expires", "run `raftctl touch NS KEY --ttl 1h` afterward to make a key expire"),
     ("diff ...", "-f --file --filename --from-file", COMPARE_FILE),
     ("...", "--scan", LIST),
     ("...", "-n --namespace --ns --db --database", NAMESPACE),

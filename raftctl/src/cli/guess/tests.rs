@@ -73,6 +73,13 @@ fn other_guesses_get_a_tip() {
         ("queue push jobs a", "Redis list"),
         ("session list", "lease ls"),
         ("services deregister -id web", "del NS KEY"),
+        ("kv export app/", "export NS --prefix PREFIX"),
+        ("kv import @f", "import NS FILE"),
+        ("kv delete -recurse app/", "del NS --prefix PREFIX"),
+        ("import ns a.yaml --ttl 1h", "--default-ttl"),
+        ("cp ns a b --ttl 1h", "touch NS KEY"),
+        ("mv ns a b --ttl 1h", "touch NS KEY"),
+        ("edit ns a --ttl 1h", "touch NS KEY"),
         ("ns creat a", "'create'"),
     ] {
         let hint = usage_failure(&parse(guess).unwrap_err())
