@@ -27,7 +27,12 @@ use crate::{
         read::{self, Event, Format, Options, Rule, Sink, Target, folder, redis},
     },
     operations::transfer::{OnConflict, place::Unit},
-    output::{Exit, Failure, Output, shell::word, warning},
+    output::{
+        Exit, Failure, Output,
+        shell::{subcommand, word},
+        text::quote,
+        warning,
+    },
     redis_server::Server,
     system::input,
 };
@@ -102,6 +107,17 @@ fn open_file(path: &Path) -> Result<input::Source, Failure> {
             Some(name) => failure.with_hint(format!("to import {}, omit the @", word(name))),
             None => failure,
         }
+    })
+}
+
+/// Returns the hint for a file in the place of the namespace, as in `import app.json` or `import @app.json`.
+fn file_as_namespace(namespace: &str, program: &str) -> Option<String> {
+    let name = namespace.strip_prefix('@').unwrap_or(namespace);
+    let import = subcommand("import", &[b"NS", name.as_bytes()], "");
+    let (taken, import) = (quote(namespace), import.trim_end());
+
+    Path::new(name).is_file().then(|| {
+        format!("{taken} is taken as the namespace; to import that file, use `{program} {import}`")
     })
 }
 
@@ -229,6 +245,10 @@ impl Source {
             thread,
             is_empty: true,
             fails_if_empty: args.fail_if_empty,
+            hint_if_empty: match args.source {
+                None => file_as_namespace(&args.namespace, output.program()),
+                Some(_) => None,
+            },
         }
     }
 }
@@ -251,6 +271,8 @@ pub(super) struct Reader {
     thread: JoinHandle<Result<(), Failure>>,
     is_empty: bool,
     fails_if_empty: bool,
+    /// What the user probably meant, if the source turns out to have nothing.
+    hint_if_empty: Option<String>,
 }
 
 impl Reader {
@@ -277,12 +299,19 @@ impl Reader {
             }
         }
         (&mut self.thread).await??;
+
+        let has_nothing = self.settings.is_none() && self.skipped == 0;
+        let hint = self.hint_if_empty.as_deref().filter(|_| has_nothing);
         if self.is_empty && self.fails_if_empty && self.settings.is_none() {
             let failure = Failure::new(Exit::ERROR, "invalid_input", "there is nothing to import");
-            return Err(failure.with_hint("the command that has produced it may have failed"));
+            let hint = hint.unwrap_or("the command that has produced it may have failed");
+            return Err(failure.with_hint(hint));
         }
         if self.is_empty {
-            let text = format!("{} has no keys to import", self.name);
+            let mut text = format!("{} has no keys to import", self.name);
+            if let Some(hint) = hint {
+                text = format!("{text}; {hint}");
+            }
             self.bar.suspend(|| warning(&text));
         }
         Ok(None)
@@ -308,6 +337,22 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_file_in_the_place_of_the_namespace_gets_a_hint() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let name = file.path().to_str().unwrap();
+        let command = format!("`raftctl import NS {}`", word(name));
+
+        for namespace in [name.to_owned(), format!("@{name}")] {
+            let hint = file_as_namespace(&namespace, "raftctl").unwrap();
+            assert!(hint.ends_with(&command), "{hint}");
+        }
+        assert_eq!(
+            file_as_namespace(&format!("{name}.missing"), "raftctl"),
+            None
+        );
+    }
 
     #[test]
     fn an_at_sign_gets_a_hint_only_before_a_file_that_exists() {
