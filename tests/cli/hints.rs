@@ -56,6 +56,25 @@ async fn a_folder_in_the_place_of_a_key_gets_a_hint() {
 }
 
 #[tokio::test]
+async fn a_user_with_one_folder_gets_advice_that_fits() {
+    let cluster = Access::Closed.start(1, &[]).await;
+    let raftctl = cluster.raftctl(0);
+    write(&raftctl, "put config app/pool 10");
+    let token = done(&raftctl, "user add web write:config/app/ read:config/ro/");
+    let web = raftctl.with_token(Some(&token.trim().parse().expect("token")));
+
+    for line in [
+        "diff config --prefix app/ --from 1h",
+        "undo config --prefix app/ --to 1h --dry-run",
+    ] {
+        let ran = run(&web, line);
+        assert_eq!(ran.code, 4, "{line}: {ran:?}");
+        has(&ran.stderr, "the namespace may be younger");
+        has(&ran.stderr, "the earliest moment is revision ");
+    }
+}
+
+#[tokio::test]
 async fn an_invitation_for_this_machine_has_what_is_free() {
     for (access, line) in [
         (Access::Open, "members invite"),

@@ -51,6 +51,21 @@ pub(crate) async fn advise(
         schedules = listed.unwrap_or_default();
     }
     let stored = search(moment, &schedules, invocation).await;
+
+    // A user who may not describe the namespace cannot tell when it was created. So do not claim that a backup has the
+    // state.
+    if let (None, Error::RevisionUnavailable { oldest, .. }) = (&stored, &error)
+        && !client
+            .is_allowed(|sender| sender.may_describe(scope.namespace))
+            .await
+    {
+        let hint = format!(
+            "the earliest moment is revision {oldest}; give that number instead\n\
+             the namespace may be younger than the moment that you gave; if it is older, an admin may have a backup"
+        );
+        return Failure::Api(error).with_other_hint(hint);
+    }
+
     let (found, source) = match (stored, schedules.first()) {
         (
             Some(Stored::Log {
