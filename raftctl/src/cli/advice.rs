@@ -1,11 +1,11 @@
 //! Improves the error of a command with what the command line, the context or a further request tells.
 
-use common::{Error, Rejection, types::Grant};
+use common::{Error, Rejection};
 
 use crate::{
     cluster::MEMBER_TIMEOUT,
     invocation::Invocation,
-    mistakes::{creation, folder, typo},
+    mistakes::{creation, grant, typo},
     output::{Failure, shell::word, text::quote},
 };
 
@@ -32,7 +32,7 @@ pub(super) async fn improve(
                 creation::explain(&error, &invocation.client()).await
             }
             Error::Forbidden { user, missing } => {
-                let (prefix, grant) = narrower(missing, keys?)?;
+                let (prefix, grant) = grant::narrower(missing, keys?)?;
                 let message =
                     format!("user {user} lacks the grant {missing}; a narrower one is enough");
                 let (prefix, user, grant) = (quote(prefix), word(user), word(grant));
@@ -56,37 +56,4 @@ pub(super) async fn improve(
     // Advice may need further requests. Return the original error if they take too long.
     let better = tokio::time::timeout(MEMBER_TIMEOUT, better).await;
     better.ok().flatten().unwrap_or_else(|| error.into())
-}
-
-/// Returns the folder of a key and the grant for it. The cluster always names the grant for the whole namespace.
-fn narrower<'a>(missing: &Grant, (namespace, key): (&str, &'a [u8])) -> Option<(&'a str, String)> {
-    let (Grant::Read(scope) | Grant::Write(scope)) = missing else {
-        return None;
-    };
-    let end = key.iter().rposition(folder::is_separator);
-    let prefix = str::from_utf8(key.get(..end.map_or(key.len(), |end| end + 1))?).ok()?;
-    (*scope == namespace.into() && !prefix.is_empty())
-        .then(|| (prefix, format!("{missing}/{prefix}")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_advised_grant_covers_the_folder_of_the_key() {
-        let table: [(&str, &[u8], Option<&str>); 7] = [
-            ("write:shop", b"app/a/pool", Some("write:shop/app/a/")),
-            ("read:shop", b"user:1", Some("read:shop/user:")),
-            ("read:shop", b"pool", Some("read:shop/pool")),
-            ("read:shop", b"", None),
-            ("read:shop", b"\xff/a", None),
-            ("read:other", b"pool", None),
-            ("manage:shop", b"pool", None),
-        ];
-        for (missing, key, expected) in table {
-            let found = narrower(&missing.parse().unwrap(), ("shop", key));
-            assert_eq!(found.map(|it| it.1).as_deref(), expected, "{missing}");
-        }
-    }
 }

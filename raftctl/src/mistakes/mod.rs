@@ -2,4 +2,5 @@
 
 pub(crate) mod creation;
 pub(crate) mod folder;
+pub(crate) mod grant;
 pub(crate) mod typo;
