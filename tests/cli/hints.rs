@@ -72,6 +72,21 @@ async fn a_user_with_one_folder_gets_advice_that_fits() {
         has(&ran.stderr, "the namespace may be younger");
         has(&ran.stderr, "the earliest moment is revision ");
     }
+
+    for (line, grant) in [
+        ("cp config app/pool ro/pool", "write:config/ro/"),
+        ("cp config secret/p app/p", "read:config/secret/"),
+        ("export config --prefix secret/", "read:config/secret/"),
+        ("diff config secret/p --from 1m", "read:config/secret/"),
+        ("history config secret/p", "read:config/secret/"),
+        ("count config secret/", "read:config/secret/"),
+    ] {
+        let ran = run(&web, line);
+        assert_eq!(ran.code, 8, "{line}: {ran:?}");
+        has(&ran.stderr, &format!("--add {grant}`"));
+    }
+    let refused = import(&web, "config --prefix ro/", &lines("k", 2, "v"));
+    has(&refused.stderr, "--add write:config/ro/");
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use crate::{
     cluster::MEMBER_TIMEOUT,
     invocation::Invocation,
     mistakes::{creation, grant, typo},
-    output::{Failure, shell::word, text::quote},
+    output::Failure,
 };
 
 /// The hint for a namespace argument with a slash, such as `app/prod/`.
@@ -31,16 +31,7 @@ pub(super) async fn improve(
             Error::RevisionUnavailable { .. } => {
                 creation::explain(&error, &invocation.client()).await
             }
-            Error::Forbidden { user, missing } => {
-                let (prefix, grant) = grant::narrower(missing, keys?)?;
-                let message =
-                    format!("user {user} lacks the grant {missing}; a narrower one is enough");
-                let (prefix, user, grant) = (quote(prefix), word(user), word(grant));
-                let failure = Failure::Api(error.clone()).with_message(message);
-                Some(failure.with_hint(format!(
-                    "an admin can allow the keys that begin with {prefix}: `raftctl user set {user} --add {grant}`"
-                )))
-            }
+            Error::Forbidden { .. } => grant::explain(&error, keys?),
             Error::Unreachable { .. } => {
                 let name = &invocation.context.as_ref()?.name;
                 let message = format!("in the context {name:?}, {error}");

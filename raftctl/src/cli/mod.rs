@@ -461,6 +461,13 @@ impl Command {
             Self::Edit(args) => return args.keys(),
             Self::Del(args) => return args.keys(),
             Self::Ls(args) => return args.keys(),
+            Self::Count(args) => return args.keys(),
+            Self::History(args) => return args.keys(),
+            Self::Diff(args) => return args.keys(),
+            Self::Undo(args) => return args.keys(),
+            Self::Watch(args) => return args.keys(),
+            Self::Export(args) => return args.keys(),
+            Self::Exec(args) => return args.keys(),
             _ => return None,
         };
         Some((&at.namespace, &at.key))

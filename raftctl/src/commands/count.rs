@@ -30,6 +30,14 @@ pub(crate) struct Args {
     read: ReadArgs,
 }
 
+impl Args {
+    /// Returns the namespace and the prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
+        Some((&self.namespace, prefix?))
+    }
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let consistency = args.read.consistency()?;
     let prefix = args.prefix.as_ref().or(args.prefix_option.as_ref());

@@ -64,6 +64,13 @@ pub(crate) struct Args {
     keys_only: bool,
 }
 
+impl Args {
+    /// Returns the namespace and the key or prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        Some((&self.namespace, self.key.as_ref().or(self.prefix.as_ref())?))
+    }
+}
+
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
     let output = &invocation.output;
     let scope = Scope::new(&args.namespace, args.key.as_ref(), args.prefix.as_ref());

@@ -83,6 +83,12 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Returns the namespace and the prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
+        Some((&self.namespace, prefix?))
+    }
+
     fn command(&self, variables: &[Variable]) -> Command {
         let mut command = supervisor::command(&self.command);
         for (name, value) in variables {

@@ -96,6 +96,16 @@ pub(crate) struct Args {
     read: ReadArgs,
 }
 
+impl Args {
+    /// Returns the namespace and the key or prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        Some((
+            self.namespace.as_deref()?,
+            self.key.as_ref().or(self.prefix.as_ref())?,
+        ))
+    }
+}
+
 #[derive(clap::Subcommand, Debug)]
 enum Command {
     /// Erase the past values of a key, or a whole history

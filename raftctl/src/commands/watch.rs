@@ -98,6 +98,12 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Returns the namespace and the key or prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        let prefix = self.prefix.as_ref().or(self.prefix_option.as_ref());
+        Some((&self.namespace, prefix.or(self.key.as_ref())?))
+    }
+
     /// Records whether the command line ends as in `watch NS -- CMD`. clap does not tell where `--` was.
     pub(crate) fn look_for_command(&mut self, arguments: &[OsString]) {
         let [.., dashes, last] = arguments else {

@@ -1,14 +1,27 @@
 //! Advises a grant for the keys that a command needs, instead of one for the whole namespace.
 
-use common::types::Grant;
+use common::{Error, types::Grant};
 
 use super::folder;
+use crate::output::{Failure, shell::word, text::quote};
+
+/// Explains a refusal, if a grant for less than the namespace is enough. `keys` is a namespace and a key or prefix.
+pub(crate) fn explain(error: &Error, keys: (&str, &[u8])) -> Option<Failure> {
+    let Error::Forbidden { user, missing } = error else {
+        return None;
+    };
+    let (prefix, grant) = narrower(missing, keys)?;
+
+    let message = format!("user {user} lacks the grant {missing}; a narrower one is enough");
+    let (prefix, user, grant) = (quote(prefix), word(user), word(grant));
+    let failure = Failure::Api(error.clone()).with_message(message);
+    Some(failure.with_hint(format!(
+        "an admin can allow the keys that begin with {prefix}: `raftctl user set {user} --add {grant}`"
+    )))
+}
 
 /// Returns the folder of a key and the grant for it. The cluster always names the grant for the whole namespace.
-pub(crate) fn narrower<'a>(
-    missing: &Grant,
-    (namespace, key): (&str, &'a [u8]),
-) -> Option<(&'a str, String)> {
+fn narrower<'a>(missing: &Grant, (namespace, key): (&str, &'a [u8])) -> Option<(&'a str, String)> {
     let (Grant::Read(scope) | Grant::Write(scope)) = missing else {
         return None;
     };

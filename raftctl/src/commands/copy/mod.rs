@@ -31,7 +31,7 @@ use crate::{
     args::bytes,
     cluster,
     formats::{Item, read::excerpt},
-    mistakes::typo,
+    mistakes::{grant, typo},
     operations::transfer::{
         Change, Destination, OnConflict, Outcome, RETRY_TIMEOUT, Rules, Writer, etcd,
         expiry::Expiries, note_silence, place::Unit,
@@ -190,6 +190,16 @@ impl Job<'_> {
         }
     }
 
+    /// Converts a refusal of the survey. It concerns the source, unless the user may read that.
+    async fn forbidden(&self, error: common::Error) -> Failure {
+        let Route { from, to, .. } = &self.route;
+        let reads_source = self
+            .impatient
+            .is_allowed(|sender| sender.may_read(&from.namespace, &from.name));
+        let side = if reads_source.await { to } else { from };
+        grant::explain(&error, (&side.namespace, &side.name)).unwrap_or_else(|| error.into())
+    }
+
     async fn patiently<T>(&self, request: impl Future<Output = T>) -> T {
         note_silence(request, self.verb.noun(), &self.bar, self.output()).await
     }
@@ -254,7 +264,12 @@ pub(crate) async fn run(verb: Verb, args: &Args, invocation: &Invocation) -> Res
     // Check the keys before anything is written. A dry run ends after this step.
     let survey = survey::run(&job).await;
     job.bar.finish_and_clear();
-    let survey = survey?;
+    let survey = match survey {
+        Err(Failure::Api(error @ common::Error::Forbidden { .. })) => {
+            return Err(job.forbidden(error).await);
+        }
+        survey => survey?,
+    };
     announce(&job, &survey).await?;
     if args.dry_run {
         return Ok(());

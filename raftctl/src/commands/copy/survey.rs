@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     formats::{Item, read::excerpt},
-    mistakes::folder,
+    mistakes::{folder, grant},
     operations::transfer::{
         OnConflict,
         check::{Check, Options},
@@ -164,7 +164,8 @@ impl Survey {
         if job.is_move()
             && let Err(error) = check.require_write(&route.from.namespace, &key)
         {
-            let failure = Failure::from(error);
+            let narrower = grant::explain(&error, (&route.from.namespace, &key));
+            let failure = narrower.unwrap_or_else(|| error.into());
             let message = format!("key {} cannot be deleted: {failure}", excerpt(&key));
             return Err(failure.with_message(message));
         }

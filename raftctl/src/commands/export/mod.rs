@@ -107,6 +107,12 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Returns the namespace and the prefix, unless the export also reads the settings of the namespace.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        let prefix = self.prefix.as_ref().filter(|_| !self.settings);
+        Some((&self.namespace, prefix?))
+    }
+
     fn path(&self) -> Option<&Path> {
         self.file.as_deref().or(self.file_option.as_deref())
     }

@@ -23,7 +23,7 @@ use crate::{
     args::bytes,
     cluster,
     formats::read::{Format, Target, leases},
-    mistakes::{folder::check_prefix, typo},
+    mistakes::{folder::check_prefix, grant, typo},
     operations::transfer::{
         Destination, OnConflict, RETRY_TIMEOUT, check::Options, etcd, place::Unit,
     },
@@ -157,8 +157,13 @@ impl Args {
         }
     }
 
-    /// Adds the option that skips keys to the error for one that is too large.
+    /// Adds the option that skips keys to the error for one that is too large, and narrows an advised grant.
     fn advise(&self, failure: Failure) -> Failure {
+        if let (Failure::Api(error), Some(prefix)) = (&failure, &self.prefix)
+            && let Some(narrower) = grant::explain(error, (&self.namespace, prefix))
+        {
+            return narrower;
+        }
         if failure.code() != ErrorCode::TooLarge.as_str() || self.replace || self.skip_too_large {
             return failure;
         }

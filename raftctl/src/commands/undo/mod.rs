@@ -107,6 +107,11 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// Returns the namespace and the key or prefix.
+    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
+        Some((&self.namespace, self.key.as_ref().or(self.prefix.as_ref())?))
+    }
+
     fn changes(&self) -> Changes {
         match (self.to, self.revision) {
             (Some(moment), _) => Changes::After(moment),

@@ -1,9 +1,10 @@
 //! Names the place in a source that an error refers to.
 
-use common::Error;
+use common::{Error, types::Grant};
 
 use crate::{
     formats::{Item, read::excerpt},
+    mistakes::grant,
     output::{Exit, Failure},
 };
 
@@ -40,10 +41,29 @@ impl Unit {
             [item] if self != Self::Line => format!("key {}", excerpt(&item.key)),
             _ => self.range((line(items.first()), line(items.last()))),
         };
-        let failure = Failure::from(error);
+        let failure = narrower_grant(items, &error).unwrap_or_else(|| error.into());
         let hint = failure.hint().unwrap_or_default();
         failure
             .retold(format!("{place}: {failure}"))
             .with_hint(hint)
     }
+}
+
+/// Explains a refused write, if a grant for the folder that has all items is enough.
+fn narrower_grant(items: &[Item], error: &Error) -> Option<Failure> {
+    let Error::Forbidden {
+        missing: Grant::Write(scope),
+        ..
+    } = error
+    else {
+        return None;
+    };
+
+    let mut shared: &[u8] = &items.first()?.key;
+    for item in items {
+        while !item.key.starts_with(shared) {
+            shared = &shared[..shared.len() - 1];
+        }
+    }
+    grant::explain(error, (scope.namespace()?, shared))
 }
