@@ -194,6 +194,11 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
                 };
                 if last.as_ref().is_some_and(is_replaced) {
                     leader_change = format!("  the cluster was replaced at {now}");
+
+                    // Only the table that stays in place has a header for this note.
+                    if !in_place {
+                        output.remark(format!("the cluster was replaced at {now}"));
+                    }
                 }
 
                 if !in_place {
