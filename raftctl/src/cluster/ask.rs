@@ -39,6 +39,9 @@ const QUORUM_LOST: Duration = Duration::from_secs(3);
 /// Why a member has no report, if no error tells more.
 const NO_RESPONSE: &str = "did not respond";
 
+/// Why a member has no report, if a node of another cluster has its address.
+pub(crate) const STRANGER: &str = "a node of another cluster responds there";
+
 /// An address and its reply.
 pub(crate) type Reply = (String, Result<MemberStatus, Error>);
 
@@ -244,9 +247,11 @@ pub(crate) fn assemble_after(
         return Err(unreachable(&errors));
     };
     let mut remarks = Vec::new();
+    let mut strangers: Vec<String> = Vec::new();
     reports.retain(|(address, status)| {
         let ours = status.cluster_id.is_empty() || status.cluster_id == cluster_id;
         if !ours {
+            strangers.push(status.client_address.clone());
             let other = &status.cluster_id;
             remarks.push(format!(
                 "{address} belongs to another cluster ({other}) and is ignored"
@@ -299,6 +304,7 @@ pub(crate) fn assemble_after(
                 .position(|(_, status)| is_report_of(status, &member));
             let reply = match own {
                 Some(index) => Ok(reports.swap_remove(index).1),
+                None if strangers.contains(&member.client_address) => Err(STRANGER.to_owned()),
                 None => Err(unreachable_reason(&member, &reports, &mut errors)),
             };
             (member, reply)

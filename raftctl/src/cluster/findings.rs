@@ -277,6 +277,9 @@ impl Survey {
                     "start it again to complete the replacement, or cancel that: `raftctl members remove id:{id}`"
                 ))
             }
+            ProblemCode::MemberUnreachable if seen.detail() == super::STRANGER => Some(format!(
+                "stop that node, and start the member with its data; if the data is lost, `{replace}`"
+            )),
             ProblemCode::MemberUnreachable => Some(format!(
                 "start it again; if it is permanently lost, `{replace}`"
             )),

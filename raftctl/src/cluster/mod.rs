@@ -38,7 +38,8 @@ use crate::output::{
     text::{counted, counted_as, size},
 };
 pub(crate) use ask::{
-    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, allowance, ask, ask_after, assemble_after, peer_address,
+    DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, STRANGER, allowance, ask, ask_after, assemble_after,
+    peer_address,
 };
 use effect::Counts;
 pub(crate) use findings::Finding;

@@ -333,6 +333,18 @@ fn a_notice_is_no_alarm_and_is_told_once() {
 }
 
 #[test]
+fn a_node_of_another_cluster_at_the_address_of_a_member_is_named() {
+    let mut all = all_well();
+    all[2].cluster_id = "beef".to_owned();
+    let id = all[2].id;
+    let reply = |status: MemberStatus| (status.client_address.clone(), Ok(status));
+    let replies: Vec<Reply> = all.into_iter().map(reply).collect();
+
+    let survey = assemble_after(None, replies, Duration::ZERO).unwrap();
+    assert_eq!(survey.member(id).unwrap().detail(), super::STRANGER);
+}
+
+#[test]
 fn a_member_reached_twice_counts_once_and_a_wrong_endpoint_is_told() {
     let mut replies: Vec<Reply> = vec![("localhost:7422".to_owned(), Ok(all_well().remove(0)))];
     replies.extend(
