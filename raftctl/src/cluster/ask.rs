@@ -571,6 +571,17 @@ fn have_parted(one: &MemberStatus, other: &MemberStatus) -> bool {
     })
 }
 
+/// Returns the cluster that a client uses after these reports, if it has used `current` before.
+///
+/// A client stays with its first cluster, and moves only to one that was restored from it. An empty id means none yet.
+pub(crate) fn chosen_cluster(current: &str, reports: &[(String, MemberStatus)]) -> String {
+    let id = match current {
+        "" => majority_cluster(reports).unwrap_or_default(),
+        current => current.to_owned(),
+    };
+    follow_restore(id, reports)
+}
+
 /// Returns the cluster of most reports; if several have as many, that of the first.
 fn majority_cluster(reports: &[(String, MemberStatus)]) -> Option<String> {
     let ids = || reports.iter().map(|(_, status)| &status.cluster_id);

@@ -39,7 +39,7 @@ use crate::output::{
 };
 pub(crate) use ask::{
     DISTANT_TIMEOUT, MEMBER_TIMEOUT, Reply, STRANGER, allowance, ask, ask_after, assemble_after,
-    peer_address,
+    chosen_cluster, peer_address,
 };
 use effect::Counts;
 pub(crate) use findings::Finding;

@@ -3,8 +3,7 @@
 //! Every user may read its own grants. Only a leader with a majority answers a linearizable read, and any
 //! member answers a stale one.
 //!
-//! The same read tells any user whether the dashboard's client refuses a cluster that has replaced the first one. Polls
-//! cannot tell that, because they accept any cluster.
+//! The same read tells that user whether the client refuses a cluster that has replaced the first one.
 
 use std::time::{Duration, Instant};
 
@@ -33,16 +32,24 @@ pub(crate) struct Canary {
     /// The result of the last read.
     pub(crate) symptom: Option<Symptom>,
     /// Whether the client has refused the last read, because another cluster replied.
-    pub(crate) is_other_cluster: bool,
+    is_other_cluster: bool,
     is_reading: bool,
     due: Option<Instant>,
 }
 
 impl Shared {
+    /// Returns whether another cluster replies in place of the one whose keys the dashboard reads.
+    pub(crate) fn is_replaced(&self) -> bool {
+        match self.rights.lacks(&Grant::Monitor) {
+            true => self.canary.is_other_cluster,
+            false => self.monitor.is_replaced(),
+        }
+    }
+
     /// Starts the next read, if the user needs it and it is due.
     pub(crate) fn send_canary(&mut self) {
         let canary = &mut self.canary;
-        if !self.rights.lacks(&Grant::Monitor) && !self.monitor.has_seen_replacement() {
+        if !self.rights.lacks(&Grant::Monitor) {
             canary.symptom = None;
         } else if !canary.is_reading && canary.due.is_none_or(|due| due <= self.monitor.now) {
             canary.is_reading = true;
@@ -57,11 +64,8 @@ impl Shared {
     pub(super) fn on_canary(&mut self, result: Result<Option<Symptom>, Error>) {
         let result = result.inspect_err(|error| self.rights.on_error(error));
         let is_other_cluster = matches!(result, Err(Error::OtherCluster { .. }));
-
-        // Keep a symptom only for a user without polls, because those describe an outage better.
-        let lacks_polls = self.rights.lacks(&Grant::Monitor);
         self.canary = Canary {
-            symptom: result.unwrap_or_default().filter(|_| lacks_polls),
+            symptom: result.unwrap_or_default(),
             is_other_cluster,
             is_reading: false,
             due: Some(self.monitor.now + PAUSE),

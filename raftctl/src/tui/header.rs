@@ -223,7 +223,7 @@ fn state(shared: &Shared) -> Vec<Span<'static>> {
         parts.push(Span::styled(text, theme::LEADER));
     } else if let Some(heard) = monitor.heard {
         let live = monitor.silent.is_none() && monitor.since(heard).as_secs() == 0;
-        parts.push(if live && shared.canary.is_other_cluster {
+        parts.push(if shared.is_replaced() {
             Span::styled("replaced", theme::BAD)
         } else if live && trouble::is_outage(shared) {
             Span::styled("outage", theme::BAD)

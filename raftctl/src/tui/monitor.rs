@@ -4,6 +4,10 @@
 //! one picture. A member that stops replying keeps its last status. A member that replies at two
 //! endpoints counts once. While only nodes without a cluster reply, the known members stay in the picture, and
 //! are still polled.
+//!
+//! Polls accept any cluster, but the client that reads the keys stays with its own. So the picture is that of the
+//! client's cluster whenever one of its members replies. Only otherwise does it show another cluster, and
+//! [`Monitor::is_replaced`] then says so.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -115,8 +119,10 @@ pub(crate) struct Monitor {
     pub(crate) now: Instant,
     clock: SystemTime,
     pub(crate) endpoints: Vec<String>,
-    /// The addresses of the members of clusters that were replaced while the dashboard ran.
-    former_addresses: BTreeSet<String>,
+    /// The id of the client's cluster, as [`cluster::chosen_cluster`] derives it. Empty until a member has replied.
+    own_cluster: String,
+    /// The addresses of the members of that cluster. Empty until it has been in the picture.
+    own_addresses: Vec<String>,
     is_closed: bool,
     /// By address.
     pub(crate) probes: BTreeMap<String, Probe>,
@@ -151,7 +157,8 @@ impl Monitor {
             clock: SystemTime::now(),
             probes: probes.collect(),
             endpoints,
-            former_addresses: BTreeSet::new(),
+            own_cluster: String::new(),
+            own_addresses: Vec::new(),
             is_closed,
             survey: None,
             heard: None,
@@ -218,20 +225,21 @@ impl Monitor {
             }
         }
 
-        // The new cluster may have been a stray node at a member's address. So if it is gone, look for the former one.
-        if !self
-            .survey
-            .as_ref()
-            .is_some_and(Survey::has_informed_member)
-        {
-            routes.extend(self.former_addresses.iter().map(Route::from));
+        // The client's cluster may return, so its members are still polled.
+        if self.is_replaced() {
+            for address in &self.own_addresses {
+                if !routes.iter().any(|route| route.address() == address) {
+                    routes.insert(Route::from(address));
+                }
+            }
         }
         routes
     }
 
-    /// Returns whether another cluster has replaced the first one at any time.
-    pub(crate) fn has_seen_replacement(&self) -> bool {
-        !self.former_addresses.is_empty()
+    /// Returns whether the picture shows another cluster than the client's.
+    pub(crate) fn is_replaced(&self) -> bool {
+        let shown = self.survey.as_ref().map_or("", |survey| &survey.cluster_id);
+        !shown.is_empty() && shown != self.own_cluster
     }
 
     /// Returns an address that replies, if the last poll of this one has failed. It prefers an endpoint.
@@ -424,10 +432,12 @@ impl Monitor {
         let now = self.now;
 
         // Ignore an address that is no longer polled. Its member may have been removed.
-        let Some(probe) = self.probes.get_mut(address) else {
+        if !self.probes.contains_key(address) {
             return;
-        };
+        }
 
+        let result = result.and_then(|reply| self.admit(address, &reply.0).map(|()| reply));
+        let probe = self.probes.entry(address.to_owned()).or_default();
         let down_since = probe.down_since;
         match result {
             Ok((status, activity)) => {
@@ -464,6 +474,54 @@ impl Monitor {
         }
 
         self.assemble();
+    }
+
+    /// Keeps other clusters out of the picture while a member of the client's cluster replies.
+    ///
+    /// # Errors
+    /// The reason, if this status must stay out.
+    fn admit(&mut self, address: &str, status: &MemberStatus) -> Result<(), String> {
+        // Collect the status of each node that replies now, and derive the client's cluster from them.
+        let mut reports = vec![(address.to_owned(), status.clone())];
+        for (other, probe) in &self.probes {
+            if other != address && probe.error.is_none() {
+                reports.extend(probe.status.clone().map(|last| (other.clone(), last)));
+            }
+        }
+        let chosen = cluster::chosen_cluster(&self.own_cluster, &reports);
+        if chosen != self.own_cluster {
+            self.own_cluster.clone_from(&chosen);
+            self.own_addresses.clear();
+        }
+        if !reports.iter().any(|(_, last)| last.cluster_id == chosen) {
+            return Ok(());
+        }
+
+        // Forget what other clusters have replied before.
+        let is_stranger =
+            |node: &MemberStatus| !node.cluster_id.is_empty() && node.cluster_id != chosen;
+        for (other, probe) in &mut self.probes {
+            if other != address
+                && probe.error.is_none()
+                && probe.status.as_ref().is_some_and(is_stranger)
+            {
+                *probe = Probe {
+                    error: Some(cluster::STRANGER.to_owned()),
+                    down_since: Some(self.now),
+                    ..Probe::default()
+                };
+            }
+        }
+
+        if !is_stranger(status) {
+            return Ok(());
+        }
+
+        // The details of this status have been recorded already.
+        if let Some(probe) = self.probes.get_mut(address) {
+            probe.details = MemberDetails::default();
+        }
+        Err(cluster::STRANGER.to_owned())
     }
 
     /// Adds the events that the last status of a member shows.
@@ -598,6 +656,9 @@ impl Monitor {
         if !known.is_empty() && !survey.cluster_id.is_empty() && known != survey.cluster_id {
             self.start_over(&survey.cluster_id);
         }
+        if survey.cluster_id == self.own_cluster && survey.voters > 0 {
+            self.own_addresses = survey.addresses();
+        }
 
         // An election runs while a majority is up but has no leader.
         let majority = survey.voters > 0 && survey.voters_up >= survey.quorum();
@@ -644,14 +705,18 @@ impl Monitor {
             probe.status.take_if(|it| it.cluster_id != cluster_id);
             probe.identified.take_if(|it| it.cluster_id != cluster_id);
         }
-        if let Some(former) = self.survey.take() {
-            self.former_addresses.extend(former.addresses());
-        }
+        self.survey = None;
         self.names.clear();
         self.samples.clear();
         self.elections.clear();
         self.catching_up.clear();
-        self.add_event(theme::WARNING, "the cluster was replaced".to_owned());
+
+        let has_returned = cluster_id == self.own_cluster && !self.own_addresses.is_empty();
+        let text = match has_returned {
+            true => "the former cluster replies again",
+            false => "the cluster was replaced",
+        };
+        self.add_event(theme::WARNING, text.to_owned());
     }
 
     /// Reports when a member begins to catch up, and when it has caught up.

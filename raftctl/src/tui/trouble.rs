@@ -31,7 +31,7 @@ const GROWING: &str = "Writes that add data";
 /// Returns everything that the user should know, outages first.
 pub(crate) fn findings(shared: &Shared) -> Vec<Finding> {
     let mut findings = findings_of_cluster(shared);
-    if shared.canary.is_other_cluster {
+    if shared.is_replaced() {
         let problem = Problem::new(ProblemCode::SecondCluster, OTHER_CLUSTER).with_remedy(
             "check that this is the cluster that you want, then start the dashboard again",
         );
@@ -111,7 +111,7 @@ fn outage(shared: &Shared) -> Option<(&'static str, String)> {
         _ if shared.rights.rejection().is_some() => return None,
         (Some(Symptom::NoLeader), _) => return Some((ORDERED, NO_LEADER.to_owned())),
         (Some(Symptom::Silence(_)), _) | (_, Some(_)) => return Some((ALL, NO_MEMBER.to_owned())),
-        (None, None) if shared.canary.is_other_cluster => {
+        (None, None) if shared.is_replaced() => {
             return Some(("Requests of this dashboard", OTHER_CLUSTER.to_owned()));
         }
         (None, None) => {}

@@ -132,6 +132,72 @@ fn an_empty_node_at_the_only_endpoint_does_not_erase_the_cluster() {
     });
 }
 
+/// Returns the status of n1 after it has started empty, as a cluster by itself.
+fn stray() -> MemberStatus {
+    MemberStatus {
+        cluster_id: "decade".to_owned(),
+        members: vec![cluster::tests::member(1)],
+        ..cluster::tests::status(1, Role::Leader, Some(1))
+    }
+}
+
+#[test]
+fn the_cluster_of_the_client_is_shown_whenever_one_of_its_members_replies() {
+    test(|it| {
+        let endpoint = cluster::tests::member(1).client_address;
+        it.dashboard.shared.monitor = Monitor::new(vec![endpoint], false);
+        it.work();
+        let own = statuses().remove(0).cluster_id;
+        let survey = |it: &Tester| it.dashboard.shared.monitor.survey.clone().unwrap();
+
+        // n1 returns as another cluster. Its status does not count as that of the member.
+        it.poll(Vec::new(), &[1]);
+        it.poll(vec![stray()], &[]);
+        assert_eq!(survey(it).member(1).unwrap().detail(), cluster::STRANGER);
+        let last = it.dashboard.shared.monitor.probe(1).unwrap();
+        assert_eq!(last.status.as_ref().unwrap().cluster_id, own);
+
+        // n2 and n3 stop, so only the other cluster replies.
+        for _ in 0..7 {
+            it.wait(1000);
+            it.poll(Vec::new(), &[2, 3]);
+            it.poll(vec![stray()], &[]);
+            assert_eq!(survey(it).cluster_id, "decade");
+            assert!(it.dashboard.shared.is_replaced());
+        }
+
+        // n2 and n3 return, while the other cluster still replies. One member is enough.
+        for status in statuses().split_off(1) {
+            it.poll(vec![status, stray()], &[]);
+            assert_eq!(survey(it).cluster_id, own);
+            assert!(!it.dashboard.shared.is_replaced());
+        }
+        assert_eq!(survey(it).voters_up, 2);
+    });
+}
+
+#[test]
+fn a_restored_cluster_becomes_that_of_the_client() {
+    test(|it| {
+        it.work();
+        let parent = u128::from_str_radix(&statuses()[0].cluster_id, 16).unwrap();
+        let id = format!(
+            "{:032x}",
+            common::protocol::Lineage::descendant(parent, 1000)
+        );
+        let restored = MemberStatus {
+            cluster_id: id.clone(),
+            ..stray()
+        };
+
+        it.poll(Vec::new(), &[1, 2, 3]);
+        it.poll(vec![restored], &[]);
+        let monitor = &it.dashboard.shared.monitor;
+        assert_eq!(monitor.survey.as_ref().unwrap().cluster_id, id);
+        assert!(!monitor.is_replaced());
+    });
+}
+
 #[test]
 fn the_former_cluster_is_found_again_after_a_stray_one_has_stopped() {
     test(|it| {
@@ -140,16 +206,11 @@ fn the_former_cluster_is_found_again_after_a_stray_one_has_stopped() {
         it.work();
 
         // All members stop, and n1 starts empty as a cluster by itself.
-        let stray = MemberStatus {
-            cluster_id: "decade".to_owned(),
-            members: vec![cluster::tests::member(1)],
-            ..cluster::tests::status(1, common::types::Role::Leader, Some(1))
-        };
         it.poll(Vec::new(), &[1, 2, 3]);
-        assert!(!it.dashboard.shared.monitor.has_seen_replacement());
-        it.poll(vec![stray], &[]);
-        assert!(it.dashboard.shared.monitor.has_seen_replacement());
-        assert_eq!(it.dashboard.shared.monitor.routes().len(), 1);
+        assert!(!it.dashboard.shared.monitor.is_replaced());
+        it.poll(vec![stray()], &[]);
+        assert!(it.dashboard.shared.monitor.is_replaced());
+        assert_eq!(it.dashboard.shared.monitor.routes().len(), 3);
 
         // The operator stops n1, starts it again to wait for a cluster, and starts the real members.
         it.poll(Vec::new(), &[1]);
@@ -190,8 +251,8 @@ fn nothing_is_live_while_the_client_refuses_the_cluster() {
         it.browse(entries(1039..1050), b"v");
         it.poll(statuses(), &[]);
 
-        let refusal = other_cluster("a:1", "a:1");
-        it.dashboard.shared.on_canary(Err(refusal));
+        it.poll(Vec::new(), &[1, 2, 3]);
+        it.poll(vec![stray()], &[]);
         it.shows("Requests of this dashboard fail: another cluster");
         it.shows("may be old");
         assert!(!it.text(SIZES[0]).contains("live"));
@@ -199,7 +260,7 @@ fn nothing_is_live_while_the_client_refuses_the_cluster() {
         assert!(finding.problem.remedy.unwrap().contains("dashboard again"));
 
         // The first cluster returns.
-        it.dashboard.shared.on_canary(Ok(None));
+        it.poll(statuses(), &[]);
         it.shows("live");
         assert!(!has_banner(it));
     });
