@@ -60,6 +60,7 @@ const DEREGISTER: &str = "a registered address ends with its `register` command;
 const TRANSFER: &str = "`raftctl leader transfer MEMBER` makes another member the leader";
 pub(super) const COMPARE: &str = "`raftctl diff NS --from 10m` compares a namespace with its past, and `raftctl import NS FILE --replace --dry-run` with a file; to compare two namespaces, use `left=$(raftctl export NS --format yaml) && right=$(raftctl export OTHER_NS --format yaml) && diff <(echo \"$left\") <(echo \"$right\")`";
 const COMPARE_FILE: &str = "`raftctl import NS FILE --replace --dry-run` compares a namespace with a file, and writes nothing";
+const STATUS: &str = "`raftctl status` shows all members in a table; -o json prints JSON, and -w refreshes until Ctrl-C";
 const CREATE: &str = "`raftctl ns create NS` creates a namespace";
 
 /// A pattern, and its tip.
@@ -98,6 +99,7 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("clone|duplicate ...", COPY),
     ("renamenx|migrate ...", MOVE),
     ("pfadd|pfcount|pfmerge ...", "`raftctl hll --help` shows how to count distinct elements"),
+    ("events", "`raftctl tui` shows the events of the cluster; `raftctl watch NS PREFIX` prints changes of keys"),
     ("monitor|subscribe|psubscribe|tail|follow|events ...", WATCH),
     ("apply|load ...", "`raftctl import NS FILE` reads keys from a file"),
     ("dump ...", "`raftctl export NS FILE` writes keys to a file"),
@@ -132,6 +134,10 @@ pub(super) const COMMAND_TIPS: &[(&str, &str)] = &[
     ("join|invite ...", "`raftctl members invite` prints the command that starts a new member"),
     ("member|node|nodes|operator|leave|force-leave ...", "`raftctl members --help` shows how to add, replace and remove members"),
     ("move-leader|failover|step-down|drain ...", TRANSFER),
+    ("uncordon ...", "this is not needed: a member that has handed over leadership still serves requests, and one that restarts rejoins automatically"),
+    ("get events", "`raftctl tui` shows the events of the cluster; `raftctl get NS KEY` reads a key, and needs both arguments"),
+    // `endpoint status -w table` becomes `status -w table`, where -w takes no value.
+    ("status", STATUS),
     ("leader _", TRANSFER),
     ("leader move|set _", TRANSFER),
     ("alarm|alarms|doctor ...", "`raftctl health` lists the problems with their remedies"),
@@ -187,6 +193,7 @@ pub(super) const OPTION_TIPS: &[(&str, &str, &str)] = &[
     ("import ...", "--ttl --ex --expire --expires", "`raftctl touch NS KEY --ttl 1h` makes a key expire; after `raftctl ns set NS --default-ttl 1h`, new keys expire, except those of an export or of Redis"),
     ("cp|copy|mv|move|rename|edit ...", "--ttl --ex --expire --expires", "run `raftctl touch NS KEY --ttl 1h` afterward to make a key expire"),
     ("diff ...", "-f --file --filename --from-file", COMPARE_FILE),
+    ("status", "--cluster", STATUS),
     ("...", "--scan", LIST),
     ("...", "-n --namespace --ns --db --database", NAMESPACE),
     ("...", "-A --all-namespaces", "a command uses one namespace; `raftctl ns ls` lists them"),
