@@ -122,6 +122,14 @@ pub(super) fn busiest(listed: &[NamespaceInfo], monitor: &Monitor) -> Vec<(Strin
             (load.writes, load.reads) = (writes, reads);
         }
     }
+
+    // The sizes are those of the client's cluster, so they do not belong in the picture of another one.
+    let listed = if monitor.is_replaced() {
+        &[][..]
+    } else {
+        listed
+    };
+
     // A namespace that only a grant names has no id.
     for it in listed.iter().filter(|it| it.id != 0) {
         all.entry(&it.name).or_default().size = Some((it.bytes, it.keys));
