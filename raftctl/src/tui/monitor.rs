@@ -517,9 +517,14 @@ impl Monitor {
             return Ok(());
         }
 
-        // The details of this status have been recorded already.
-        if let Some(probe) = self.probes.get_mut(address) {
-            probe.details = MemberDetails::default();
+        // Drop the details of this status, which have been recorded already.
+        let probe = self.probes.entry(address.to_owned()).or_default();
+        probe.details = MemberDetails::default();
+
+        // Only the first such reply at the address of a known node is an event.
+        if probe.identified.is_some() && probe.error.as_deref() != Some(cluster::STRANGER) {
+            let text = format!("{} started in another cluster", self.name_at(address));
+            self.add_event(theme::WARNING, text);
         }
         Err(cluster::STRANGER.to_owned())
     }
