@@ -35,7 +35,8 @@ WHEN is a duration before now, a date in UTC, or a revision. The history must re
 duration reaches back further than the namespace, the namespace counts as empty then.
 
 To compare two namespaces, compare their exports:
-  left=$(raftctl export dev --format yaml) && right=$(raftctl export prod --format yaml) &&
+  left=$(raftctl export dev --format yaml) &&
+    right=$(raftctl export prod --format yaml) &&
     diff <(echo \"$left\") <(echo \"$right\")
 
 Plain output: KIND, KEY, REVISION, TIME, USER, BEFORE, AFTER. With --keys-only: KIND, KEY.";

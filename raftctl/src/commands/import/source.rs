@@ -114,11 +114,12 @@ fn open_file(path: &Path) -> Result<input::Source, Failure> {
 fn file_as_namespace(namespace: &str, program: &str) -> Option<String> {
     let name = namespace.strip_prefix('@').unwrap_or(namespace);
     let import = subcommand("import", &[b"NS", name.as_bytes()], "");
-    let (taken, import) = (quote(namespace), import.trim_end());
+    let command = [program, import.trim_end()].join(" ");
+    let taken = quote(namespace);
 
-    Path::new(name).is_file().then(|| {
-        format!("{taken} is taken as the namespace; to import that file, use `{program} {import}`")
-    })
+    Path::new(name)
+        .is_file()
+        .then(|| format!("{taken} is taken as the namespace; to import that file, use `{command}`"))
 }
 
 impl Source {
