@@ -59,6 +59,13 @@ pub(crate) fn credentials(address: &str) -> Option<Credentials> {
     }
 }
 
+/// Returns the token of the user `tests`, if the cluster of this member is closed and has had a leader.
+pub(crate) fn user_token(address: &str) -> Option<Token> {
+    let endpoints = ENDPOINTS.lock();
+    let tokens = endpoints.get(address)?.tokens.0.lock();
+    tokens.as_ref().map(|[token, _]| token.clone())
+}
+
 /// Returns the settings of a client, with credentials if the cluster is closed.
 pub(crate) fn client_config<I>(endpoints: I) -> ClientConfig
 where

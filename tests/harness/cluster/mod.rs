@@ -33,7 +33,7 @@ use common::{
 };
 use tempfile::TempDir;
 
-pub(crate) use access::{client_config, client_of, credentials};
+pub(crate) use access::{client_config, client_of, credentials, user_token};
 pub(crate) use direct::{Direct, greet, greet_as, rpc_result, within};
 pub(crate) use http::{Failure, Http};
 pub(crate) use member::{Member, copy_directory, daemon};

@@ -15,7 +15,7 @@ use hyper::{Method, Response, StatusCode, header::ETAG};
 use serde_json::{Value, json};
 
 use super::TIMEOUT;
-use crate::harness::cluster::{Failure, Http};
+use crate::harness::cluster::{Failure, Http, user_token};
 
 /// Additional time for a response after the timeout of the request.
 const GRACE: Duration = Duration::from_secs(1);
@@ -216,9 +216,14 @@ impl Http {
         };
         let id = id.to_string();
         let path = key_path(namespace, key, &format!("op=incr&by={}", request.by));
-        let response = self
-            .call(Method::POST, &path, &[("idempotency-key", &id)], "")
-            .await?;
+
+        // An idempotency key belongs to a user, so all attempts must have the same one. By default, a member that has
+        // lost its data would get its local token until it has joined again.
+        let bearer = user_token(self.address()).map(|token| format!("Bearer {}", token.reveal()));
+        let mut headers = vec![("idempotency-key", id.as_str())];
+        headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
+
+        let response = self.call(Method::POST, &path, &headers, "").await?;
         match response.status() {
             StatusCode::OK => {
                 let counter = parsed(&response);
