@@ -175,7 +175,7 @@ pub(super) fn candidates(text: &str) -> Vec<Format> {
         let is_flat = !text.lines().any(|line| line.starts_with([' ', '-']));
         let header = table::header_line(text.as_bytes());
 
-        // What looks like a CSV header may be a part of a YAML value or comment. Such a line does not rule out YAML.
+        // A line that looks like a CSV header may be part of a YAML value or comment, so it does not rule out YAML.
         let fits_yaml =
             |line: &[u8]| matches!(line, [b' ' | b'-' | b'#', ..]) || line.contains(&b':');
         vec![
