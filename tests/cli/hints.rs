@@ -80,6 +80,17 @@ async fn a_user_with_one_folder_gets_advice_that_fits() {
         ("diff config secret/p --from 1m", "read:config/secret/"),
         ("history config secret/p", "read:config/secret/"),
         ("count config secret/", "read:config/secret/"),
+        ("lock config job", "write:config/job/"),
+        ("lock config job --show", "read:config/job/"),
+        ("elect config job me", "write:config/job/"),
+        ("register config web/1 here", "write:config/web/"),
+        ("groups config secret/s", "read:config/secret/"),
+        ("bloom add config ro/f item", "write:config/ro/"),
+        ("hll merge config app/h secret/h", "read:config/secret/"),
+        (
+            "del config app/k a/k b/k",
+            "write:config/a/ write:config/b/",
+        ),
     ] {
         let ran = run(&web, line);
         assert_eq!(ran.code, 8, "{line}: {ran:?}");
@@ -87,6 +98,18 @@ async fn a_user_with_one_folder_gets_advice_that_fits() {
     }
     let refused = import(&web, "config --prefix ro/", &lines("k", 2, "v"));
     has(&refused.stderr, "--add write:config/ro/");
+
+    let txn = br#"{
+        "namespace": "config",
+        "compare": [{"key": "secret/p", "exists": true}],
+        "then": [{"put": {"key": "app/p", "value": "1"}}],
+        "else": [{"delete": {"key": "ro/p"}}]
+    }"#;
+    let refused = web.run_with_input(txn, &["txn"]);
+    has(
+        &refused.stderr,
+        "--add write:config/ro/ read:config/secret/`",
+    );
 }
 
 #[tokio::test]

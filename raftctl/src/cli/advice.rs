@@ -13,10 +13,10 @@ use crate::{
 pub(super) const NAMESPACE_FIRST: &str =
     "the namespace comes first, and a key or prefix is a separate argument";
 
-/// Converts the error that ends a command. `keys` is the namespace and the key or prefix of the command.
+/// Converts the error that ends a command. `needs` has the keys that the command reads and writes.
 pub(super) async fn improve(
     error: Error,
-    keys: Option<(&str, &[u8])>,
+    needs: &[grant::Need<'_>],
     invocation: &Invocation,
 ) -> Failure {
     // `better` yields a more helpful failure, or `None` if there is no advice.
@@ -31,7 +31,7 @@ pub(super) async fn improve(
             Error::RevisionUnavailable { .. } => {
                 creation::explain(&error, &invocation.client()).await
             }
-            Error::Forbidden { .. } => grant::explain(&error, keys?),
+            Error::Forbidden { .. } => grant::explain(&error, needs, &invocation.client()).await,
             Error::Unreachable { .. } => {
                 let name = &invocation.context.as_ref()?.name;
                 let message = format!("in the context {name:?}, {error}");

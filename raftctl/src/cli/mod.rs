@@ -26,6 +26,7 @@ use crate::{
     },
     connection::credentials::{Access, AccessArgs},
     invocation::Invocation,
+    mistakes::grant::Need,
     output::{Failure, Format, Output, text::milliseconds},
     system::prompt::Prompt,
 };
@@ -388,7 +389,7 @@ impl Cli {
                 Err(Failure::Api(error).with_other_hint(advice::NAMESPACE_FIRST))
             }
             Err(Failure::Api(error)) => {
-                Err(advice::improve(error, self.command.keys(), invocation).await)
+                Err(advice::improve(error, &self.command.needs(), invocation).await)
             }
             result => result,
         }
@@ -451,7 +452,25 @@ impl Command {
         }
     }
 
-    /// Returns the namespace and the key or prefix, if the command needs no other keys.
+    /// Returns the keys that the command reads and writes, as far as its arguments name them.
+    fn needs(&self) -> Vec<Need<'_>> {
+        let only = self.keys();
+        match self {
+            Self::Del(args) => args.needs(),
+            Self::Hll(command) => command.needs(),
+            Self::Bloom(command) => vec![command.need()],
+            Self::Groups(args) => vec![args.need()],
+            Self::Lock(args) => vec![args.need()],
+            Self::Elect(args) => Vec::from_iter(args.need()),
+            Self::Register(args) => vec![args.need()],
+            Self::Put(_) | Self::Touch(_) | Self::Incr(_) | Self::Edit(_) | Self::Undo(_) => {
+                Vec::from_iter(only.map(|(namespace, key)| Need::write(namespace, key)))
+            }
+            _ => Vec::from_iter(only.map(|(namespace, key)| Need::read(namespace, key))),
+        }
+    }
+
+    /// Returns the namespace and the key or prefix, for the commands that name at most one.
     fn keys(&self) -> Option<(&str, &[u8])> {
         let at = match self {
             Self::Put(args) => &args.at,
@@ -459,7 +478,6 @@ impl Command {
             Self::Touch(args) => &args.at,
             Self::Incr(args) => &args.at,
             Self::Edit(args) => return args.keys(),
-            Self::Del(args) => return args.keys(),
             Self::Ls(args) => return args.keys(),
             Self::Count(args) => return args.keys(),
             Self::History(args) => return args.keys(),

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     args::{KeyArgs, bytes},
-    mistakes::folder,
+    mistakes::{folder, grant::Need},
     output::{
         Exit, Failure, Record, Table, Tone, Value,
         text::{counted, grouped, percent},
@@ -136,6 +136,20 @@ fn differences(found: &BloomFilter, wanted: &BloomFilter) -> Differences {
     differences.compare("error rate", rate(found), rate(wanted));
     differences.compare("expansion", found.expansion, wanted.expansion);
     differences
+}
+
+impl Command {
+    /// Returns the key that a grant must cover.
+    pub(crate) fn need(&self) -> Need<'_> {
+        match self {
+            Self::Create { at, .. } | Self::Add(ItemsArgs { at, .. }) => {
+                Need::write(&at.namespace, &at.key)
+            }
+            Self::Info(at) | Self::Check(ItemsArgs { at, .. }) => {
+                Need::read(&at.namespace, &at.key)
+            }
+        }
+    }
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {

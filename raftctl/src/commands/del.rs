@@ -16,6 +16,7 @@ use crate::{
     args::{ConditionArgs, bytes},
     mistakes::{
         folder::{self, Takes},
+        grant::Need,
         typo,
     },
     operations::types::lookout::Change,
@@ -58,10 +59,10 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// Returns the namespace and the prefix, or the only key.
-    pub(crate) fn keys(&self) -> Option<(&str, &[u8])> {
-        let only = self.keys.first().filter(|_| self.keys.len() == 1);
-        Some((&self.namespace, self.prefix.as_ref().or(only)?))
+    /// Returns the keys or the prefix that grants must cover.
+    pub(crate) fn needs(&self) -> Vec<Need<'_>> {
+        let keys = self.keys.iter().chain(&self.prefix);
+        keys.map(|key| Need::write(&self.namespace, key)).collect()
     }
 
     /// Returns the keys, or the prefix as a folder.

@@ -13,6 +13,7 @@ use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{bytes, parse_duration, parse_lease_ttl},
     coordination::{hold::Claim, tenure::Kind},
+    mistakes::grant::Need,
     output::{Failure, Output, Table, command, hint},
     system::signals::Signals,
     waiting::follow::Follow,
@@ -95,6 +96,12 @@ impl Args {
             command,
         };
         (all.next().is_none() && words.value.is_none() == self.observe).then_some(words)
+    }
+
+    /// Returns the keys that a grant must cover.
+    pub(crate) fn need(&self) -> Option<Need<'_>> {
+        let words = self.words()?;
+        Some(Need::queue(words.namespace, words.name, !self.observe))
     }
 
     pub(crate) fn value(&self) -> Option<&Bytes> {

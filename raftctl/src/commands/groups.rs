@@ -11,7 +11,7 @@ use common::{
 use super::Invocation;
 use crate::{
     args::{KeyArgs, ReadArgs, bytes},
-    mistakes::folder,
+    mistakes::{folder, grant::Need},
     output::{Exit, Failure, Format, Record, Table, Tone, Value, text::quote},
 };
 
@@ -28,6 +28,13 @@ pub(crate) struct Args {
     pending: bool,
     #[command(flatten)]
     read: ReadArgs,
+}
+
+impl Args {
+    /// Returns the key that a grant must cover.
+    pub(crate) fn need(&self) -> Need<'_> {
+        Need::read(&self.stream.namespace, &self.stream.key)
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {

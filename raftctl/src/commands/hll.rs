@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Invocation;
 use crate::{
     args::{KeyArgs, bytes},
-    mistakes::folder,
+    mistakes::{folder, grant::Need},
     output::{Failure, Record, Value, text::counted},
     system::input,
 };
@@ -71,6 +71,26 @@ pub(crate) enum Command {
         #[arg(value_name = "FROM", required = true, value_parser = bytes())]
         from: Vec<Bytes>,
     },
+}
+
+impl Command {
+    /// Returns the keys that grants must cover.
+    pub(crate) fn needs(&self) -> Vec<Need<'_>> {
+        match self {
+            Self::Add { at, .. } => vec![Need::write(&at.namespace, &at.key)],
+            Self::Count { namespace, keys } => {
+                keys.iter().map(|key| Need::read(namespace, key)).collect()
+            }
+            Self::Merge {
+                namespace,
+                to,
+                from,
+            } => {
+                let sources = from.iter().map(|key| Need::read(namespace, key));
+                sources.chain([Need::write(namespace, to)]).collect()
+            }
+        }
+    }
 }
 
 pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<(), Failure> {

@@ -11,6 +11,7 @@ use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{bytes, parse_duration, parse_lease_ttl},
     coordination::{hold::Claim, tenure::Kind},
+    mistakes::grant::Need,
     output::{Exit, Failure},
 };
 
@@ -55,6 +56,13 @@ pub(crate) struct Args {
     /// Command to run, after --
     #[arg(last = true, value_name = "CMD", value_parser = bytes())]
     command: Vec<Bytes>,
+}
+
+impl Args {
+    /// Returns the keys that a grant must cover.
+    pub(crate) fn need(&self) -> Need<'_> {
+        Need::queue(&self.namespace, &self.name, !self.show)
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {

@@ -17,7 +17,7 @@ use super::{Invocation, program::ProgramArgs};
 use crate::{
     args::{KeyArgs, bytes, parse_duration, parse_lease_ttl},
     coordination::tenure::{Kind, Tenure},
-    mistakes::{folder, typo},
+    mistakes::{folder, grant::Need, typo},
     output::{Failure, Output, Value, text::quote},
     system::child::supervisor::{self, Wake},
     waiting::follow::Outage,
@@ -62,6 +62,13 @@ pub(crate) struct Args {
     /// Command to run, after --
     #[arg(last = true, value_name = "CMD", value_parser = bytes())]
     command: Vec<Bytes>,
+}
+
+impl Args {
+    /// Returns the key that a grant must cover.
+    pub(crate) fn need(&self) -> Need<'_> {
+        Need::write(&self.at.namespace, &self.at.key)
+    }
 }
 
 pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Failure> {

@@ -20,6 +20,7 @@ use super::{
     undo::loss::{self, Deleted},
 };
 use crate::{
+    mistakes::grant::{self, Need},
     operations::types::lookout::Change,
     output::{Exit, Failure, Record, Tone, Value, text::counted},
     system::input,
@@ -96,7 +97,13 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         advisers.look_out(namespace, &keys).await;
     }
     warn_of_losses(txn, &client, invocation).await?;
-    let reply = client.write(txn.clone()).await?;
+    let reply = match client.write(txn.clone()).await {
+        Ok(reply) => reply,
+        Err(error) => {
+            let advice = grant::explain(&error, &needs(txn), &client).await;
+            return Err(advice.unwrap_or_else(|| error.into()));
+        }
+    };
 
     let ran = match (reply.succeeded, transaction.has_else) {
         (true, _) => "then",
@@ -119,6 +126,29 @@ pub(crate) async fn run(args: &Args, invocation: &Invocation) -> Result<(), Fail
         format!("{no}  the conditions do not hold; nothing was changed\n")
     })?;
     Exit::PRECONDITION.result()
+}
+
+/// Returns the keys that grants must cover. The cluster checks both branches, whichever runs.
+fn needs(txn: &Txn) -> Vec<Need<'_>> {
+    let mut needs = Vec::new();
+    for comparison in &txn.compare {
+        needs.push(Need::read(&comparison.namespace, &comparison.key));
+    }
+
+    for operation in txn.then.iter().chain(&txn.otherwise) {
+        match operation {
+            Operation::Get(get) => needs.push(Need::read(&get.namespace, &get.key)),
+            Operation::Put(put) => needs.push(Need::write(&put.namespace, &put.key)),
+            Operation::Delete(delete) => {
+                let keys = delete.keys.iter();
+                needs.extend(keys.map(|key| Need::write(&delete.namespace, key)));
+            }
+            Operation::DeletePrefix(delete) => {
+                needs.push(Need::write(&delete.namespace, &delete.prefix));
+            }
+        }
+    }
+    needs
 }
 
 /// Returns the keys that either branch writes in each namespace.

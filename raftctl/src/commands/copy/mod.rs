@@ -190,14 +190,17 @@ impl Job<'_> {
         }
     }
 
-    /// Converts a refusal of the survey. It concerns the source, unless the user may read that.
+    /// Converts a refusal of the survey. The advice covers the source and the destination.
     async fn forbidden(&self, error: common::Error) -> Failure {
         let Route { from, to, .. } = &self.route;
-        let reads_source = self
-            .impatient
-            .is_allowed(|sender| sender.may_read(&from.namespace, &from.name));
-        let side = if reads_source.await { to } else { from };
-        grant::explain(&error, (&side.namespace, &side.name)).unwrap_or_else(|| error.into())
+        let source = match self.is_move() {
+            true => grant::Need::write(&from.namespace, &from.name),
+            false => grant::Need::read(&from.namespace, &from.name),
+        };
+        let needs = [source, grant::Need::write(&to.namespace, &to.name)];
+
+        let advice = grant::explain(&error, &needs, &self.impatient).await;
+        advice.unwrap_or_else(|| error.into())
     }
 
     async fn patiently<T>(&self, request: impl Future<Output = T>) -> T {

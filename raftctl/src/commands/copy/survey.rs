@@ -164,7 +164,7 @@ impl Survey {
         if job.is_move()
             && let Err(error) = check.require_write(&route.from.namespace, &key)
         {
-            let narrower = grant::explain(&error, (&route.from.namespace, &key));
+            let narrower = grant::explain_write(&error, (&route.from.namespace, &key));
             let failure = narrower.unwrap_or_else(|| error.into());
             let message = format!("key {} cannot be deleted: {failure}", excerpt(&key));
             return Err(failure.with_message(message));

@@ -160,7 +160,7 @@ impl Args {
     /// Adds the option that skips keys to the error for one that is too large, and narrows an advised grant.
     fn advise(&self, failure: Failure) -> Failure {
         if let (Failure::Api(error), Some(prefix)) = (&failure, &self.prefix)
-            && let Some(narrower) = grant::explain(error, (&self.namespace, prefix))
+            && let Some(narrower) = grant::explain_write(error, (&self.namespace, prefix))
         {
             return narrower;
         }

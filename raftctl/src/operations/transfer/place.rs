@@ -65,5 +65,5 @@ fn narrower_grant(items: &[Item], error: &Error) -> Option<Failure> {
             shared = &shared[..shared.len() - 1];
         }
     }
-    grant::explain(error, (scope.namespace()?, shared))
+    grant::explain_write(error, (scope.namespace()?, shared))
 }
