@@ -326,7 +326,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
     let shapes = Shapes::look_out(survey, job).await;
     let left = Left::listed();
     let may_overwrite = job.args.on_conflict == OnConflict::Overwrite && !survey.is_vacant;
-    let notes_expiries = may_overwrite && !job.is_move() && !output.is_quiet();
+    let notes_expiries = may_overwrite && !output.is_quiet();
     let mut done = Transfer {
         writer: Writer::new(job.client, job.destination()),
         skipped: 0,
@@ -342,6 +342,7 @@ async fn transfer(job: &Job<'_>, survey: &Survey) -> Result<(), Failure> {
             writer: &mut done.writer,
             left: &left,
             skipped: &mut done.skipped,
+            expiries: &mut done.expiries,
             began: survey.revision,
             changed: Vec::new(),
         };

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     formats::Item,
     operations::transfer::{
-        Action, Change, Guard, OnConflict, Outcome, Rules, Writer, place::Unit,
+        Action, Change, Guard, OnConflict, Outcome, Rules, Writer, expiry::Expiries, place::Unit,
     },
     output::Failure,
 };
@@ -32,6 +32,8 @@ pub(super) struct Mover<'a, 'w> {
     pub(super) left: &'a Left,
     /// The number of keys whose new name exists.
     pub(super) skipped: &'a mut u64,
+    /// It is `None` if the move needs no note on the TTLs that it overwrites.
+    pub(super) expiries: &'a mut Option<Expiries<'w>>,
     /// A later write to the destination is never overwritten.
     pub(super) began: Revision,
     /// The keys of the source that must be read again.
@@ -96,6 +98,10 @@ impl Mover<'_, '_> {
     }
 
     async fn move_batch(&mut self, batch: Vec<Item>) -> Result<(), Failure> {
+        if let Some(expiries) = self.expiries.as_mut() {
+            expiries.look_out(&batch).await;
+        }
+
         let (job, on_conflict) = (self.job, self.job.args.on_conflict);
         let rules = Rules {
             skips_conflicts: on_conflict != OnConflict::Fail,
