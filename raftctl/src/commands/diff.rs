@@ -32,7 +32,8 @@ Lists the keys that were added, changed or removed, or have expired, in order. E
 change, and a diff of its value. A key that has its old value again is omitted.
 
 WHEN is a duration before now, a date in UTC, or a revision. The history must reach back to it. If a \
-duration reaches back further than the namespace, the namespace counts as empty then.
+duration reaches back further than the namespace, the namespace counts as empty then. That needs a \
+grant on the whole namespace.
 
 To compare two namespaces, compare their exports:
   left=$(raftctl export dev --format yaml) &&

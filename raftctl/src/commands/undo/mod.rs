@@ -60,7 +60,8 @@ nothing is written and the exit code is 4. --yes shows no preview, and has no su
 gets it by passing UNDONE of a dry run to --to, and its REVISION to --unless-changed-since.
 
 If a duration reaches back further than the namespace, the namespace counts as empty then, so the \
-undo deletes the keys. That needs the preview: with --yes, the exit code is 4.
+undo deletes the keys. That needs a grant on the whole namespace. It also needs the preview: with \
+--yes, the exit code is 4.
 
 An expired key does not come back. A restored value expires when it would have without the change, \
 and is skipped if that time has passed or its lease has ended. A purged value is skipped, too.
