@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    fmt::Display,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -188,16 +189,14 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
                 {
                     leader_change = format!("  leader {before} -> {leader} at {now}");
                 }
-                let is_replaced = |(before, _): &(Survey, Instant)| {
-                    let ids = [&before.cluster_id, &cluster.cluster_id];
-                    ids[0] != ids[1] && ids.iter().all(|id| !id.is_empty())
-                };
-                if last.as_ref().is_some_and(is_replaced) {
-                    leader_change = format!("  the cluster was replaced at {now}");
+                if let Some((before, _)) = &last
+                    && let Some(note) = replacement_note(before, &cluster, &now)
+                {
+                    leader_change = format!("  {note}");
 
                     // Only the table that stays in place has a header for this note.
                     if !in_place {
-                        output.remark(format!("the cluster was replaced at {now}"));
+                        output.remark(note);
                     }
                 }
 
@@ -237,6 +236,13 @@ async fn watch(args: &Args, invocation: &Invocation) -> Result<(), Failure> {
         }
         output.flush()?;
     }
+}
+
+/// Returns a note if two surveys show different clusters. A cluster that is still forming has no id to compare.
+fn replacement_note(before: &Survey, after: &Survey, now: &impl Display) -> Option<String> {
+    let (old, new) = (&before.cluster_id, &after.cluster_id);
+    let is_replaced = old != new && !old.is_empty() && !new.is_empty();
+    is_replaced.then(|| format!("the cluster was replaced at {now}"))
 }
 
 /// Returns what draws a text from the upper left corner, cut to the height of the terminal.
@@ -351,6 +357,24 @@ note: n4 receives a snapshot, 12 MiB of 29 MiB (41 %); it becomes a voter once i
         addresses.on_survey(&stray);
         addresses.on_survey(&survey_after(&stray, empty_node(1)));
         assert_eq!(addresses.to_ask, all);
+    }
+
+    #[test]
+    fn a_watch_notes_that_another_cluster_has_replaced_the_first() {
+        let with_id = |id: &str| {
+            let mut cluster = in_trouble();
+            id.clone_into(&mut cluster.cluster_id);
+            cluster
+        };
+        let note = |old, new| replacement_note(&with_id(old), &with_id(new), &"noon");
+
+        assert_eq!(
+            note("c0ffee", "decade").as_deref(),
+            Some("the cluster was replaced at noon")
+        );
+        assert_eq!(note("c0ffee", "c0ffee"), None);
+        assert_eq!(note("", "decade"), None);
+        assert_eq!(note("c0ffee", ""), None);
     }
 
     #[test]
