@@ -12,6 +12,7 @@ use common::{
 use super::{Invocation, idempotent::IfExists};
 use crate::{
     args::{ReadArgs, parse_lease, parse_lease_ttl},
+    mistakes::grant,
     output::{
         Failure, Format, Output, Record, Table, Tone, Value,
         text::{counted, exact, grouped},
@@ -90,7 +91,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
     match command {
         Command::Grant { ttl } => {
-            let info = client.write(GrantLease { ttl: *ttl }).await?;
+            let granted = client.write(GrantLease { ttl: *ttl }).await;
+            let info = granted.map_err(grant::explain_lease)?;
 
             // The id is data, so print it even with --quiet.
             output.print_as(&lease(&info), || format!("OK  {}\n", summary(&info)))
@@ -98,7 +100,8 @@ pub(crate) async fn run(command: &Command, invocation: &Invocation) -> Result<()
 
         Command::Keepalive { id, follow } => {
             let began = Instant::now();
-            let info = client.write(KeepAliveLease { id: *id }).await?;
+            let kept = client.write(KeepAliveLease { id: *id }).await;
+            let info = kept.map_err(grant::explain_lease)?;
             output.done_as(&lease(&info), summary(&info))?;
 
             match follow {

@@ -163,7 +163,7 @@ fn advise(error: &Error, grants: &[Grant]) -> Option<Failure> {
         _ => format!("the grants {}", shown.join(", ")),
     };
 
-    let words = Vec::from_iter(shown.iter().map(|grant| word(grant).to_string()));
+    let words = Vec::from_iter(shown.iter().map(word));
     let failure = Failure::Api(error.clone()).with_message(format!("user {user} lacks {lack}"));
     Some(failure.with_hint(format!(
         "an admin can allow the keys that this command needs: `raftctl user set {} --add {}`",
