@@ -588,12 +588,7 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
         }
 
         if idle.elapsed() > IDLE_TIMEOUT {
-            let message = format!("no member could make the backup {name}");
-            let hint = hint![
-                "the members try again in 15 minutes; ",
-                command("backup schedule ls"),
-                " shows the result"
-            ];
+            let (message, hint) = why_not_made(name, schedule.requested);
             return Err(Failure::new(Exit::ERROR, "storage_failed", message).with_hint(hint));
         }
     };
@@ -605,6 +600,25 @@ async fn make(name: &str, invocation: &Invocation) -> Result<(), Failure> {
     let (name, member) = (escape(&last.file.name), escape(&last.file.member));
     let bytes = size(last.file.bytes);
     output.done_as(&file(&last.file), format!("{member} saved {name}  {bytes}"))
+}
+
+/// Explains why no member works on a backup, and what happens next. `requested` is the schedule's current
+/// [`Schedule::requested`].
+fn why_not_made(name: &str, requested: Option<u64>) -> (String, Hint) {
+    // Setting a schedule can drop its request, and then no member tries again.
+    if requested.is_none() {
+        let message = format!("a change of the schedule {name} has cancelled the backup");
+        let hint = hint![command(format!("backup run {name}")), " requests it again"];
+        return (message, hint);
+    }
+
+    let message = format!("no member could make the backup {name}");
+    let hint = hint![
+        "the members try again within 15 minutes; ",
+        command("backup schedule ls"),
+        " shows the result"
+    ];
+    (message, hint)
 }
 
 fn file(file: &BackupFile) -> Record {
@@ -648,5 +662,21 @@ fn describe(info: &ScheduleInfo, logs: &[KeptLog], cluster: Option<&Survey>) -> 
     match log {
         Some(log) => record.json("reach", log.restorable_until.map(date_in_seconds)),
         None => record,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_is_promised_only_while_the_schedule_has_the_request() {
+        let (_, hint) = why_not_made("daily", Some(100));
+        assert!(hint.to_string().contains("the members try again"), "{hint}");
+
+        let (message, hint) = why_not_made("daily", None);
+        assert!(message.contains("cancelled"), "{message}");
+        assert!(hint.to_string().contains("backup run daily"), "{hint}");
+        assert!(!hint.to_string().contains("the members try"), "{hint}");
     }
 }
