@@ -158,7 +158,7 @@ impl Leadership {
     }
 
     pub fn election_totals(&self) -> ElectionTotals {
-        self.elections.lock().totals
+        self.elections.lock().totals_at(Instant::now())
     }
 
     /// Keeps track of the leader until consensus stops, and of the addresses in the membership. A
@@ -318,7 +318,10 @@ struct Elections {
     grace: Duration,
     /// The latest elections, oldest first, each with the leader before it.
     list: VecDeque<(Election, Option<LeaderTerm>)>,
+    /// The totals, including a failure that is still in doubt.
     totals: ElectionTotals,
+    /// If the last election counts as a failure, the time until which the notice of a handover can change that.
+    in_doubt_until: Option<Instant>,
     /// The last leader that was heard.
     last_leader: Option<LeaderTerm>,
     /// The start of the current time without a leader. `None` while one is heard.
@@ -334,6 +337,7 @@ impl Elections {
             grace,
             list: VecDeque::new(),
             totals: ElectionTotals::default(),
+            in_doubt_until: None,
             last_leader: None,
             leaderless_since: None,
             evidence: None,
@@ -362,9 +366,28 @@ impl Elections {
         // election.
         if let Some((last_election, Some(former))) = self.list.back_mut()
             && *former == leader
-            && last_election.cause == ElectionCause::Silence
+            && last_election.cause != ElectionCause::HandedOver
         {
             last_election.cause = cause;
+
+            if cause == ElectionCause::HandedOver && self.is_in_doubt(now) {
+                self.in_doubt_until = None;
+                self.totals.failures -= 1;
+                self.totals.transfers += 1;
+            }
+        }
+    }
+
+    /// Returns whether the last election counts as a failure, but may still turn out to be a handover.
+    fn is_in_doubt(&self, now: Instant) -> bool {
+        self.in_doubt_until.is_some_and(|until| now < until)
+    }
+
+    /// Returns the totals for the metrics. They omit a failure that is in doubt, because a counter must never decrease.
+    fn totals_at(&self, now: Instant) -> ElectionTotals {
+        ElectionTotals {
+            failures: self.totals.failures - u64::from(self.is_in_doubt(now)),
+            ..self.totals
         }
     }
 
@@ -415,11 +438,16 @@ impl Elections {
         };
         tracing::debug!(?election, "there is a leader");
 
-        // Add it to the totals and to the list.
+        // Add it to the totals and to the list. The notice of a handover may arrive after the new leader's first
+        // message, so a failure stays in doubt for a while.
+        self.in_doubt_until = None;
         match cause {
             ElectionCause::First => {}
             ElectionCause::HandedOver => self.totals.transfers += 1,
-            ElectionCause::ProcessEnded | ElectionCause::Silence => self.totals.failures += 1,
+            ElectionCause::ProcessEnded | ElectionCause::Silence => {
+                self.totals.failures += 1;
+                self.in_doubt_until = Some(now + self.grace);
+            }
         }
         self.totals.leaderless += election.leaderless;
 
@@ -495,6 +523,12 @@ mod tests {
             let (heard, now) = (heard.map(|at| self.at(at)), self.at(2000));
             self.elections.no_leader(gone.map(|at| self.at(at)));
             self.elections.elected(leader(2, 2), heard, now);
+        }
+
+        /// Returns the numbers of failures and of transfers that the metrics show.
+        fn counted(&self, at: u64) -> (u64, u64) {
+            let totals = self.elections.totals_at(self.at(at));
+            (totals.failures, totals.transfers)
         }
 
         #[track_caller]
@@ -581,6 +615,40 @@ mod tests {
         test.ended(leader(1, 1), 2020);
         test.is(Some(1), 2, ElectionCause::HandedOver, 1000);
         assert_eq!(test.elections.list[0].0.cause, ElectionCause::First);
+    }
+
+    #[test]
+    fn a_late_notice_of_a_handover_counts_as_one_transfer() {
+        for has_ended in [false, true] {
+            let mut test = Test::new();
+            if has_ended {
+                test.ended(leader(1, 1), 1900);
+            }
+            test.second(Some(1890), Some(1900));
+            assert_eq!(test.counted(2005), (0, 0));
+
+            test.handed_over(leader(1, 1), 2010);
+            test.handed_over(leader(1, 1), 2020);
+            assert_eq!(test.counted(2020), (0, 1));
+            assert_eq!(test.counted(9000), (0, 1));
+        }
+    }
+
+    #[test]
+    fn a_failure_counts_after_the_grace_or_the_next_election_and_then_stays() {
+        let mut test = Test::new();
+        test.second(Some(1000), Some(1900));
+        assert_eq!(test.counted(2499), (0, 0));
+        assert_eq!(test.counted(2500), (1, 0));
+        test.handed_over(leader(1, 1), 2500);
+        assert_eq!(test.counted(2500), (1, 0));
+
+        let mut test = Test::new();
+        test.second(Some(1000), Some(1900));
+        test.handed_over(leader(2, 2), 2050);
+        let now = test.at(2100);
+        test.elections.elected(leader(3, 3), None, now);
+        assert_eq!(test.counted(2100), (1, 1));
     }
 
     #[test]
