@@ -130,6 +130,24 @@ async fn an_expiry_in_the_past_hides_the_key_at_once() {
 
 simulated!(an_expiry_in_the_past_hides_the_key_at_once);
 
+async fn getex_accepts_a_repeated_option_but_no_alternative() {
+    let cluster = Cluster::single(&[]).await;
+    let mut client = Client::connect(cluster.address(0));
+
+    // The commands of a transaction run at one time, so the TTL is exact.
+    for (options, replies) in [("EX 10 EX 20", "[v 20]"), ("PERSIST PERSIST", "[v -1]")] {
+        client.run(&format!("SET k v EX 100; MULTI; GETEX k {options}; TTL k"));
+        assert_eq!(client.run("EXEC"), replies, "{options}");
+    }
+
+    for options in ["EX 10 PX 20", "EX 10 PERSIST", "PERSIST EX 10", "EX 10 EX"] {
+        let reply = client.run(&format!("GETEX k {options}"));
+        assert!(reply.contains("syntax error"), "{options}: {reply}");
+    }
+}
+
+simulated!(getex_accepts_a_repeated_option_but_no_alternative);
+
 #[tokio::test]
 async fn mset_stores_all_keys_or_none() {
     let cluster = Cluster::single(&[]).await;

@@ -194,23 +194,36 @@ fn take(key: &Bytes, run: &mut OpenRun) -> Plan<Answer> {
 }
 
 pub(super) fn getex(request: Request, run: &mut OpenRun, calendar: &Calendar) -> Plan<Answer> {
-    let mut expiry = Expiry::default();
-    // `lifetime` is `None` if the command leaves the expiry as it is.
-    let lifetime = match &request[2..] {
-        [] => None,
-        [persist] if option(persist) == "persist" => Some(Lifetime::Forever),
-        [unit, time] => {
-            let unit = Unit::parse(&option(unit)).ok_or_else(syntax_error)?;
-            expiry = calendar.positive(integer(time)?, unit, "getex")?;
+    // `lifetime` stays `None` if the command leaves the expiry as it is.
+    let mut lifetime = None;
+    let mut timed: Option<(Unit, &Bytes)> = None;
 
-            // A date in the past deletes the key, as GETDEL does.
-            if expiry.has_passed() {
-                return take(&request[1], run);
+    // As in SET, an option may be repeated, but not combined with its alternatives. The last time counts.
+    let mut options = request[2..].iter();
+    while let Some(argument) = options.next() {
+        match &*option(argument) {
+            "persist" if timed.is_none() => lifetime = Some(Lifetime::Forever),
+            name if lifetime.is_none() => {
+                let unit = Unit::parse(name).ok_or_else(syntax_error)?;
+                if timed.is_some_and(|(earlier, _)| earlier != unit) {
+                    return Err(syntax_error());
+                }
+                timed = Some((unit, options.next().ok_or_else(syntax_error)?));
             }
-            Some(Lifetime::Ttl(expiry.ttl))
+            _ => return Err(syntax_error()),
         }
-        _ => return Err(syntax_error()),
-    };
+    }
+
+    let mut expiry = Expiry::default();
+    if let Some((unit, time)) = timed {
+        expiry = calendar.positive(integer(time)?, unit, "getex")?;
+
+        // A date in the past deletes the key, as GETDEL does.
+        if expiry.has_passed() {
+            return take(&request[1], run);
+        }
+        lifetime = Some(Lifetime::Ttl(expiry.ttl));
+    }
 
     // Read the value, and then change its expiry in a second step.
     let key = &request[1];
