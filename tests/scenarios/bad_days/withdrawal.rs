@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use common::{
     api::{DataRequest, DataResponse},
+    protocol::Command,
     transport::{Connection, Hello, HelloReply, Service, framed, reframe},
     types::Put,
 };
@@ -15,10 +16,14 @@ use tokio::{
 };
 
 use super::world::{JOBS, World};
-use crate::harness::{
-    cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within},
-    resp::Client,
-    seed,
+use crate::{
+    compatibility::levels::{LATEST, found_at_level},
+    harness::{
+        cluster::{Access, Cluster, DEFAULT_TIMEOUT, FAST_ELECTIONS, wait_for, within},
+        resp::Client,
+        seed,
+        simulation::{machine, set_apply_time},
+    },
 };
 
 #[tokio::test]
@@ -98,6 +103,31 @@ async fn a_write_is_audited_after_its_client_has_left() {
 }
 
 simulated!(a_write_is_audited_after_its_client_has_left);
+
+async fn the_finish_of_an_upgrade_is_audited_after_its_timeout() {
+    let cluster = found_at_level(LATEST - 1, true, &[]).await;
+    cluster.settled().await;
+    let member = &cluster.members()[0];
+    let data = cluster.latest(0).await;
+
+    // The entry reaches the log in time, but is applied only after the request has timed out.
+    set_apply_time(machine(member), Duration::from_secs(2));
+    let raise = Command::RaiseLevel(LATEST);
+    let reply = data
+        .write(within(Duration::from_secs(1)), None, None, raise)
+        .await;
+    assert!(!matches!(reply, Ok(Ok(_))), "{reply:?}");
+    set_apply_time(machine(member), Duration::ZERO);
+
+    wait_for("the audit log has the result", async || {
+        let lines = member.events("finish upgrade");
+        let has_result = lines.iter().any(|line| line["result"] == "ok");
+        has_result.then_some(())
+    })
+    .await;
+}
+
+simulated!(the_finish_of_an_upgrade_is_audited_after_its_timeout);
 
 async fn no_command_waits_for_a_leader_that_was_replaced() {
     let mut world = World::start(seed()).await;
