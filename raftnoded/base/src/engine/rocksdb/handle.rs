@@ -70,16 +70,16 @@ impl Damage {
     /// Converts an error, and remembers it if it is damage. So damage is reported even if the caller drops the error.
     pub(super) fn note(&self, action: &'static str, error: rdb::Error) -> EngineError {
         let error = fault(action, error);
-        self.inspect(&error);
+        self.keep_if_damage(&error);
         error
     }
 
     /// Returns a result unchanged, and remembers its error if that is damage.
     pub(super) fn remember<T>(&self, result: Result<T, EngineError>) -> Result<T, EngineError> {
-        result.inspect_err(|error| self.inspect(error))
+        result.inspect_err(|error| self.keep_if_damage(error))
     }
 
-    fn inspect(&self, error: &EngineError) {
+    fn keep_if_damage(&self, error: &EngineError) {
         if let EngineError::Damaged { .. } = error {
             self.0.get_or_init(|| error.to_string());
         }

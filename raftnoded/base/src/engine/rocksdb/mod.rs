@@ -254,7 +254,7 @@ impl RocksDb {
     }
 
     /// Fails if the engine has stopped after an error.
-    fn check(&self) -> Result<(), EngineError> {
+    fn check_running(&self) -> Result<(), EngineError> {
         if self.stopped.load(Ordering::Acquire) {
             return Err(EngineError::Stopped { engine: "rocksdb" });
         }
@@ -321,7 +321,7 @@ impl Engine for RocksDb {
 
     fn write(&self, writes: Writes) -> Result<(), EngineError> {
         let _writer = self.writer.lock();
-        self.check()?;
+        self.check_running()?;
 
         let (handle, limit) = (self.handle(), self.sizes.memtable);
         self.stop_on_error(handle.store(&writes, limit))?;
@@ -349,7 +349,7 @@ impl Engine for RocksDb {
     }
 
     fn persist(&self) -> Result<(), EngineError> {
-        self.check()?;
+        self.check_running()?;
         self.stop_on_error(self.handle().persist())
     }
 

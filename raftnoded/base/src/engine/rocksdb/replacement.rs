@@ -39,7 +39,7 @@ impl<E: Deref<Target = RocksDb>> Replacement<E> {
     /// Makes the new database the current one. The caller must hold the lock of the writer.
     pub(super) fn switch(&mut self) -> Result<(), EngineError> {
         let engine = &*self.engine;
-        engine.check()?;
+        engine.check_running()?;
 
         let (generation, fresh) = self
             .loaded
@@ -71,7 +71,7 @@ impl<E: Deref<Target = RocksDb> + Send + Sync> Draft for Replacement<E> {
         records: &mut dyn Iterator<Item = Result<Record, Aborted>>,
     ) -> Result<(), ReplaceError> {
         let engine = &*self.engine;
-        engine.check()?;
+        engine.check_running()?;
 
         // Start in an empty directory with a new number.
         let generation = engine.next_generation.fetch_add(1, Ordering::Relaxed);

@@ -138,7 +138,7 @@ impl LogStore {
         options: Options,
         on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
     ) -> Result<Self, Failure> {
-        Self::open_reaching(directory, options, on_failure, None)
+        Self::open_up_to_seal(directory, options, on_failure, None)
     }
 
     /// Opens the log of a running member, and keeps a copy of its latest seal in `file`. A log that ends before that copy
@@ -155,7 +155,7 @@ impl LogStore {
             file.remove().map_err(Failure::io("remove", &file.path))?;
         }
 
-        let log = Self::open_reaching(directory, options, on_failure, file.read())?;
+        let log = Self::open_up_to_seal(directory, options, on_failure, file.read())?;
 
         // Keep the copy up to date from now on, starting with what the log has already.
         if options.fsync {
@@ -169,7 +169,7 @@ impl LogStore {
     }
 
     /// Opens the log, which counts as damaged if it ends before the `seal`.
-    fn open_reaching(
+    fn open_up_to_seal(
         directory: PathBuf,
         options: Options,
         on_failure: Box<dyn Fn(&io::Error) + Send + Sync>,
@@ -703,8 +703,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
             // openraft saves a vote again when its candidate has won. That news need not survive a crash, and the sync
             // of the winner's first entry includes it. Not waiting saves two of the five syncs of a failover.
-            let is_durable = old_vote.is_some_and(|old| old.leader_id == vote.leader_id);
-            let synced = if is_durable {
+            let is_same_candidate = old_vote.is_some_and(|old| old.leader_id == vote.leader_id);
+            let synced = if is_same_candidate {
                 self.append_unsynced(&records)?;
                 None
             } else {

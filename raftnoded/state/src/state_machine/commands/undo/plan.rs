@@ -367,10 +367,10 @@ impl Planner<'_> {
         // The kept parts may be the result of a merge that was reverted. They then have both the old elements and the
         // newer ones, which workers may have taken since then. Only a list records which elements were the newer ones.
         // Any other collection brings them back, so warn of that.
-        let may_have_changed = is_newer || self.only_adds();
+        let may_be_in_use = is_newer || self.only_adds();
         let unmerged = kept
             .as_ref()
-            .filter(|kept| kept.is_unmerged && may_have_changed);
+            .filter(|kept| kept.is_unmerged && may_be_in_use);
         if unmerged.is_some_and(|kept| kept.added.is_none()) {
             let key = Bytes::copy_from_slice(key);
             self.tally.note(UndoNote::Repeats { key });

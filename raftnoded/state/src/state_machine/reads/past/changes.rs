@@ -117,10 +117,10 @@ fn find_written(log: &Log<'_>, picked: &mut [Picked]) -> Result<(), EngineError>
         }
 
         // If this change was picked and has written an entry, it waits in turn.
-        if let Some((number, own)) = ahead.next_if(|(_, next)| next.position == change.place)
-            && own.head.leaves_key()
+        if let Some((number, reached)) = ahead.next_if(|(_, next)| next.position == change.place)
+            && reached.head.leaves_key()
         {
-            waiting.insert(&own.key, number);
+            waiting.insert(&reached.key, number);
         }
 
         if waiting.is_empty() && ahead.peek().is_none() {
@@ -150,13 +150,13 @@ fn last_written(reader: &dyn Reader, place: Key<'_>) -> Result<Slice, EngineErro
     })
 }
 
-/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one. With `joins`, short
+/// Returns the events of the first changes: as many as fit in `max_bytes`, and at least one. With `joins_bitmaps`, short
 /// bitmaps get their values instead of patches.
 fn events_of(
     log: &Log<'_>,
     picked: &[Picked],
     max_bytes: usize,
-    joins: bool,
+    joins_bitmaps: bool,
 ) -> Result<Vec<Event>, EngineError> {
     let (reader, id, namespace) = (log.reader, log.space.id, Arc::<str>::from(log.name));
 
@@ -206,7 +206,7 @@ fn events_of(
         };
 
         bytes += event.size();
-        if joins {
+        if joins_bitmaps {
             bytes += event.unjoined_size();
         }
         events.push(event);
@@ -216,7 +216,7 @@ fn events_of(
     }
 
     // Give the bitmaps their values. Go newest first, because each value is computed from the next one.
-    if joins && events.iter().any(|event| event.unjoined_size() > 0) {
+    if joins_bitmaps && events.iter().any(|event| event.unjoined_size() > 0) {
         let mut all = Vec::from_iter(events.iter_mut().zip(picked));
         all.sort_by_key(|(_, picked)| Reverse(picked.position));
 
